@@ -7,6 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::rotation::{self, Caps, HoldLimits};
+use crate::wire::credit::WINDOW_MIN;
 
 /// The most channels that one mesh node serves. A node of this engine cannot serve more. The engine refuses a
 /// peer that names more (`resourceLimit`), because each turn does work for each channel. The names of
@@ -162,7 +163,7 @@ impl Default for Config {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{setting} is {value}; it must be {min} to {max}{}", if setting.contains("_time_") || setting.contains("_wait_") { " (nanoseconds)" } else { "" })]
 pub struct ConfigError {
-    /// The name of the field of [`Config`].
+    /// The name of the field of [`Config`], or of the method of [`EngineBuilder`](crate::EngineBuilder).
     pub setting: &'static str,
     /// The refused value. Times are in nanoseconds.
     pub value: u64,
@@ -204,6 +205,27 @@ impl Config {
 
     pub(crate) fn caps(&self) -> Caps {
         Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time: self.receiving_time_max }
+    }
+}
+
+/// The settings of [`EngineBuilder`](crate::EngineBuilder), which documents them.
+#[derive(Debug, Clone)]
+pub(crate) struct Tuning {
+    pub(crate) flow_control: bool,
+    pub(crate) window_bytes_max: u32,
+    pub(crate) window_budget_bytes: u64,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self { flow_control: true, window_bytes_max: 4 << 20, window_budget_bytes: 256 << 20 }
+    }
+}
+
+impl Tuning {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        bound("window_bytes_max", self.window_bytes_max.into(), WINDOW_MIN.into()..=1 << 30)?;
+        bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The engine: registration, turns and shutdown. Every call only delegates.
 
+mod builder;
 mod verbs;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -7,15 +8,15 @@ use std::time::{Duration, Instant};
 use std::{fmt, process};
 
 use crate::clock::{Clock, ClockTime, RealTime, Watch};
-use crate::config::Config;
+use crate::config::{Config, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
-use crate::host::{Host, Outbox};
-use crate::io::{Io, IoError, Limits};
+use crate::host::{Host, Outbox, host_fn};
+use crate::io::{Io, IoError, Limits, ORDERLY};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
 use crate::name::{Generation, MeshName, Rid};
-use crate::protocol::{egress, host_state};
+use crate::protocol::{host_state, parting};
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -24,6 +25,8 @@ use crate::snapshot::Snapshot;
 use crate::state::peer::Evidence;
 use crate::state::{Core, selection};
 use crate::turn::{self, Buffers, NextDue, Report};
+
+pub use builder::EngineBuilder;
 
 /// A ZeroMQ engine that runs on the thread that calls it. It takes no locks, and its only other threads are
 /// ZeroMQ's. The [crate](crate) documentation shows the loop around it.
@@ -55,11 +58,16 @@ impl Engine {
     /// [`StartError::Config`] for a setting outside its bounds, [`StartError::Io`] where the system refuses a
     /// poller.
     pub fn new(config: Config) -> Result<Self, StartError> {
+        Self::builder(config).build()
+    }
+
+    fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
         config.check()?;
+        tuning.check()?;
         let limits = Limits { published_hwm: config.published_records_max, hwm: config.queue_frames_max };
         let io = Io::new(limits)?;
         let clock = Clock::start();
-        let core = Core::new(config, clock, Watch::start(clock.now().as_clock()), io);
+        let core = Core::new(config, tuning, clock, Watch::start(clock.now().as_clock()), io);
         Ok(Self { core, buffers: Buffers::default(), process: process::id(), is_blind: false })
     }
 
@@ -177,7 +185,34 @@ impl Engine {
     ///   every connection, and the host gets all events.
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(begun.as_clock(), begun, host)
+        self.run(begun.as_clock(), begun, None, host)
+    }
+
+    /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
+    /// a single turn takes at most 64 records from a peer. The call never sleeps, and runs at least one turn.
+    ///
+    /// Receiving stops at the budget as it does at [`Config::receiving_time_max`]. The report counts the records of
+    /// all turns, and `work_left` says whether the budget was too small.
+    ///
+    /// ```
+    /// # let (mut engine, mut host) = (wakeful::Engine::new(wakeful::Config::default())?, wakeful::Inbox::default());
+    /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);
+    /// assert!(!report.work_left);
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    pub fn turn_for<H: Host + ?Sized>(&mut self, budget: Duration, host: &mut H) -> Report {
+        let mut begun = self.core.clock.now();
+        let end = begun.plus(budget);
+        let (mut records, mut bytes, mut held) = (0_u32, 0, 0_u32);
+        loop {
+            let last = self.run(begun.as_clock(), begun, Some(end), host);
+            (records, bytes, held) =
+                (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
+            begun = self.core.clock.now();
+            if !last.work_left || last.poll_error.is_some() || begun >= end {
+                return Report { records, bytes, held, ..last };
+            }
+        }
     }
 
     /// Runs one turn. The host gives the time of the turn. Use it if the host has read the clock already. It
@@ -193,12 +228,18 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), begun, host)
+        self.run(self.core.clock.at(now), begun, None, host)
     }
 
-    fn run<H: Host + ?Sized>(&mut self, now: ClockTime, begun: RealTime, host: &mut H) -> Report {
+    fn run<H: Host + ?Sized>(
+        &mut self,
+        now: ClockTime,
+        begun: RealTime,
+        end: Option<RealTime>,
+        host: &mut H,
+    ) -> Report {
         let polled = self.poll(Some(Duration::ZERO));
-        let report = turn::run(&mut self.core, &mut self.buffers, now, begun, host);
+        let report = turn::run(&mut self.core, &mut self.buffers, now, begun, end, host);
         self.core.turns.add(self.core.clock.now().since(begun));
         if report.work_left {
             self.core.io.wake();
@@ -247,9 +288,26 @@ impl Engine {
     /// the engine waits up to 200 ms for the last records to leave, or up to 1 s if the host was relocating
     /// or draining with a deadline.
     pub fn stop<H: Host + ?Sized>(&mut self, host: &mut H) {
+        self.stop_within(ORDERLY, host);
+    }
+
+    /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
+    fn stop_within<H: Host + ?Sized>(&mut self, time: Duration, host: &mut H) {
         let core = self.core();
-        egress::let_packs_leave(core);
-        host_state::stop(core);
+        let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
+        host_state::stop(core, until);
+        // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
+        let now = core.watch.moment().now;
+        while !self.core.parting.is_empty() && !std::thread::panicking() {
+            let begun = self.core.clock.now();
+            let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
+            if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
+                break;
+            }
+            let _ = turn::run(&mut self.core, &mut self.buffers, now, begun, Some(end), host);
+        }
+        parting::advance(&mut self.core, until);
+        host_state::finish_stops(&mut self.core);
         turn::tell_all(&mut self.core, host);
     }
 
@@ -329,8 +387,9 @@ impl Drop for Engine {
     fn drop(&mut self) {
         let core = self.core();
         let end = core.clock.now().plus(DROP_TIME_MAX);
-        egress::let_packs_leave(core);
-        host_state::stop(core);
+        let time = core.leaving.map_or(ORDERLY, |leaving| leaving.until.since(core.clock_now()));
+        self.stop_within(time.clamp(ORDERLY, DROP_TIME_MAX - ORDERLY), &mut host_fn(|_, _| {}));
+        let core = &mut self.core;
         while core.io.lanes() > 0 {
             let left = end.since(core.clock.now());
             if left.is_zero() || core.io.poll(Some(left)).is_err() {

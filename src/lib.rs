@@ -162,6 +162,7 @@ mod config;
 mod endpoint;
 mod engine;
 mod error;
+mod flow;
 mod host;
 mod io;
 mod keys;
@@ -184,8 +185,9 @@ pub use authority::{Authority, AuthorityError, Lease, Lookup, Owner, Unavailabil
 pub use clock::WATCH_STEP;
 pub use config::{Config, ConfigError, FILTER_BYTES_MAX, MESSAGE_BYTES_MIN, SERVES_MAX};
 pub use endpoint::{BindEndpoint, Endpoint, EndpointError, IPC_PATH_BYTES_MAX, Lanes};
-pub use engine::Engine;
+pub use engine::{Engine, EngineBuilder};
 pub use error::{NoRoute, RegisterError, SendError, StartError, StateError};
+pub use flow::Delivery;
 pub use host::{Answerable, Completion, Event, Host, Inbox, Outbox, OwnedEvent, Unclaimed, host_fn};
 pub use io::{IoError, Parts, PartsIter, Slices};
 pub use keys::{KEY_BYTES, KEY_CHARS, KeyError, KeyPair, PublicKey, SecretKey};
@@ -202,9 +204,9 @@ pub use registration::mesh::{Dialler, MeshNode, NodeEndpoint};
 pub use requests::{ReplyError, ReplyToken, RequestId};
 pub use resolve::{ADDRESSES_MAX, HOST_BYTES_MAX, ResolveError, check_name, resolve};
 pub use snapshot::{
-    Capped, ConnectionStatus, Degraded, IntentStatus, LastFailure, LeftOut, ListenerStatus, LossStatus,
-    MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus, StallStatus,
-    TopologyState, TopologyStatus, Volume,
+    Capped, ConnectionStatus, Degraded, FlowStatus, IntentStatus, LastFailure, LeftOut, ListenerStatus,
+    LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
+    StallStatus, TopologyState, TopologyStatus, Volume,
 };
 pub use state::allowed::AllowedKey;
 pub use state::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};

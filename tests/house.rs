@@ -13,7 +13,7 @@ use source::{File, code_lines, house, item_end, rust_files, test_modules};
 
 /// The top-level modules, lowest first. A module imports only from itself and from modules listed before it.
 /// `error` comes after `io` because it wraps the errors of `io`.
-const ROOMS: [&str; 24] = [
+const ROOMS: [&str; 25] = [
     "name",
     "keys",
     "endpoint",
@@ -23,6 +23,7 @@ const ROOMS: [&str; 24] = [
     "logs",
     "collections",
     "wire",
+    "flow",
     "liveness",
     "rotation",
     "config",
@@ -52,7 +53,7 @@ const FILES: [(&str, &[&[&str]]); 3] = [
             &["descriptor"],
             &["peer"],
             &["phase"],
-            &["packs"],
+            &["sending"],
             &["traffic"],
             &["events"],
             &["log_text"],
@@ -75,7 +76,13 @@ const FILES: [(&str, &[&[&str]]); 3] = [
     (
         "protocol",
         &[
-            &["lifecycle", "egress"],
+            &["egress"],
+            &["credit"],
+            &["notice"],
+            &["lifecycle"],
+            &["calls"],
+            &["flushing"],
+            &["parting"],
             &["half_close"],
             &["fanout"],
             &["replacement"],
@@ -86,6 +93,7 @@ const FILES: [(&str, &[&[&str]]); 3] = [
             &["mesh"],
             &["newcomers"],
             &["records"],
+            &["intake"],
             &["teardown"],
             &["host_state"],
         ],
@@ -135,7 +143,7 @@ fn a_file_of_an_ordered_module_imports_only_from_files_listed_before_it() {
     passes(file_order, "src/state/table.rs", "use super::{connection::Connection, intents::Intent};");
     passes(file_order, "src/state/mod.rs", "use table::Table;");
     catches(file_order, "src/protocol/egress.rs", "use super::mesh;");
-    passes(file_order, "src/protocol/egress.rs", "use super::lifecycle; use crate::state::Core;");
+    passes(file_order, "src/protocol/lifecycle.rs", "use super::egress; use crate::state::Core;");
     whole_house(file_order);
 }
 

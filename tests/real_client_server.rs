@@ -57,7 +57,7 @@ fn a_paused_host_answers_probes_and_reads_acks_while_it_holds_no_record() {
 
 #[test]
 fn a_peer_whose_acks_wait_behind_a_pause_is_lost_with_the_reason_no_answer_paused() {
-    let (mut server, mut client) = pair();
+    let (mut server, mut client) = support::pair_with(Node::without_credit());
     server.engine.outbox().set_pressure(Pressure::Paused);
     client.send("in the way");
     pass_all(&mut [&mut server, &mut client], s(17), s(1));

@@ -44,7 +44,10 @@ impl Host for Seen {
                 self.replied += 1;
             }
             Event::Ready { .. } => self.ready = true,
-            event => assert!(matches!(event, Event::Admitted { .. } | Event::Lost { .. }), "{event:?}"),
+            event => assert!(
+                matches!(event, Event::Admitted { .. } | Event::Lost { .. } | Event::Writable { .. }),
+                "{event:?}"
+            ),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::Engine;
 use crate::endpoint::Endpoint;
 use crate::error::{RegisterError, SendError, StateError};
+use crate::flow::Delivery;
 use crate::host::Answerable;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName, TopologyName, Weight};
@@ -30,15 +31,14 @@ impl Engine {
     /// The errors of [`Outbox::send`](crate::Outbox::send).
     ///
     /// ```
-    /// # use std::time::Duration;
     /// # use wakeful::{ChannelName, Config, Engine, Inbox, SendError};
     /// # let (mut engine, mut host, orders) = (Engine::new(Config::default())?, Inbox::default(), ChannelName::new("orders")?);
     /// loop {
     ///     match engine.send(&orders, &[b"an order"]) {
     ///         Ok(()) => break,
-    ///         // Slots become free as the peer reads. `wait` can miss a free slot, so its time-out is short.
+    ///         // `wait` returns when room has come.
     ///         Err(SendError::WouldBlock) => {
-    ///             engine.wait(Some(Duration::from_millis(5)))?;
+    ///             engine.wait(None)?;
     ///             engine.turn(&mut host).polled()?;
     ///         }
     ///         Err(error) => break println!("not sent: {error}"),
@@ -295,5 +295,15 @@ impl Engine {
     /// [`Outbox::set_pressure`](crate::Outbox::set_pressure).
     pub fn set_pressure(&mut self, pressure: Pressure) {
         self.outbox().set_pressure(pressure);
+    }
+
+    /// Returns what is known of all sent messages, as [`Outbox::delivery`](crate::Outbox::delivery).
+    pub fn delivery(&self) -> Delivery {
+        self.core.delivery()
+    }
+
+    /// Returns what is known of the messages to one peer, as [`Outbox::delivery_to`](crate::Outbox::delivery_to).
+    pub fn delivery_to(&self, connection: ConnectionId) -> Option<Delivery> {
+        self.core.delivery_to(connection)
     }
 }

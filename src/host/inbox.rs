@@ -7,7 +7,7 @@ use super::outbox::Outbox;
 use super::{Completion, Event, Host};
 use crate::endpoint::Endpoint;
 use crate::io::Parts;
-use crate::name::TopologyName;
+use crate::name::{ChannelName, TopologyName};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
@@ -39,24 +39,81 @@ pub struct Inbox {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each has the fields of its event; three stand for `Event::Completed`")]
 pub enum OwnedEvent {
-    Admitted { peer: Peer },
-    Ready { peer: Peer },
-    StateChanged { peer: Peer, state: HostState },
-    Missed { peer: Peer, asks: u8 },
-    Lost { peer: Peer, reason: LostReason },
-    Failed { topology: TopologyName, endpoint: Endpoint, failure: Failure, attempt: u32 },
-    Message { peer: Peer, channel: Option<String>, parts: Vec<Vec<u8>> },
-    Request { peer: Peer, channel: Option<String>, parts: Vec<Vec<u8>>, token: ReplyToken },
-    Replied { request: RequestId, parts: Vec<Vec<u8>> },
-    Declined { request: RequestId, reason: DeclineReason },
-    Unanswered { request: RequestId, why: Unanswered },
-    Stalled { unwatched: Duration },
-    Stopped { unfinished: Unfinished },
+    Admitted {
+        peer: Peer,
+    },
+    Ready {
+        peer: Peer,
+    },
+    StateChanged {
+        peer: Peer,
+        state: HostState,
+    },
+    Missed {
+        peer: Peer,
+        asks: u8,
+    },
+    Lost {
+        peer: Peer,
+        reason: LostReason,
+    },
+    Failed {
+        topology: TopologyName,
+        endpoint: Endpoint,
+        failure: Failure,
+        attempt: u32,
+    },
+    Message {
+        peer: Peer,
+        channel: Option<String>,
+        parts: Vec<Vec<u8>>,
+    },
+    Request {
+        peer: Peer,
+        channel: Option<String>,
+        parts: Vec<Vec<u8>>,
+        token: ReplyToken,
+    },
+    Replied {
+        request: RequestId,
+        parts: Vec<Vec<u8>>,
+    },
+    Declined {
+        request: RequestId,
+        reason: DeclineReason,
+    },
+    Unanswered {
+        request: RequestId,
+        why: Unanswered,
+    },
+    Stalled {
+        unwatched: Duration,
+    },
+    Stopped {
+        unfinished: Unfinished,
+    },
     DescriptorsExhausted,
-    DescriptorsFree { lasted: Duration },
-    PublisherReady { publisher: PublisherInfo },
-    PublisherLost { publisher: PublisherInfo, reason: LostReason },
-    Published { publisher: PublisherInfo, topic: Vec<u8>, parts: Vec<Vec<u8>> },
+    DescriptorsFree {
+        lasted: Duration,
+    },
+    PublisherReady {
+        publisher: PublisherInfo,
+    },
+    PublisherLost {
+        publisher: PublisherInfo,
+        reason: LostReason,
+    },
+    Published {
+        publisher: PublisherInfo,
+        topic: Vec<u8>,
+        parts: Vec<Vec<u8>>,
+    },
+    #[non_exhaustive]
+    Writable {
+        topology: TopologyName,
+        channel: Option<ChannelName>,
+        peer: Option<Peer>,
+    },
 }
 
 impl Inbox {
@@ -113,6 +170,9 @@ impl From<Event<'_>> for OwnedEvent {
                 Completion::Declined(reason) => Self::Declined { request, reason },
                 Completion::Unanswered(why) => Self::Unanswered { request, why },
             },
+            Event::Writable { topology, channel, peer } => {
+                Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
+            }
             Event::Stalled { unwatched } => Self::Stalled { unwatched },
             Event::Stopped { unfinished } => Self::Stopped { unfinished },
             Event::DescriptorsExhausted => Self::DescriptorsExhausted,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
-use crate::name::TopologyName;
+use crate::name::{ChannelName, TopologyName};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
@@ -204,6 +204,17 @@ pub enum Event<'a> {
         /// The parts after the topic. There may be none.
         parts: Parts<'a>,
     },
+    /// A call met [`SendError::WouldBlock`], and is worth trying again: the queue is at most half full, or the
+    /// call would now fail for another reason. The event comes once, however many calls were refused.
+    #[non_exhaustive]
+    Writable {
+        /// The mesh, or the channel of the client or server.
+        topology: &'a TopologyName,
+        /// The channel, if a call by channel was refused.
+        channel: Option<&'a ChannelName>,
+        /// The peer, if a reply or a call to this one peer was refused.
+        peer: Option<&'a Peer>,
+    },
 }
 
 /// The right to answer the request in the current [`Event::Request`]. Pass it to [`Outbox::reply`] or
@@ -215,7 +226,7 @@ pub enum Event<'a> {
 ///
 /// The engine tries to decline a request only once. If the queue to the caller is full, the caller learns
 /// nothing and waits for its own time-out. After `WouldBlock` this is likely. So claim the token then, and
-/// try again after a turn.
+/// try again at [`Event::Writable`].
 pub struct Unclaimed<'a> {
     slot: &'a Slot,
 }

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use super::Answerable;
 use crate::endpoint::Endpoint;
 use crate::error::{RegisterError, SendError, StateError};
+use crate::flow::Delivery;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, TopologyName, Weight};
 use crate::protocol::half_close;
-use crate::protocol::{self, egress, host_state, lifecycle};
+use crate::protocol::{self, calls, credit, flushing, host_state, intake, lifecycle, parting};
 use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
 use crate::requests::incoming::{ReplyError, ReplyToken};
@@ -65,7 +66,7 @@ impl<'a> Outbox<'a> {
     /// * `ShuttingDown` while this host drains or is in error, and after it has stopped. A relocating host
     ///   gets this error for calls by channel only.
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
-        egress::send_message(self.core, to.into(), parts)
+        calls::send_message(self.core, to.into(), parts).inspect_err(|error| self.note_refusal(*error))
     }
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
@@ -85,7 +86,8 @@ impl<'a> Outbox<'a> {
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
-        egress::send_request(self.core, to.into(), parts, timeout)
+        calls::send_request(self.core, to.into(), parts, timeout)
+            .inspect_err(|error| self.note_refusal(*error))
     }
 
     /// Answers a request with 0 to 255 parts. An error returns the right to answer, and [`ReplyError`] says
@@ -117,8 +119,14 @@ impl<'a> Outbox<'a> {
         outcome: Outcome,
         parts: &[&[u8]],
     ) -> Result<(), ReplyError<T>> {
-        let answered = token.answer(|token| egress::send_reply(self.core, token, outcome, parts));
-        answered.map_err(|error| ReplyError { error, token })
+        let answered = token.answer(|token| calls::send_reply(self.core, token, outcome, parts));
+        answered.inspect_err(|error| self.note_refusal(*error)).map_err(|error| ReplyError { error, token })
+    }
+
+    fn note_refusal(&mut self, error: SendError) {
+        if self.between_turns && error == SendError::WouldBlock {
+            intake::catch_up(self.core);
+        }
     }
 
     /// Gives up answering a request. This frees the request's place among those that wait for an answer. The
@@ -469,6 +477,9 @@ impl<'a> Outbox<'a> {
     /// the pause goes on, all of them are lost.
     pub fn set_pressure(&mut self, pressure: Pressure) {
         self.core.set_pressure(pressure);
+        if pressure == Pressure::Running {
+            credit::resume(self.core);
+        }
     }
 
     /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to
@@ -480,7 +491,18 @@ impl<'a> Outbox<'a> {
 
     /// Returns whether a peer is ready now.
     pub fn is_ready(&self, connection: ConnectionId) -> bool {
-        self.core.table.find(connection).is_some_and(Connection::is_ready)
+        self.core.table.find(connection).is_some_and(Connection::is_in_use)
+    }
+
+    /// Returns what is known of the messages that this host has sent on all its present connections. This walks
+    /// them all. For a connection that has ended, see [`Peer::delivery`](crate::Peer::delivery).
+    pub fn delivery(&self) -> Delivery {
+        self.core.delivery()
+    }
+
+    /// Returns what is known of the messages that this host has sent on one connection; `None` after its end.
+    pub fn delivery_to(&self, connection: ConnectionId) -> Option<Delivery> {
+        self.core.delivery_to(connection)
     }
 }
 
@@ -493,7 +515,11 @@ impl Drop for Outbox<'_> {
         if !self.between_turns {
             return;
         }
-        egress::flush_packs(self.core);
+        flushing::flush_open(self.core);
+        if self.core.sending.is_starved {
+            intake::catch_up(self.core);
+        }
+        calls::emit_writable_channels(self.core);
         if self.core.io.has_work() || self.core.has_pending_work() || is_due_sooner(self.core) {
             self.core.io.wake();
         }
@@ -506,8 +532,9 @@ fn is_due_sooner(core: &Core) -> bool {
         core.requests.earliest(),
         core.timers.retry_at(),
         half_close::look_at(core),
-        egress::retry_stuck_at(core),
+        flushing::retry_at(core),
         host_state::leaves_at(core),
+        parting::due_at(core),
     ];
     let due = due.into_iter().flatten().min();
     due.is_some_and(|due| core.reported_due.is_none_or(|told| due < told))

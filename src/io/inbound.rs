@@ -18,6 +18,9 @@ const LEFT_BYTES_MAX: usize = 2 << 20;
 /// The most excess frames of a record that one receive discards. That takes about 0.1 ms.
 const PASSED_OVER_MAX: usize = 1024;
 
+/// The size of a buffer for copies of small records.
+const COPIES_BYTES: usize = 8 << 10;
+
 /// A record, with the routing id of its sender. One `Inbound` can receive many records, one after another,
 /// without allocating. To keep a record, take it with `mem::take`.
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub(crate) struct Inbound {
     truncated: bool,
     /// The records that are left, if the record is an opened pack.
     rest: Option<Rest>,
+    /// Copies of small records in the layout of a pack. If there are any, they are the content.
+    copies: Vec<u8>,
 }
 
 /// The remainder of a pack.
@@ -112,7 +117,7 @@ pub(crate) struct Received<'a> {
 
 impl<'a> Received<'a> {
     #[inline]
-    fn packed(record: Packed<'a>) -> Self {
+    pub(crate) fn packed(record: Packed<'a>) -> Self {
         let Packed { head, lengths, parts, .. } = record;
         let first = match pack::split_length(lengths) {
             None => &[],
@@ -162,9 +167,9 @@ impl Inbound {
 
     /// Checks a frame that begins like a pack. Returns whether it is a valid pack of at most `bytes_max`
     /// bytes. If so, [`walk`](Self::walk) goes through its records.
-    pub(crate) fn open_pack(&mut self, bytes_max: usize) -> bool {
+    pub(crate) fn open_pack(&mut self, bytes_max: usize, records_max: u32) -> bool {
         let (frame, at) = (self.pack(), pack::FIRST_AT);
-        let opened = pack::check(frame, bytes_max);
+        let opened = pack::check(frame, bytes_max, records_max);
         self.rest = opened.ok().map(|records| Rest { at, records, bytes: (frame.len() - at) as u64 });
         self.rest.is_some()
     }
@@ -186,8 +191,60 @@ impl Inbound {
         self.rest = Some(rest);
     }
 
+    /// Returns the records that are left, and their packed size. A plain record counts as a pack of one.
+    pub(crate) fn left(&self) -> Rest {
+        self.rest.unwrap_or_else(|| {
+            let record = self.look();
+            Rest { at: 0, records: 1, bytes: pack::packed_bytes(record.bytes, record.parts.len()) as u64 }
+        })
+    }
+
+    /// Returns whether a copy takes much less memory. A small frame keeps libzmq's whole read buffer alive.
+    pub(crate) fn is_worth_copying(&self) -> bool {
+        let record = self.look();
+        let is_small = record.bytes < record.parts.len().max(1) * COPIES_BYTES / 2;
+        is_small && !record.is_truncated && u16::try_from(record.head.len()).is_ok()
+    }
+
+    /// Replaces the content by a copy of the records that are left in `other`.
+    pub(crate) fn copy_from(&mut self, other: &Self) {
+        self.clear();
+        self.copies.reserve_exact(COPIES_BYTES.max(pack::FIRST_AT + other.left().bytes as usize));
+        self.copies.extend_from_slice(&pack::BEGINNING);
+        self.rest = Some(Rest { at: pack::FIRST_AT, records: 0, bytes: 0 });
+        self.append(other);
+    }
+
+    /// Appends a copy of the records that are left in `other`. Returns false unless this holds copies and has
+    /// room for them.
+    pub(crate) fn append(&mut self, other: &Self) -> bool {
+        let left = other.left();
+        let has_room =
+            !self.copies.is_empty() && self.copies.len() + left.bytes as usize <= self.copies.capacity();
+        let Some(rest) = self.rest.as_mut().filter(|_| has_room) else { return false };
+        if other.rest.is_some() {
+            self.copies.extend_from_slice(&other.pack()[left.at..]);
+        } else {
+            let record = other.look();
+            pack::put(&mut self.copies, record.head, &record.parts.slices());
+        }
+        rest.records += left.records;
+        rest.bytes += left.bytes;
+        true
+    }
+
+    /// Prepares a handled record for reuse: frees its frames if they have more than `bytes_max` bytes.
+    pub(crate) fn recycle(&mut self, bytes_max: usize) {
+        self.begin(self.routed);
+        self.forget_rest(bytes_max);
+        self.copies.shrink_to(COPIES_BYTES);
+    }
+
     /// Returns the frame that may be a pack.
     fn pack(&self) -> &[u8] {
+        if !self.copies.is_empty() {
+            return &self.copies;
+        }
         self.messages[..self.len].get(usize::from(self.routed)).map_or(&[], |frame| frame)
     }
 
@@ -292,6 +349,7 @@ impl Inbound {
 
     fn begin(&mut self, routed: bool) {
         (self.len, self.routed, self.truncated) = (0, routed, false);
+        self.copies.clear();
         self.rest = None;
     }
 }

@@ -22,6 +22,7 @@ mod error;
 mod inbound;
 mod lane;
 mod monitor;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -49,6 +50,7 @@ pub(crate) use self::inbound::{Inbound, Reading, Received, Rest};
 pub use self::inbound::{Parts, PartsIter, Slices};
 pub(crate) use self::lane::{Curve, Dial, KEEP_ALIVE_PATIENCE, Linger, Listen, ORDERLY};
 pub(crate) use self::monitor::{Handshake, LaneEvent};
+pub(crate) use self::records::Records;
 
 /// File descriptors that a lane takes until it is connected: two each for its socket, its monitor and the
 /// monitor's reader, and one for the connection.

@@ -289,6 +289,7 @@ impl Liveness {
     }
 
     /// Returns the id of a queued probe.
+    #[cfg(test)]
     pub(crate) fn owed(&self, key: CheckKey) -> Option<u64> {
         let check = self.find(key)?;
         matches!(check.duty, Duty::Probe(Probe::Owed { .. })).then(|| check.id())

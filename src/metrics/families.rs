@@ -3,7 +3,7 @@
 use super::{Metric, MetricKind, MetricValue, Metrics};
 use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
-use crate::snapshot::{Degraded, TopologyState, TopologyStatus};
+use crate::snapshot::{Degraded, FlowStatus, TopologyState, TopologyStatus};
 use crate::state::events::Pressure;
 use crate::state::totals::Totals;
 use crate::wire::HostState;
@@ -28,6 +28,7 @@ pub(super) enum Read {
 pub(super) struct Row<'a> {
     pub(super) status: &'a TopologyStatus,
     pub(super) totals: &'a Totals,
+    pub(super) flow: &'a FlowStatus,
 }
 
 /// Defines a metric of the engine.
@@ -146,7 +147,7 @@ const TOPOLOGY_STATES: [(TopologyState, &str); 8] = [
 // ---- The list ----
 
 /// Every metric: first those of the engine, then those of topologies.
-pub(super) static FAMILIES: [Family; 39] = [
+pub(super) static FAMILIES: [Family; 46] = [
     engine(state_set(HOST_STATE, "The state of the host"), |all, emit| {
         states(emit, HOST_STATE, &HOST_STATES, &all.snapshot.host);
     }),
@@ -369,5 +370,49 @@ pub(super) static FAMILIES: [Family; 39] = [
         counter("wakeful_requests_ended", "Requests of this host that ended, by outcome"),
         requests,
         |row, emit| kinds(emit, "outcome", row.totals.completed.iter()),
+    ),
+    topology(
+        in_unit(gauge("wakeful_send_window_bytes", "What the peers have promised to hold"), "bytes"),
+        asks,
+        |row, emit| count(emit, row.flow.send_window),
+    ),
+    topology(
+        in_unit(gauge("wakeful_in_flight_bytes", "What was sent and is not confirmed"), "bytes"),
+        asks,
+        |row, emit| count(emit, row.flow.in_flight),
+    ),
+    topology(
+        in_unit(gauge("wakeful_queued_bytes", "What waits for credit or for the transport"), "bytes"),
+        asks,
+        |row, emit| count(emit, row.flow.queued),
+    ),
+    topology(
+        in_unit(gauge("wakeful_receive_window_bytes", "What this host has promised to hold"), "bytes"),
+        asks,
+        |row, emit| count(emit, row.flow.receive_window),
+    ),
+    topology(
+        in_unit(
+            gauge("wakeful_unhandled_bytes", "What was received under credit and is not handled"),
+            "bytes",
+        ),
+        asks,
+        |row, emit| count(emit, row.flow.unhandled),
+    ),
+    topology(
+        in_unit(
+            counter("wakeful_blocked_seconds", "Time for which accepted records waited, over all lanes"),
+            "seconds",
+        ),
+        asks,
+        |row, emit| emit(None, MetricValue::Span(row.totals.sent.blocked)),
+    ),
+    topology(
+        counter(
+            "wakeful_unconfirmed_messages",
+            "Messages not confirmed as handled when their connection ended",
+        ),
+        asks,
+        |row, emit| count(emit, row.totals.unconfirmed),
     ),
 ];

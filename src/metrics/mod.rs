@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{FlowStatus, Snapshot};
 use crate::state::totals::Totals;
 use families::{FAMILIES, Family, Read, Row};
 
@@ -36,6 +36,7 @@ pub struct Metrics {
     /// The totals of each topology, in the order of the snapshot's topologies. They include the traffic of
     /// connections that are still open.
     totals: Vec<Totals>,
+    flows: Vec<FlowStatus>,
 }
 
 /// A metric: a family of samples that share a name and differ in their labels.
@@ -135,9 +136,11 @@ impl Metrics {
                     visit(&Sample { metric, labels: label.as_slice(), value });
                 }),
                 Read::Topology { of, read } => {
-                    for (status, totals) in self.snapshot.topologies.iter().zip(&self.totals) {
+                    for ((status, totals), flow) in
+                        self.snapshot.topologies.iter().zip(&self.totals).zip(&self.flows)
+                    {
                         if of(&status.registration) {
-                            read(&Row { status, totals }, &mut |label, value| {
+                            read(&Row { status, totals, flow }, &mut |label, value| {
                                 let labels = labels(&status.registration, label);
                                 let count = labels.len() - usize::from(label.is_none());
                                 visit(&Sample { metric, labels: &labels[..count], value });

@@ -1,7 +1,7 @@
 //! The ClientServer handshake: which clients a server admits, and which server a client accepts (000 §3,
 //! WIRE.md).
 
-use super::{authentication, lifecycle, replacement};
+use super::{authentication, credit, lifecycle, replacement};
 use crate::state::Core;
 use crate::state::connection::Side;
 use crate::state::ids::ConnectionIx;
@@ -28,7 +28,8 @@ pub(crate) fn judge_hello(
         return Err(RejectReason::IdentityMismatch);
     }
     authentication::judge_key(core, connection, hello)?;
-    if !core.host_state.admits() || hello.state() == HostState::Stopped {
+    credit::judge_hello(topology, hello)?;
+    if !core.state_in(connection.topology).admits() || hello.state() == HostState::Stopped {
         return Err(RejectReason::RuntimeNotServing);
     }
     replacement::existing_connection(core, connection.topology, hello)
@@ -68,7 +69,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 
 /// Applies the weight that a server gives to itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = core.table.get(index) else { return };
+    let Some(connection) = core.table.get(index).filter(|each| each.parting.is_none()) else { return };
     let Side::Dialled { intent } = connection.side else { return };
     let topology = connection.topology;
     let weight = admission.channels().find(|(name, _)| *name == admission.name()).map(|(_, weight)| weight);

@@ -1,390 +1,271 @@
-//! Every send of the engine. A *slot* is a free place in libzmq's queue for one connection.
-//!
-//! Control records wait for a slot, at most one of each kind for a connection. The engine tries them first in
-//! every turn. While a control record waits, the connection's next free slot belongs to that record.
-//!
-//! A payload record is sent at once, joins a pack that leaves soon, or is refused with an error.
+//! Every send of the engine: joins the send queue of a connection to its socket, and writes the control records.
+//! This file changes no phase. It returns [`TransportLost`] to its caller.
 
-mod control;
-
-use std::time::Duration;
-
-pub(crate) use self::control::{flush_control, send_probe};
-pub(super) use self::control::{
-    flush_waiting_update, queue_ack, queue_greeting, queue_update, send_extra_probe,
-};
-
-use self::control::has_control;
-use super::lifecycle;
-use crate::clock::{ClockTime, RealTime};
-use crate::error::{NoRoute, SendError};
-use crate::io::{LaneId, ORDERLY, SendRefused};
-use crate::logs::{About, Level};
-use crate::requests::{ReplyToken, RequestId};
+use crate::clock::Moment;
+use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
+use crate::io::SendRefused;
 use crate::state::Core;
-use crate::state::connection::{Connection, Side};
+use crate::state::connection::{Connection, PendingControl, Side};
+use crate::state::events::{HostEvent, Pressure};
 use crate::state::ids::{ConnectionIx, LaneIx};
-use crate::state::routing::{Destination, Target};
-use crate::state::selection;
-use crate::wire::pack::{self, SENT_BYTES_MAX};
-use crate::wire::{
-    Announce, Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, RejectReason,
-};
+use crate::state::phase::Phase;
+use crate::state::sending::Sending;
+use crate::state::topologies::Topology;
+use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
+use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
-/// The largest packed size of a record that joins a pack. A larger record gains nothing from one more copy,
-/// so it is sent alone.
-const PACKED_BYTES_MAX: usize = 4 << 10;
-const _: () = assert!(PACKED_BYTES_MAX < SENT_BYTES_MAX);
-/// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
-/// allows. These records are never packed, so each needs a place of its own.
-const LOOPBACK_FRAMES: usize = 8;
-/// How long a pack without a slot waits for the next try. Any other call on the lane's socket can consume the
-/// wake-up for the free slot, so the engine uses a timer.
-const STUCK_PAUSE: Duration = Duration::from_millis(1);
-/// How long a control record without a slot waits for the next try. If no waiting pack has left for 50 ms,
-/// the packs wait this long, too. The peer may read nothing for many seconds, so these tries are rarer.
-const LONG_PAUSE: Duration = Duration::from_millis(50);
-
-// ---- Payload ----
-
-/// Sends a message to one peer.
+/// Accepts an application record of this packed size. The caller has checked that there is room.
 #[inline]
-pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-    let connection = pick(core, to, parts)?;
-    let record = match to {
-        Target::Channel(channel) | Target::MeshChannel(_, channel) => {
-            Record::ChannelSend { channel: Name::from(channel) }
-        }
-        Target::Node(..) => Record::NodeSend,
-    };
-    send_payload(core, connection, &record, parts)
-}
-
-/// Sends a request to one peer. The request is pending from now on.
-pub(crate) fn send_request(
-    core: &mut Core,
-    to: Target<'_>,
-    parts: &[&[u8]],
-    timeout: Duration,
-) -> Result<RequestId, SendError> {
-    // Refuse before `pick`, because each pick uses up a turn of the chosen peer.
-    if core.requests.is_full() {
-        return Err(SendError::TooManyRequests);
-    }
-    let connection = pick(core, to, parts)?;
-    let deadline = core.clock_now().plus(timeout);
-    let request =
-        core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
-    let sent =
-        Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests).and_then(|correlation| {
-            let record = match to {
-                Target::Channel(channel) | Target::MeshChannel(_, channel) => {
-                    Record::ChannelRequest { correlation, channel: Name::from(channel) }
-                }
-                Target::Node(..) => Record::NodeRequest { correlation },
-            };
-            send_payload(core, connection, &record, parts)
-        });
-    if let Err(error) = sent {
-        core.requests.abandon(request);
-        return Err(error);
-    }
-    Ok(request)
-}
-
-/// Answers a request. If the answer cannot be sent, the request stays open and its token stays valid.
-pub(crate) fn send_reply(
-    core: &mut Core,
-    token: &ReplyToken,
-    outcome: Outcome,
-    parts: &[&[u8]],
-) -> Result<(), SendError> {
-    check_parts(parts, 0)?;
-    let (owner, correlation) = core.replies.peek(token).ok_or(SendError::RequestGone)?;
-    let correlation = Correlation::new(correlation).ok_or(SendError::RequestGone)?;
-    let index = ConnectionIx::of_number(owner);
-    if !core.table.get(index).is_some_and(Connection::is_ready) {
-        return Err(SendError::RouteNotConnected(NoRoute::Lost));
-    }
-    let lane = reply_lane(core, index);
-    send_payload(core, lane, &Record::Reply { correlation, outcome }, parts)?;
-    core.replies.take(token);
-    Ok(())
-}
-
-/// Declines a request that the host neither answered nor claimed. The request is over even if the answer
-/// cannot be sent.
-pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
-    core.counters.unclaimed += 1;
-    let unclaimed = core.counters.unclaimed;
-    // Log again each time the count has doubled.
-    if unclaimed.is_power_of_two() {
-        core.log(
-            About::Host,
-            Level::Warn,
-            format_args!(
-                "a request was neither answered nor claimed: declined as {reason}, {unclaimed} so far"
-            ),
-        );
-    }
-    let _ = send_reply(core, token, Outcome::Failed(reason), &[]);
-    core.replies.take(token);
-}
-
-/// Declines a request that reaches no handler. If the queue to the caller is full, the answer is dropped. The
-/// caller's own time-out then ends the request.
-pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correlation, kind: DeclineReason) {
-    let lane = reply_lane(core, index);
-    // A request can still arrive after its connection has ended. That connection must open no pack.
-    if core.table.get(lane).is_some_and(|connection| !connection.has_ended()) {
-        let _ = send_payload(core, lane, &Record::Reply { correlation, outcome: Outcome::Failed(kind) }, &[]);
-    }
-}
-
-/// Selects the connection for a call.
-#[inline]
-fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<ConnectionIx, SendError> {
-    check_parts(parts, 1)?;
-    // A host that leaves makes no new calls, but its accepted work goes on (000 §5). A relocating host may
-    // still call nodes by RID, to move its work there.
-    let may_call = match core.host_state {
-        HostState::Preparing | HostState::Serving => true,
-        HostState::Relocating => matches!(to, Target::Node(..)),
-        HostState::Draining | HostState::Stopped | HostState::Error => false,
-    };
-    if !may_call {
-        return Err(SendError::ShuttingDown);
-    }
-    match selection::select(&mut core.topologies, &core.table, to)? {
-        Destination::Connection(connection) => Ok(connection),
-        Destination::Unavailable => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
-        Destination::NotFound => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
-    }
-}
-
-/// Sends a record with its parts, in a pack if the record is small. Refuses if a control record waits for the
-/// next slot, or if the record exceeds the peer's size limit.
-#[inline]
-fn send_payload(
+pub(super) fn accept(
     core: &mut Core,
     index: ConnectionIx,
     record: &Record<'_>,
     parts: &[&[u8]],
-) -> Result<(), SendError> {
+    packed: usize,
+) -> Result<(), TransportLost> {
+    let queue = &core.table.get(index).ok_or(TransportLost)?.queue;
+    let joins = queue.joins(packed);
+    if !joins && queue.has_payload() {
+        flush(core, index)?;
+    }
     write_head(core, record);
-    let Some(connection) = core.table.get(index) else {
-        return Err(SendError::RouteNotConnected(NoRoute::Lost));
-    };
-    let bytes_max = connection.peer_bytes_max;
-    let bytes = core.head.len() + parts.iter().map(|part| part.len()).sum::<usize>();
-    if bytes_max != 0 && bytes > bytes_max as usize {
-        return Err(SendError::TooLarge { bytes, bytes_max });
+    if !joins && pass(core, index, record, parts, packed)? {
+        return Ok(());
     }
-    if has_control(core, connection) {
-        return Err(would_block(core, index));
-    }
-    let packed = pack::packed_bytes(bytes, parts.len());
-    let is_packed = packed <= PACKED_BYTES_MAX && packed + pack::FIRST_AT <= connection.packs.bytes_max;
-    let is_reply = matches!(record, Record::Reply { .. });
-    let sent = if is_packed {
-        put_into_pack(core, index, packed, parts)
-    } else {
-        // The records in open packs are older, so they go first.
-        flush_connection(core, index).and_then(|()| send_written(core, index, is_reply, parts))
-    };
-    match sent {
-        Ok(()) => {
-            if let Some(connection) = core.table.get_mut(index) {
-                connection.sent.count(bytes);
-            }
-            Ok(())
-        }
-        Err(SendRefused::WouldBlock) => Err(would_block(core, index)),
-        Err(SendRefused::NoRoute | SendRefused::NoLane) => {
-            lifecycle::transport_lost(core, index);
-            Err(SendError::RouteNotConnected(NoRoute::Lost))
-        }
-    }
-}
-
-fn would_block(core: &mut Core, index: ConnectionIx) -> SendError {
-    if let Some(connection) = core.table.get_mut(index) {
-        connection.sent.queue_full += 1;
-    }
-    SendError::WouldBlock
-}
-
-/// Adds the record whose head was just written to the connection's open pack. If the pack is full and can
-/// neither leave nor wait, the record is refused.
-#[inline]
-fn put_into_pack(
-    core: &mut Core,
-    index: ConnectionIx,
-    bytes: usize,
-    parts: &[&[u8]],
-) -> Result<(), SendRefused> {
-    if core.table.get(index).is_some_and(|connection| !connection.packs.has_room(bytes)) {
-        make_room(core, index)?;
-    }
-    let Core { table, head, packing, .. } = core;
-    let connection = table.get_mut(index).ok_or(SendRefused::NoLane)?;
-    packing.put(index, &mut connection.packs, head, parts);
+    let connection = core.table.get_mut(index).ok_or(TransportLost)?;
+    connection.queue.push(&core.head, parts, packed, &mut core.sending.buffers);
+    flush_soon(&mut core.sending, connection);
     Ok(())
 }
 
-/// Sends the full open pack, or queues it if no slot is free. Refuses if too many full packs wait already.
-fn make_room(core: &mut Core, index: ConnectionIx) -> Result<(), SendRefused> {
-    let sent = flush_connection(core, index);
-    if sent != Err(SendRefused::WouldBlock) {
-        return sent;
+/// Sends a record past the queue, if it is not packed and need not wait. Its head is written. Returns whether it
+/// has left.
+fn pass(
+    core: &mut Core,
+    index: ConnectionIx,
+    record: &Record<'_>,
+    parts: &[&[u8]],
+    packed: usize,
+) -> Result<bool, TransportLost> {
+    let connection = core.table.get(index).ok_or(TransportLost)?;
+    if connection.queue.packs(packed) {
+        return Ok(false);
     }
-    list_stuck(core, index);
-    let connection = core.table.get_mut(index).ok_or(SendRefused::NoLane)?;
-    if connection.packs.close() { Ok(()) } else { sent }
+    if let Side::Loopback = connection.side {
+        core.loopback.push(index, &core.head, parts, !record.carries_new_work());
+        return Ok(true);
+    }
+    let lane = core.table.lane(connection.lane).ok_or(TransportLost)?.id;
+    let Connection { queue, side, bound_as, .. } = core.table.get_mut(index).ok_or(TransportLost)?;
+    queue.pass(packed, || {
+        core.io.send(lane, side.address(bound_as.as_ref()), &core.head, parts).map_err(refusal)
+    })
 }
 
-/// Sends the packs of a connection, oldest first, until none is left or no slot is free.
+/// Lists a connection for the next flush of all open queues.
 #[inline]
-fn flush_connection(core: &mut Core, index: ConnectionIx) -> Result<(), SendRefused> {
-    let Core { table, io, packing, .. } = core;
-    loop {
-        let connection = table.get(index).ok_or(SendRefused::NoLane)?;
-        let Some(frame) = connection.packs.first() else { return Ok(()) };
-        let lane = table.lane(connection.lane).ok_or(SendRefused::NoLane)?;
-        let sent = io.send(lane.id, connection.address(), frame, &[]);
-        let connection = table.get_mut(index).ok_or(SendRefused::NoLane)?;
-        if sent == Err(SendRefused::WouldBlock) {
-            connection.packs.is_stuck = true;
-            return sent;
-        }
-        if connection.packs.is_stuck {
-            packing.moved_at = None;
-        }
-        connection.packs.drop_first(packing);
-        sent?;
+pub(super) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
+    if !std::mem::replace(&mut connection.listed.open, true) {
+        sending.open.push(connection.id.index());
     }
 }
 
-/// Sends every open pack. A pack without a slot waits for the next turn.
-#[inline]
-pub(crate) fn flush_packs(core: &mut Core) {
-    if !core.packing.open.is_empty() {
-        flush_open_packs(core);
-    }
-}
-
-/// Sends every open pack if the last flush was at least `share_time_max` before `now`. The engine calls this
-/// while it receives. Handlers send while a whole lane is served, and their first record must not wait until
-/// the lane is done.
-#[inline]
-pub(crate) fn flush_packs_in_time(core: &mut Core, now: RealTime) {
-    if now.since(core.packing.flushed_at) >= core.config.share_time_max {
-        flush_packs(core);
-        core.packing.flushed_at = now;
-    }
-}
-
-fn flush_open_packs(core: &mut Core) {
-    // Take the list out for the walk. Sending can end connections, but it opens no pack.
-    let mut open = std::mem::take(&mut core.packing.open);
-    for index in open.drain(..) {
-        if flush_and_check_stuck(core, index) {
-            list_stuck(core, index);
-        }
-    }
-    core.packing.open = open;
-}
-
-/// Tries once to send each pack that found no slot before. Control records must have had their try first.
-pub(crate) fn flush_stuck_packs(core: &mut Core) {
-    if core.packing.stuck.is_empty() {
-        return;
-    }
-    core.packing.moved_at.get_or_insert(core.watch.moment().now);
-    let mut stuck = std::mem::take(&mut core.packing.stuck);
-    let mut refreshed = None;
-    stuck.retain(|&index| {
-        refresh_lane(core, index, &mut refreshed);
-        let is_stuck = flush_and_check_stuck(core, index);
-        if let Some(connection) = core.table.get_mut(index) {
-            connection.packs.is_listed = is_stuck;
-        }
-        is_stuck
-    });
-    core.packing.stuck = stuck;
-}
-
-fn list_stuck(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get_mut(index) else { return };
-    if !connection.packs.is_listed {
-        connection.packs.is_listed = true;
-        core.packing.stuck.push(index);
-        core.packing.moved_at = None;
-    }
-}
-
-/// Waits until packs without a slot have left, before the sockets close. The wait is at most `ORDERLY`, the
-/// time that closed sockets give their last records.
-pub(crate) fn let_packs_leave(core: &mut Core) {
-    flush_packs(core);
-    let end = core.clock.now().plus(ORDERLY);
-    while !core.packing.stuck.is_empty() && core.clock.now() < end {
-        if core.io.wait(Some(STUCK_PAUSE)).is_err() {
-            return;
-        }
-        flush_stuck_packs(core);
-    }
-}
-
-/// Returns when to retry the packs and control records that found no slot, in clock time.
-pub(crate) fn retry_stuck_at(core: &Core) -> Option<ClockTime> {
-    let now = core.watch.moment().now;
-    let is_moving = core.packing.moved_at.is_none_or(|at| now.since(at) < LONG_PAUSE);
-    let pause = match (core.packing.stuck.is_empty(), core.control_waiting.is_empty()) {
-        (true, true) => return None,
-        (false, _) if is_moving => STUCK_PAUSE,
-        _ => LONG_PAUSE,
+/// Sends what can leave the queue of a connection. Returns the control records that have left.
+pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
+    let mut left = Controls::default();
+    let Some(connection) = core.table.get(index).filter(|connection| !connection.has_ended()) else {
+        return Ok(left);
     };
-    Some(now.plus(pause))
-}
-
-/// Sends the packs of a connection. Returns whether a pack found no slot.
-fn flush_and_check_stuck(core: &mut Core, index: ConnectionIx) -> bool {
-    if flush_connection(core, index) == Err(SendRefused::NoRoute) {
-        lifecycle::transport_lost(core, index);
+    let Some(lane) = core.table.lane(connection.lane).map(|lane| lane.id) else { return Ok(left) };
+    let deferred = deferred(core, connection);
+    let is_paused = is_paused(core, connection);
+    let Core { table, io, head, sending, budget, topologies, watch, .. } = core;
+    let Some(Connection {
+        queue, side, bound_as, control, window, ledger, topology, pair_lane, pair, ..
+    }) = table.get_mut(index)
+    else {
+        return Ok(left);
+    };
+    let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
+    let mut writer = ControlWriter {
+        topology: topologies.get_mut(*topology),
+        greeting,
+        lane: (*pair_lane, *pair),
+        control,
+        window,
+        ledger,
+        budget,
+        moment: watch.moment(),
+        is_paused,
+    };
+    let (to, was_stuck, mut has_moved) = (side.address(bound_as.as_ref()), queue.is_stuck(), false);
+    queue.flush(deferred, &mut sending.buffers, |outgoing| match outgoing {
+        Outgoing::Payload(head, parts) => {
+            io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
+        }
+        Outgoing::Control(kind) => {
+            writer.write(kind, head).ok_or(Refusal::Lost)?;
+            io.send(lane, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
+        }
+    })?;
+    if was_stuck && has_moved {
+        sending.moved_at = None;
     }
-    core.table.get(index).is_some_and(|connection| connection.packs.is_stuck)
+    note_flushed(core, index, left, is_paused, was_stuck);
+    Ok(left)
 }
 
-/// Makes libzmq process the credit that a connection's peer has returned. `send` does this only now and then;
-/// a query of the socket's events always does it. A single query covers all connections of a lane.
-fn refresh_lane(core: &mut Core, index: ConnectionIx, refreshed: &mut Option<LaneId>) {
-    let lane = core.table.get(index).and_then(|connection| core.table.lane(connection.lane));
-    if let Some(id) = lane.map(|lane| lane.id).filter(|id| *refreshed != Some(*id)) {
-        core.io.refresh(id);
-        *refreshed = Some(id);
+/// Updates the lists, the liveness check and the host after a flush.
+fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused: bool, was_stuck: bool) {
+    let Core { table, sending, liveness, clock, watch, .. } = core;
+    let Some(connection) = table.get_mut(index) else { return };
+    let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
+    if let (true, Some(key), Some(id)) =
+        (left.contains(Control::Probe), connection.check, connection.control.probe)
+    {
+        liveness.taken(key, &moment);
+        connection.round_trips.asked(id.get(), moment.now);
+        connection.ledger.probe_left(id.get(), !is_blocked && !was_stuck);
+    }
+    let has_withheld = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
+    if has_withheld && !std::mem::replace(&mut connection.listed.withheld, true) {
+        sending.withheld.push(connection.id);
+    }
+    if connection.queue.is_stuck() && !std::mem::replace(&mut connection.listed.stuck, true) {
+        sending.stuck.push(connection.id);
+        sending.moved_at = None;
+    }
+    sending.is_starved |= is_blocked;
+    connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
+    if connection.wants_room && connection.queue.is_writable() {
+        emit_writable(core, index);
     }
 }
 
-/// Sends the packs of a connection that is about to end, as far as slots are free.
+/// Notifies the host if it waits for room on this lane.
+pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
+    if core.table.get_mut(index).is_some_and(|connection| std::mem::take(&mut connection.wants_room)) {
+        let owner = core.table.get(core.table.application_lane_of(index));
+        if let Some(peer) = owner.and_then(|owner| owner.peer.clone()) {
+            core.tell(HostEvent::PeerWritable(peer));
+        }
+    }
+}
+
+/// Returns whether the host's pause applies to this lane.
+#[inline]
+pub(super) fn is_paused(core: &Core, connection: &Connection) -> bool {
+    core.pressure == Pressure::Paused && connection.pair_lane == PairLane::Application
+}
+
+/// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
+/// closing allowance go. Drops the rest.
 pub(super) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
-    let _ = flush_connection(core, index);
-}
-
-/// Returns the lane that carries replies to the peer of an application lane.
-fn reply_lane(core: &Core, index: ConnectionIx) -> ConnectionIx {
-    core.table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
-}
-
-fn check_parts(parts: &[&[u8]], least: usize) -> Result<(), SendError> {
-    match parts.len() {
-        count if count < least => Err(SendError::NoParts),
-        0..=PARTS_MAX => Ok(()),
-        parts => Err(SendError::TooManyParts { parts }),
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let Connection { queue, ledger, .. } = connection;
+    if queue.has_payload() {
+        queue.hurry();
+    }
+    if ledger.owes_confirmation {
+        queue.controls.insert(Control::Grant);
+    }
+    if queue.has_payload() || ledger.owes_confirmation {
+        let _ = flush(core, index);
+    }
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.queue.drop_payload();
     }
 }
 
-// ---- Rejects ----
+/// Returns the control records that the phase of a connection does not allow yet (WIRE.md).
+fn deferred(core: &Core, connection: &Connection) -> Controls {
+    let mut deferred = Controls::default();
+    if connection.queue.controls.is_empty() {
+        return deferred;
+    }
+    if !may_update(core, connection) {
+        deferred.insert(Control::Update);
+    }
+    if !connection.has_opened && connection.phase() != Phase::CompletionAdmitted {
+        deferred.insert(Control::Grant);
+        deferred.insert(Control::LastCall);
+    }
+    deferred
+}
+
+/// Returns whether an update may be sent on this lane (WIRE.md). In a RouteMesh, updates use the completion
+/// lane. Before that lane is admitted, the application lane may only announce an orderly close.
+fn may_update(core: &Core, connection: &Connection) -> bool {
+    let is_mesh = core.topologies.get(connection.topology).is_mesh();
+    let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
+    // The peer drops every record behind the update that says `stopped`.
+    if has_stopped && connection.parting.is_some_and(|parting| !parting.says_stopped) {
+        return false;
+    }
+    match (connection.pair_lane, is_mesh) {
+        (PairLane::Completion, _) => connection.phase() == Phase::CompletionAdmitted,
+        (PairLane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
+        // Before its first probe, a dialler may only announce that it stops.
+        (PairLane::Application, false) => {
+            let is_open = connection.is_ready() || connection.route().is_some();
+            connection.stands() && (is_open || has_stopped)
+        }
+    }
+}
+
+/// All that the control records of one lane are made of.
+struct ControlWriter<'a> {
+    topology: &'a mut Topology,
+    greeting: Announce,
+    lane: (PairLane, Pair),
+    control: &'a PendingControl,
+    window: &'a mut Window,
+    ledger: &'a mut Ledger,
+    budget: &'a mut Budget,
+    moment: Moment,
+    is_paused: bool,
+}
+
+impl ControlWriter<'_> {
+    fn write(&mut self, kind: Control, out: &mut Vec<u8>) -> Option<()> {
+        let (body, (lane, pair)) = (self.topology.body.as_mut()?, self.lane);
+        out.clear();
+        match kind {
+            Control::Greeting => {
+                let limit = if self.is_paused { 0 } else { WINDOW_MIN };
+                *self.window = Window::new(limit, self.moment.now);
+                body.set_extension(CREDIT_EXTENSION, &Terms::own(limit, self.topology.bytes_max).to_bytes());
+                body.emit(self.greeting, lane, pair, out);
+            }
+            Control::Update => body.emit(Announce::Update, lane, pair, out),
+            Control::Ack => Record::LivenessAck(self.control.ack?).emit(out),
+            Control::Probe => Record::LivenessProbe(self.control.probe?).emit(out),
+            Control::Grant => {
+                let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
+                let Ledger { handled, discarded, .. } = *self.ledger;
+                self.ledger.owes_confirmation = false;
+                Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
+            }
+            Control::LastCall => {
+                Record::LastCall { revision: self.control.noticed, records: self.ledger.accepted }.emit(out);
+            }
+            Control::Closing => Record::Closing.emit(out),
+        }
+        Some(())
+    }
+}
+
+/// Sends a record that does not wait for a slot: a reject, or an extra probe. What can leave the queue goes
+/// first, unless the queue is stuck.
+pub(super) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
+    if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_stuck()) {
+        let _ = flush(core, index);
+    }
+    write_head(core, record);
+    let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
+    let lane = core.table.lane(connection.lane).ok_or(SendRefused::NoLane)?;
+    core.io.send(lane.id, connection.address(), &core.head, &[])
+}
 
 /// Sends a reject. Without a free slot the reject fails.
 pub(super) fn send_reject(
@@ -392,7 +273,7 @@ pub(super) fn send_reject(
     index: ConnectionIx,
     reason: RejectReason,
 ) -> Result<(), SendRefused> {
-    send(core, index, &Record::Reject(reason))
+    send_now(core, index, &Record::Reject(reason))
 }
 
 /// Sends a reject to a route that has no place in the table.
@@ -401,8 +282,6 @@ pub(super) fn send_reject_to_route(core: &mut Core, lane: LaneIx, route: &[u8], 
     write_head(core, &Record::Reject(reason));
     let _ = core.io.send(id, Some(route), &core.head, &[]);
 }
-
-// ---- Published records ----
 
 /// Sends one record of a publisher to all its subscribers. With `refresh`, libzmq first processes the credit
 /// that subscribers have returned.
@@ -420,8 +299,6 @@ pub(super) fn send_published(
     core.io.send(id, None, topic, parts)
 }
 
-// ---- The transport ----
-
 /// Writes the head of a record into `core.head`, the buffer that every send uses. No other file touches that
 /// buffer.
 #[inline]
@@ -430,58 +307,9 @@ fn write_head(core: &mut Core, record: &Record<'_>) {
     record.emit(&mut core.head);
 }
 
-/// Sends a control record or a reject on a connection. Open packs go first. If a pack already waits for a slot,
-/// this record goes before it, because control records get the next free slot.
-fn send(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
-    close_packs(core, index);
-    write_head(core, record);
-    send_written(core, index, false, &[])
-}
-
-/// Sends the packs of a connection, unless one of them waits for a slot already.
-fn close_packs(core: &mut Core, index: ConnectionIx) {
-    if core.table.get(index).is_some_and(|connection| !connection.packs.is_stuck) {
-        let _ = flush_connection(core, index);
+fn refusal(refused: SendRefused) -> Refusal {
+    match refused {
+        SendRefused::WouldBlock => Refusal::NoSlot,
+        SendRefused::NoRoute | SendRefused::NoLane => Refusal::Lost,
     }
-}
-
-fn send_admission(core: &mut Core, index: ConnectionIx, announce: Announce) -> Result<(), SendRefused> {
-    let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
-    if has_stopped(core, connection) {
-        // The peer drops every record behind this update, so the packs go first, even if one waits for a slot.
-        flush_connection(core, index)?;
-    } else {
-        close_packs(core, index);
-    }
-    let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
-    let body = core.topologies.get(connection.topology).body.as_ref().ok_or(SendRefused::NoLane)?;
-    core.head.clear();
-    body.emit(announce, connection.pair_lane, connection.pair, &mut core.head);
-    send_written(core, index, false, &[])
-}
-
-/// Returns whether this end of a connection has stopped. A topology that is unregistered stops, and its host
-/// goes on.
-fn has_stopped(core: &Core, connection: &Connection) -> bool {
-    let body = core.topologies.get(connection.topology).body.as_ref();
-    body.is_some_and(|body| body.state() == HostState::Stopped)
-}
-
-/// Sends the head that was just written, followed by these parts. A mesh node's record to itself goes to the
-/// loopback queue.
-#[inline]
-fn send_written(
-    core: &mut Core,
-    index: ConnectionIx,
-    is_reply: bool,
-    parts: &[&[u8]],
-) -> Result<(), SendRefused> {
-    let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
-    if let Side::Loopback = connection.side {
-        let most = LOOPBACK_FRAMES * usize::from(core.config.queue_frames_max);
-        let has_room = core.loopback.push(index, &core.head, parts, is_reply, most);
-        return if has_room { Ok(()) } else { Err(SendRefused::WouldBlock) };
-    }
-    let lane = core.table.lane(connection.lane).ok_or(SendRefused::NoLane)?;
-    core.io.send(lane.id, connection.address(), &core.head, parts)
 }

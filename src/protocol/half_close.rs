@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::lifecycle::STANDING_LANE_PATIENCE;
 use super::{egress, lifecycle};
 use crate::clock::{ClockTime, RealTime};
-use crate::io::SendRefused;
-use crate::rotation::Looked;
+use crate::io::{Inbound, SendRefused};
+use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
@@ -42,6 +42,8 @@ const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
 /// control record of this connection restarts that wait, unless a new run of the peer waits for the
 /// connection to end. Once the connection has ended, the peer can connect again, even if the host is still
 /// paused.
+///
+/// The held records of a peer with credit are always delivered, however long that takes.
 pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
     if core.half_closed.is_empty() {
         return;
@@ -51,6 +53,9 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
     half_closed.retain(|&index| {
         let Some(connection) = core.table.get_mut(index) else { return false };
         let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
+        if keeps_records(&core.rotation, connection) {
+            return true;
+        }
         let Some(half_closed) = connection.half_closed_mut() else { return false };
         let HalfClosed { reason, until, .. } = *half_closed;
         if core.rotation.is_held_back(account) {
@@ -79,6 +84,12 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
         false
     });
     core.half_closed.append(&mut half_closed);
+}
+
+/// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more
+/// credit, so their number is bounded.
+fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
+    connection.has_credit() && connection.may_deliver() && rotation.has_held(connection.account)
 }
 
 /// Marks this connection as over. If its partner on the other lane of the pair is half-closed and not over
@@ -136,7 +147,10 @@ pub(crate) fn held_back_ends_at(core: &Core) -> Option<ClockTime> {
     let until = |half_closed: HalfClosed| {
         half_closed.held_back_until.unwrap_or(moment.watched.plus(STANDING_LANE_PATIENCE))
     };
-    half_closed(core, true).map(|(_, half_closed)| moment.watches(until(half_closed))).min()
+    half_closed(core, true)
+        .filter(|(connection, _)| !keeps_records(&core.rotation, connection))
+        .map(|(_, half_closed)| moment.watches(until(half_closed)))
+        .min()
 }
 
 /// Returns the half-closed connections whose records the host's pause holds back. If `is_held_back` is false,

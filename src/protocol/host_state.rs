@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use super::{egress, lifecycle, mesh, teardown};
+use super::{flushing, lifecycle, mesh, notice, parting, teardown};
 use crate::clock::ClockTime;
 use crate::error::StateError;
+use crate::flow::Control;
+use crate::io::ORDERLY;
 use crate::logs::{About, Level};
 use crate::state::connection::Connection;
 use crate::state::events::{HostEvent, Unanswered, Unfinished};
-use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
 use crate::state::intents::IntentPhase;
 use crate::state::peer::LostReason;
 use crate::state::phase::Phase;
+use crate::state::sending::Sending;
 use crate::state::topologies::{Topology, TopologyEnd};
 use crate::state::{Core, Handlers, Leaving};
-use crate::wire::HostState;
+use crate::wire::{HostState, PairLane};
 
 /// A leaving host stops when its accepted work is finished and no new work has arrived for this time. Peers
 /// may have sent requests before they knew that the host leaves. These callers then get a refusal, and not a
@@ -38,84 +41,116 @@ pub(crate) fn abandon(core: &mut Core) {
         core.table.remove(index);
     }
     while core.requests.next().is_some() {}
+    core.parting.clear();
     core.events.clear();
-    stop(core);
+    stop(core, ClockTime::START);
+    finish_stops(core);
     core.events.clear();
 }
 
-/// Stops the engine in order: notifies the peers, ends requests and connections, and closes all lanes. Closed
-/// sockets linger for the records that were sent last.
-pub(crate) fn stop(core: &mut Core) {
-    if core.host_state == HostState::Stopped {
-        return;
-    }
-    egress::flush_packs(core);
-    set_state(core, HostState::Stopped);
-    // If an older control record still waits for a slot, its peer has not been notified yet.
-    egress::flush_control(core);
-    core.packing.clear();
-    core.loopback.clear();
-    core.control_waiting.clear();
-    core.half_closed.clear();
-    core.verdicts_left = false;
-    core.handlers = Handlers::Prepared;
-    let unfinished = core.unfinished();
-    while let Some((request, owner)) = core.requests.next() {
-        core.end_unanswered(request, owner, Unanswered::Shutdown);
-    }
-    let all: Vec<ConnectionIx> = core.table.iter().map(|(index, _)| index).collect();
-    for index in all {
-        lifecycle::end_locally(core, index, LostReason::Stopped);
-    }
-    while !core.closing.is_empty() {
-        teardown::sweep(core);
-    }
-    // Clear the timers only now, because the sweep adds reminders and retries.
-    core.timers.clear();
-    core.file_descriptors.stop();
-    for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired) {
-        intent.phase = IntentPhase::Off;
-    }
-    let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
-    for index in all {
-        close_listening(core, index);
-    }
-    core.leaving = None;
-    core.tell(HostEvent::Stopped(unfinished));
-}
-
-/// Closes the lanes on which a topology listens or publishes, and removes their accepted connections.
-fn close_listening(core: &mut Core, topology: TopologyIx) {
-    let linger = core.orderly_linger();
-    for lane in core.topologies.get(topology).end.listening().into_iter().flatten() {
-        let accepted: Vec<ConnectionIx> = core.table.accepted_on(lane).collect();
-        for index in accepted {
-            teardown::keep_counts(core, index);
+/// Begins to stop the engine in order: ends the requests, and closes each connection when its peer has taken
+/// everything, or at `until`. [`finish_stops`] does the rest. A second call can only shorten the time.
+pub(crate) fn stop(core: &mut Core, until: ClockTime) {
+    if core.host_state != HostState::Stopped {
+        flushing::flush_open(core);
+        flushing::flush_stuck(core);
+        core.host_state = HostState::Stopped;
+        core.loopback.clear();
+        core.handlers = Handlers::Prepared;
+        core.undone = Some(core.unfinished());
+        while let Some((request, owner)) = core.requests.next() {
+            core.end_unanswered(request, owner, Unanswered::Shutdown);
         }
-        let Some((id, key)) = core.table.close_listener(lane) else { continue };
-        core.io.close(id, linger);
-        core.rotation.remove_lane(key);
+        for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired)
+        {
+            intent.phase = IntentPhase::Off;
+        }
+        let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
+        for index in all {
+            mark_stopped(core, index);
+        }
     }
-    if let TopologyEnd::Publisher { check, .. } = core.topologies.get(topology).end {
+    part(core, |_| true, LostReason::Stopped, until);
+}
+
+/// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
+fn mark_stopped(core: &mut Core, index: TopologyIx) {
+    let topology = core.topologies.get_mut(index);
+    if let Some(body) = &mut topology.body {
+        body.set_state(HostState::Stopped);
+    }
+    if let TopologyEnd::Publisher { check, .. } = topology.end {
         core.liveness.end(check);
     }
+    core.stopping.push((index, topology.end.listening()));
+    core.sending.full_channels.retain(|(of, _)| *of != index);
+}
+
+/// Ends the requests of the chosen connections, and begins to close them.
+fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostReason, until: ClockTime) {
+    let chosen = core
+        .table
+        .iter()
+        .filter(|(index, each)| is_chosen(each) && core.table.application_lane_of(*index) == *index);
+    for index in chosen.map(|(index, _)| index).collect::<Vec<_>>() {
+        teardown::end_requests(core, index);
+        core.loopback.forget(index);
+        for lane in core.table.pair(index) {
+            if let Some(connection) = core.table.get_mut(lane) {
+                connection.wants_room = false;
+            }
+        }
+        parting::begin(core, index, reason, until);
+    }
+}
+
+/// Closes the lanes of each stopped topology whose last connection has ended. Returns whether this has completed
+/// the stop of the engine.
+pub(crate) fn finish_stops(core: &mut Core) -> bool {
+    let is_parting = |core: &Core, topology| {
+        core.parting.iter().filter_map(|&id| core.table.find(id)).any(|each| each.topology == topology)
+    };
+    while let Some(at) = core.stopping.iter().position(|&(topology, _)| !is_parting(core, topology)) {
+        let (_, lanes) = core.stopping.remove(at);
+        while !core.closing.is_empty() {
+            teardown::sweep(core);
+        }
+        for lane in lanes.into_iter().flatten() {
+            close_listening(core, lane);
+        }
+    }
+    let Some(unfinished) = core.undone.take_if(|_| core.stopping.is_empty()) else { return false };
+    // Clear the timers only now, because the sweep adds reminders and retries.
+    core.timers.clear();
+    core.sending = Sending::default();
+    core.half_closed.clear();
+    core.parting.clear();
+    core.verdicts_left = false;
+    core.file_descriptors.stop();
+    core.leaving = None;
+    core.tell(HostEvent::Stopped(unfinished));
+    true
+}
+
+/// Closes a lane that listens or publishes, and removes its accepted connections.
+fn close_listening(core: &mut Core, lane: LaneIx) {
+    let accepted: Vec<ConnectionIx> = core.table.accepted_on(lane).collect();
+    for index in accepted {
+        teardown::keep_counts(core, index);
+    }
+    let Some((id, key)) = core.table.close_listener(lane) else { return };
+    core.io.close(id, core.orderly_linger());
+    core.rotation.remove_lane(key);
 }
 
 /// Unregisters one topology: notifies its peers, ends its requests and connections, closes its lanes, and
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
-    let body = core.topologies.get_mut(topology).body.as_mut();
-    if body.is_some_and(|body| body.set_state(HostState::Stopped)) {
-        announce(core, topology);
-        egress::flush_control(core);
-    }
-    let of_topology = |connection: &Connection| connection.topology == topology;
-    let all: Vec<ConnectionIx> =
-        core.table.iter().filter(|(_, each)| of_topology(each)).map(|(index, _)| index).collect();
-    for index in all {
-        lifecycle::end_locally(core, index, LostReason::Unregistered);
-        core.loopback.forget(index);
-    }
+    flushing::flush_stuck(core);
+    mark_stopped(core, topology);
+    let until =
+        core.clock_now().plus(ORDERLY).max(core.leaving.map_or(ClockTime::START, |leaving| leaving.until));
+    part(core, |connection| connection.topology == topology, LostReason::Unregistered, until);
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.topology == topology) {
         (intent.phase, intent.waiting_hello) = (IntentPhase::Retired, None);
     }
@@ -124,7 +159,7 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     while !core.closing.is_empty() {
         teardown::sweep(core);
     }
-    close_listening(core, topology);
+    finish_stops(core);
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, format_args!("{name}: {} unregistered", end.name()));
@@ -146,6 +181,11 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     }
     if before != state {
         set_state(core, state);
+        if !state.is_leaving() {
+            notice::withdraw_all(core);
+        } else if before.takes_work() {
+            give_notice(core);
+        }
         core.log(About::Host, Level::Info, format_args!("state: {state}, was {before}"));
     }
     core.leaving = until.map(|until| Leaving { until, quiet_since: now });
@@ -155,6 +195,20 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         (_, handlers) => handlers,
     };
     Ok(())
+}
+
+/// Begins to wait for the calls that peers have made before they learn that this host leaves.
+fn give_notice(core: &mut Core) {
+    let callers = core.table.iter().filter_map(|(index, connection)| {
+        let topology = core.topologies.get(connection.topology);
+        let can_call = connection.pair_lane == PairLane::Application
+            && connection.may_bring_work()
+            && (topology.is_mesh() || connection.route().is_some());
+        can_call.then_some((index, topology.body.as_ref()?.revision().get()))
+    });
+    for (index, revision) in callers.collect::<Vec<_>>() {
+        notice::give(core, index, revision);
+    }
 }
 
 /// Makes the connections ready that waited until this host had prepared its handlers. Only a turn may do
@@ -180,20 +234,23 @@ pub(crate) fn open_prepared(core: &mut Core) {
 /// Stops a leaving host if its accepted work is finished and no new work arrives, or if its deadline has
 /// passed. Returns whether the host has stopped.
 pub(crate) fn stop_if_done(core: &mut Core) -> bool {
-    let is_done = leaves_at(core).is_some_and(|at| at <= core.watch.moment().now);
-    if is_done {
-        stop(core);
+    let now = core.watch.moment().now;
+    if let Some(Leaving { until, .. }) = core.leaving.filter(|_| leaves_at(core).is_some_and(|at| at <= now))
+    {
+        stop(core, until);
+        parting::advance(core, now);
     }
-    is_done
+    finish_stops(core)
 }
 
 /// Returns when a leaving host stops, as things stand now.
 pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
-    let Leaving { until, quiet_since } = core.leaving?;
+    let Leaving { until, quiet_since } = core.leaving.filter(|_| core.host_state != HostState::Stopped)?;
+    let mut noticed = core.noticed.iter().filter_map(|&id| core.table.find(id));
     let is_finished = core.unfinished() == Unfinished::default()
-        && core.packing.is_empty()
-        && core.control_waiting.is_empty()
-        && !core.has_pending_work();
+        && core.events.is_empty()
+        && !core.loopback.has_work(core.pressure)
+        && !noticed.any(|connection| notice::is_awaited(core, connection));
     Some(if is_finished { until.min(quiet_since.plus(LEAVING_QUIET)) } else { until })
 }
 
@@ -226,6 +283,6 @@ pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
         .map(|(index, _)| index)
         .collect();
     for index in standing {
-        egress::queue_update(core, index);
+        lifecycle::send_control(core, index, Control::Update);
     }
 }

@@ -8,7 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::egress;
+use super::{credit, egress};
+use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
 use crate::logs::{About, Level};
@@ -20,13 +21,50 @@ use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
 use crate::state::phase::{End, HalfClosed, Phase};
 use crate::state::{Core, Handlers};
 use crate::wire::pack;
-use crate::wire::{Admission, HostState, KeptAdmission, PairLane, RejectReason};
+use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
 
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
 /// It equals the peer deadline.
 pub(super) const STANDING_LANE_PATIENCE: Duration = PEER_DEADLINE;
 /// The least clock time between two rejects to the same connection.
 pub(crate) const REJECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Flushes the queue of a connection, and changes its phase if the greeting has left or the transport is gone.
+pub(crate) fn flush(core: &mut Core, index: ConnectionIx) {
+    match egress::flush(core, index) {
+        Ok(left) if left.contains(Control::Greeting) => greeting_sent(core, index),
+        Ok(_) => {}
+        Err(TransportLost) => transport_lost(core, index),
+    }
+}
+
+/// Sends a control record, now or as soon as a slot and the connection's phase allow.
+pub(super) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) {
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.queue.controls.insert(kind);
+        flush(core, index);
+    }
+}
+
+/// Sends a probe that is due, now or in the next free slot.
+pub(crate) fn send_probe(core: &mut Core, index: ConnectionIx, id: u64) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(key) = connection.check else { return };
+    connection.control.probe = ProbeId::new(id);
+    send_control(core, index, Control::Probe);
+    if core.table.get(index).is_some_and(|each| each.queue.controls.contains(Control::Probe)) {
+        core.liveness.refused(key);
+    }
+}
+
+/// Sends a probe outside the regular interval. Without a free slot the probe is dropped.
+pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
+    let (Some(probe), Some(connection)) = (ProbeId::new(id), core.table.get_mut(index)) else { return };
+    connection.ledger.probe_left(id, false);
+    if egress::send_now(core, index, &Record::LivenessProbe(probe)) == Err(SendRefused::NoRoute) {
+        transport_lost(core, index);
+    }
+}
 
 /// Sends our hello after the transport of a dialled connection is up.
 pub(crate) fn connected(core: &mut Core, index: ConnectionIx) {
@@ -37,7 +75,7 @@ pub(crate) fn connected(core: &mut Core, index: ConnectionIx) {
     connection.enter(Phase::HelloSent);
     // Fanout has no handshake, so a publisher gets no hello.
     if core.topologies.get(connection.topology).body.is_some() {
-        egress::queue_greeting(core, index);
+        send_control(core, index, Control::Greeting);
     }
 }
 
@@ -51,7 +89,15 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     };
     let topology = core.topologies.get(connection.topology).name.clone();
     let (generation, key) = (admission.generation(), connection.key);
-    let peer = Arc::new(Peer { connection: connection.id, topology, rid, generation, endpoint, key });
+    let peer = Arc::new(Peer {
+        connection: connection.id,
+        topology,
+        rid,
+        generation,
+        endpoint,
+        key,
+        delivery: None,
+    });
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.peer = Some(peer);
     // The dialler chooses the number that links the two lanes of a pair, and sends it in its hello. So only
@@ -61,12 +107,13 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     }
     connection.peer_bytes_max = admission.max_message();
     remember(connection, admission);
+    credit::agree(core, index, admission);
 }
 
 /// Stores the size of the largest pack that the peer accepts on a lane. A pack is one frame with several
 /// records.
 pub(crate) fn note_packs(connection: &mut Connection, admission: &Admission<'_>) {
-    connection.packs.bytes_max = pack::announced(admission.extensions()).unwrap_or_default() as usize;
+    connection.queue.allow_packs(pack::announced(admission.extensions()).unwrap_or_default());
 }
 
 /// Stores the peer's newest admission.
@@ -85,7 +132,7 @@ pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
 }
 
 /// Moves an accepted connection to its next phase after our admit was sent.
-pub(crate) fn greeting_sent(core: &mut Core, index: ConnectionIx) {
+fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     let Side::Accepted { fd, .. } = connection.side else { return };
@@ -224,8 +271,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     }
     core.tell(HostEvent::Ready(peer));
     tell_state(core, index, HostState::Serving);
-    egress::send_probe(core, index, id);
-    egress::flush_waiting_update(core, index);
+    send_probe(core, index, id);
 }
 
 /// Notifies this host if the state of a ready peer is no longer `before`.
@@ -267,8 +313,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
     // libzmq holds at most `queue_frames_max` frames of a connection. The rest is a margin.
     let frames_left = 2 * u32::from(core.config.queue_frames_max);
-    let partner = core.table.get(index).and_then(|connection| connection.partner);
-    for each in [Some(index), partner].into_iter().flatten() {
+    for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
         if let Phase::HalfClosed(half_closed) = connection.phase() {
             // The connection is half-closed already. Only the reason changes, to a more precise one.
@@ -285,6 +330,13 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
 pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let head = core.table.application_lane_of(index);
     let partner = core.table.get(head).and_then(|connection| connection.partner);
+    // The close of a peer is the end that a parting connection waits for.
+    let end = match (end, core.table.get(head).and_then(|connection| connection.parting)) {
+        (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(parting)) => {
+            End::Lost(parting.reason)
+        }
+        _ => end,
+    };
     let is_requested = matches!(end, End::Lost(LostReason::Closed | LostReason::Retired));
     let linger = if is_requested { Linger::Orderly } else { Linger::None };
     withdraw(core, head);
@@ -401,8 +453,7 @@ fn withdraw(core: &mut Core, index: ConnectionIx) {
 /// Closes a connection at the host's request.
 pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
     // Send the waiting records before the reject, because the peer drops every record that comes after it.
-    let partner = core.table.get(index).and_then(|connection| connection.partner);
-    for each in [Some(index), partner].into_iter().flatten() {
+    for each in core.table.pair(index) {
         egress::flush_before_end(core, each);
     }
     reject(core, index, RejectReason::NotAdmitted);

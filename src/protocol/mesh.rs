@@ -6,9 +6,10 @@
 //! hello. Otherwise it keeps the pair that it dialled. The node with the smaller RID keeps its dial and waits
 //! for that decision.
 
-use super::{authentication, dialling, egress, lifecycle, replacement};
+use super::{authentication, credit, dialling, lifecycle, replacement};
 use crate::config::SERVES_MAX;
 use crate::endpoint::Endpoint;
+use crate::flow::Control;
 use crate::name::{ChannelName, Rid};
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
@@ -33,7 +34,7 @@ pub(crate) fn judge_hello(
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
     let topology = core.topologies.get(connection.topology);
     judge_node(core, connection, hello, PairLane::Application, Sender::Dialler)?;
-    if !core.host_state.admits() {
+    if !core.state_in(connection.topology).admits() {
         return Err(RejectReason::RuntimeNotServing);
     }
     if needs_no_connection(topology, hello) {
@@ -67,6 +68,9 @@ fn judge_node(
         return Err(RejectReason::ResourceLimit);
     }
     authentication::judge_key(core, connection, admission)?;
+    if sender == Sender::Dialler {
+        credit::judge_hello(own, admission)?;
+    }
     judge_described(core, connection, admission)?;
     judge_dialled_rid(core, connection, admission)
 }
@@ -139,9 +143,10 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
                 connection.pair = hello.pair();
                 lifecycle::note_packs(connection, hello);
             }
+            credit::agree(core, index, hello);
             core.table.link_pair(application, index);
             remember_newer(core, application, hello);
-            egress::queue_greeting(core, index);
+            lifecycle::send_control(core, index, Control::Greeting);
         }
         Err(reason) => lifecycle::refuse_and_track(core, index, reason),
     }
@@ -266,6 +271,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     }
     let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid.clone()));
     remember_newer(core, application, admit);
+    credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {
         lifecycle::note_packs(connection, admit);
         lifecycle::admit_completion(connection);
@@ -282,7 +288,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     if lifecycle::opened(core, application) {
         became_ready(core, application);
     }
-    egress::flush_waiting_update(core, index);
+    lifecycle::flush(core, index);
 }
 
 /// Makes the peer of a ready pair a target of calls, and ends other dials to the same peer.

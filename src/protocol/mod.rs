@@ -1,12 +1,17 @@
 //! The transport protocol. Each file handles one step, from the first dial to the end of a connection.
 //!
-//! `tests/house.rs` keeps the files in an order: a file imports only from files before it. Only `lifecycle`
-//! and `egress` call each other. A change of phase can queue a record, and a send can find that the transport
-//! is gone.
+//! `tests/house.rs` keeps the files in an order: a file imports only from files before it.
 
 pub(crate) mod authentication;
+pub(crate) mod calls;
 pub(crate) mod client_server;
+pub(crate) mod credit;
 pub(crate) mod dialling;
+pub(crate) mod flushing;
+pub(crate) mod intake;
+pub(crate) mod notice;
+pub(crate) mod parting;
+
 pub(crate) mod egress;
 pub(crate) mod fanout;
 pub(crate) mod half_close;

@@ -2,17 +2,20 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
-use super::{client_server, egress, lifecycle, mesh, replacement};
+use super::{calls, client_server, credit, lifecycle, mesh, notice, replacement};
+use crate::flow::{Assembly, Control};
 use crate::io::Received;
 use crate::logs::{About, Level};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::Core;
 use crate::state::connection::{Connection, PeerHandlers, Side};
-use crate::state::ids::ConnectionIx;
+use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::phase::Phase;
 use crate::state::totals::{DECLINED, REPLIED};
+use crate::wire::credit::{cost, is_charged};
+use crate::wire::pack;
 use crate::wire::{
     Admission, AdmissionChange, Allowed, Correlation, DeclineReason, HostState, Name, Outcome, PairLane,
     Record, RejectReason, Sender, TopologyKind,
@@ -29,6 +32,8 @@ pub(crate) enum Step<'a> {
     Request(Option<Name<'a>>, ReplyToken),
     /// Pass the parts to the host as the answer to its request.
     Answer(RequestId, Outcome),
+    /// The last piece of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
+    Assembled,
 }
 
 /// A protocol error: the record is not allowed in this phase, from this side, or with this content.
@@ -42,27 +47,27 @@ pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received
     let now = core.watch.moment().now;
     let Some(connection) = core.table.get_mut(index) else { return Step::Done };
     connection.note_record(now);
+    if connection.has_credit() && is_charged(received.head) {
+        credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
+    }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
     // While the connection is ready and the host takes work, a repeated head always has the same meaning. So
     // do not parse it again.
     let is_usual =
-        core.host_state.takes_work() && connection.is_ready() && connection.is_usual_head(received.head);
+        core.host_state.takes_work() && connection.is_in_use() && connection.is_usual_head(received.head);
     if is_usual && !received.parts.is_empty() && !received.exceeds(bytes_max) {
+        connection.ledger.taken += 1;
+        credit::count_message(&mut core.sending, connection, true, now);
         return Step::Message(Record::channel_of(received.head));
     }
-    understand(core, index, received, bytes_max)
+    dispatch(core, index, received)
 }
 
 /// Parses a record and handles it as the connection's phase demands.
-fn understand<'a>(
-    core: &mut Core,
-    index: ConnectionIx,
-    received: &Received<'a>,
-    bytes_max: usize,
-) -> Step<'a> {
-    let Some(phase) = core.table.get(index).map(Connection::phase) else {
-        return Step::Done;
-    };
+pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
+    let Some(connection) = core.table.get(index) else { return Step::Done };
+    let (phase, bytes_max) =
+        (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Fenced | Phase::Closing(_) = phase {
         core.counters.unadmitted += 1;
@@ -81,6 +86,9 @@ fn understand<'a>(
     };
     let taken = match phase {
         _ if received.exceeds(bytes_max) => Err(Violation),
+        _ if matches!(record, Record::Piece) => {
+            piece(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
+        }
         Phase::Ready | Phase::HalfClosed(_) | Phase::CompletionAdmitted => established(core, index, record),
         Phase::Admitted | Phase::AwaitingCompletion => opening(core, index, record),
         Phase::AwaitingHello => newcomer(core, index, record),
@@ -89,8 +97,12 @@ fn understand<'a>(
         // held, its connection must send nothing else.
         Phase::Dialling | Phase::AwaitingReplacement | Phase::Fenced | Phase::Closing(_) => Err(Violation),
     };
-    if let (Ok(Step::Message(_)), Some(connection)) = (&taken, core.table.get_mut(index)) {
-        connection.keep_head(received.head);
+    if let (Ok(step), true, Some(connection)) = (&taken, record.is_message(), core.table.get_mut(index)) {
+        let is_handled = matches!(step, Step::Message(_));
+        credit::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
+        if is_handled {
+            connection.keep_head(received.head);
+        }
     }
     taken.unwrap_or_else(|Violation| {
         // A reject is never answered (WIRE.md).
@@ -100,91 +112,153 @@ fn understand<'a>(
     })
 }
 
+/// Returns whether this record may arrive on a connection in use, or on a half-closed one.
+fn is_allowed(core: &Core, connection: &Connection, record: &Record<'_>) -> bool {
+    let has_place = matches!(connection.side, Side::Loopback)
+        || match record.allowed(topology(core, connection), connection.pair_lane, sender(connection)) {
+            Allowed::Yes => true,
+            // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
+            // record was read.
+            Allowed::BeforeCompletion => matches!(connection.phase(), Phase::HalfClosed(_)),
+            Allowed::No => false,
+        };
+    // Refuse application records until the opening probe has arrived, even if the transport has already ended.
+    let is_open = connection.has_opened || connection.pair_lane == PairLane::Completion;
+    has_place
+        && (!record.carries_payload() || is_open && connection.assembly.is_none())
+        && (!record.needs_credit() || connection.has_credit())
+}
+
 /// Handles a record on a connection in use, or on a half-closed one.
 fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
-    let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
-    let is_allowed = match connection.side {
-        Side::Loopback => true,
-        Side::Dialled { .. } | Side::Accepted { .. } => {
-            let topology = topology(core, connection);
-            match record.allowed(topology, connection.pair_lane, sender(connection)) {
-                Allowed::Yes => true,
-                // The peer sent the record while the pair was opening. The monitor reported the disconnect
-                // before the record was read.
-                Allowed::BeforeCompletion => matches!(connection.phase(), Phase::HalfClosed(_)),
-                Allowed::No => false,
-            }
-        }
-    };
-    // Refuse application records until the opening probe has arrived, even if the transport has already
-    // ended.
-    let is_open = connection.has_opened || connection.pair_lane == PairLane::Completion;
-    if !is_allowed || (record.carries_payload() && !is_open) {
+    if core.table.get(index).is_some_and(|connection| !is_allowed(core, connection, record)) {
         return Err(Violation);
     }
-    let number = connection.topology;
-    let topology = core.topologies.get(number);
-    // A pair's requests belong to its application lane, whichever lane brought this record.
-    let owner = core.table.application_lane_of(index);
-    if record.carries_new_work() && !core.host_state.takes_work() {
-        refuse_work(core, owner, record);
-        return Ok(Step::Done);
-    }
+    let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
     match *record {
-        Record::NodeSend => return Ok(Step::Message(None)),
-        Record::ChannelSend { channel: wanted } => {
-            if topology.serves(wanted) {
-                return Ok(Step::Message(Some(wanted)));
-            }
-            core.counters.misdirected += 1;
-        }
-        Record::NodeRequest { correlation } => return Ok(request(core, owner, correlation, None)),
-        Record::ChannelRequest { correlation, channel: wanted } => {
-            if topology.serves(wanted) {
-                return Ok(request(core, owner, correlation, Some(wanted)));
-            }
-            egress::decline(core, owner, correlation, DeclineReason::NotFound);
-        }
-        Record::Reply { correlation, outcome } => {
-            match core.requests.complete(correlation.get(), owner.number()) {
-                Some(request) => {
-                    let end = if outcome == Outcome::Reply { REPLIED } else { DECLINED };
-                    core.topologies.get_mut(number).totals.completed.count(end);
-                    return Ok(Step::Answer(request, outcome));
-                }
-                None => core.counters.late_replies += 1,
-            }
-        }
         Record::LivenessProbe(id) => {
-            egress::queue_ack(core, index, id);
             // A half-closed connection stays half-closed. The probe does not make it ready.
-            if let Some(connection) = core.table.get_mut(index) {
-                connection.has_opened = true;
+            (connection.has_opened, connection.control.ack) = (true, Some(id));
+            if connection.window.has_news() {
+                connection.queue.controls.insert(Control::Grant);
             }
+            lifecycle::send_control(core, index, Control::Ack);
         }
         Record::LivenessAck(id) => answered(core, index, id.get()),
+        Record::Grant(ref grant) => {
+            return credit::apply(core, index, grant).then_some(Step::Done).ok_or(Violation);
+        }
+        Record::Closing if connection.window.is_closing => {}
+        Record::Closing => {
+            connection.window.is_closing = true;
+            credit::grant_soon(&mut core.sending, connection);
+            if connection.pair_lane == PairLane::Application {
+                notice::answer(core, index, notice::CLOSING);
+            }
+        }
+        Record::LastCall { revision, records } => notice::answered(connection, revision, records),
         Record::Update(ref admission) => return updated(core, index, admission),
         Record::Reject(reason) => {
-            let failure = Failure::Refused(reason);
-            lifecycle::end_as(core, index, LostReason::Rejected(reason), failure);
+            peer_ended(core, index, LostReason::Rejected(reason), Failure::Refused(reason));
         }
         // An admitted connection gets no second greeting.
-        Record::Hello(_) | Record::Admit(_) => return Err(Violation),
+        Record::Hello(_) | Record::Admit(_) | Record::Piece => return Err(Violation),
+        Record::NodeSend
+        | Record::NodeRequest { .. }
+        | Record::ChannelSend { .. }
+        | Record::ChannelRequest { .. }
+        | Record::Reply { .. } => {
+            connection.ledger.taken += 1;
+            let number = connection.topology;
+            return Ok(application(core, index, number, record));
+        }
     }
     Ok(Step::Done)
 }
 
-/// Refuses new work while this host takes none: declines a request, drops a message (000 §5).
-fn refuse_work(core: &mut Core, owner: ConnectionIx, record: &Record<'_>) {
+/// Handles a message, a request or a reply.
+fn application<'a>(
+    core: &mut Core,
+    index: ConnectionIx,
+    number: TopologyIx,
+    record: &Record<'a>,
+) -> Step<'a> {
+    // A pair's requests belong to its application lane, whichever lane brought this record.
+    let owner = core.table.application_lane_of(index);
+    let state = core.state_in(number);
+    if record.carries_new_work() && !state.takes_work() && refuse_work(core, owner, state, record) {
+        return Step::Done;
+    }
+    let topology = core.topologies.get_mut(number);
+    match *record {
+        Record::NodeSend => return Step::Message(None),
+        Record::ChannelSend { channel } if topology.serves(channel) => return Step::Message(Some(channel)),
+        Record::ChannelSend { .. } => core.counters.misdirected += 1,
+        Record::NodeRequest { correlation } => return request(core, owner, correlation, None),
+        Record::ChannelRequest { correlation, channel } if topology.serves(channel) => {
+            return request(core, owner, correlation, Some(channel));
+        }
+        Record::ChannelRequest { correlation, .. } => {
+            calls::decline(core, owner, correlation, DeclineReason::NotFound);
+        }
+        Record::Reply { correlation, outcome } => match core
+            .requests
+            .complete(correlation.get(), owner.number())
+        {
+            Some(request) => {
+                topology.totals.completed.count(if outcome == Outcome::Reply { REPLIED } else { DECLINED });
+                return Step::Answer(request, outcome);
+            }
+            None => core.counters.late_replies += 1,
+        },
+        _ => {}
+    }
+    Step::Done
+}
+
+/// Handles a piece of a large record. The first piece announces the record, which is checked at once.
+fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Taken<'a> {
+    let connection =
+        core.table.get(index).filter(|each| each.has_credit() && each.may_bring_work()).ok_or(Violation)?;
+    let mut begun = None;
+    if connection.assembly.is_none() {
+        let (head, parts, size) = pack::read_preamble(bytes).ok_or(Violation)?;
+        let record = Record::parse(head, parts).map_err(|_| Violation)?;
+        let fits =
+            size.saturating_add(head.len()) <= if bytes_max == 0 { u32::MAX as usize } else { bytes_max };
+        if !fits || !record.carries_payload() || !is_allowed(core, connection, &record) {
+            return Err(Violation);
+        }
+        begun = Some(Assembly::begin(core.sending.buffers.take(), bytes, size));
+    }
+    let connection = core.table.get_mut(index).ok_or(Violation)?;
+    // No other application record may come between the pieces, so none may skip the check for that.
+    connection.last_head.clear();
+    let assembly = match begun {
+        Some(begun) => connection.assembly.insert(begun),
+        None => connection.assembly.as_mut().and_then(|it| it.add(bytes).then_some(it)).ok_or(Violation)?,
+    };
+    Ok(if assembly.is_complete() { Step::Assembled } else { Step::Done })
+}
+
+/// Refuses new work while this host takes none: declines a request, drops a message. Returns false for a message
+/// that was sent before its sender knew that this host leaves.
+fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &Record<'_>) -> bool {
+    if state.is_leaving() && core.table.get(owner).is_some_and(notice::is_earlier_call) {
+        if let Some(leaving) = &mut core.leaving {
+            leaving.quiet_since = core.watch.moment().now;
+        }
+        if record.is_message() {
+            return false;
+        }
+    }
     core.counters.work_refused += 1;
-    if let Some(leaving) = &mut core.leaving {
-        leaving.quiet_since = core.watch.moment().now;
-    }
     if let Record::NodeRequest { correlation } | Record::ChannelRequest { correlation, .. } = *record {
-        let is_leaving = core.host_state.is_leaving();
+        let is_leaving = state.is_leaving() || state == HostState::Stopped;
         let reason = if is_leaving { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable };
-        egress::decline(core, owner, correlation, reason);
+        calls::decline(core, owner, correlation, reason);
     }
+    true
 }
 
 /// Passes a request to the host with the right to answer it. Declines the request if too many wait for an
@@ -198,7 +272,7 @@ fn request<'a>(
     if let Ok(token) = core.replies.open(owner.number(), correlation.get()) {
         return Step::Request(to, token);
     }
-    egress::decline(core, owner, correlation, DeclineReason::CapacityExceeded);
+    calls::decline(core, owner, correlation, DeclineReason::CapacityExceeded);
     Step::Done
 }
 
@@ -287,6 +361,8 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
         let trip = connection.round_trips.answered(id, moment.now);
         let held = connection.waiting_hello.take();
         connection.probed_again = None;
+        connection.queue.controls.remove(Control::Probe);
+        connection.ledger.probe_answered();
         if let Some(trip) = trip {
             core.topologies.get_mut(topology).totals.round_trips.add(trip);
         }
@@ -314,11 +390,14 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
                 lifecycle::note_packs(completion, admission);
             }
             if admission.state() == HostState::Stopped {
-                peer_stopped(core, index);
+                peer_ended(core, index, LostReason::Orderly, Failure::Unreachable);
             } else {
                 client_server::apply_weights(core, index, admission);
                 mesh::apply_weights(core, index, admission);
                 lifecycle::tell_state(core, index, before);
+                if admission.state().is_leaving() {
+                    notice::answer(core, index, admission.revision().get());
+                }
             }
         }
         Err(_) => return Err(Violation),
@@ -326,22 +405,27 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
     Ok(Step::Done)
 }
 
-/// Handles an orderly close by the peer. In a pair, the other lane may still bring records that were sent
-/// before the close.
-fn peer_stopped(core: &mut Core, index: ConnectionIx) {
+/// Handles an orderly close or a reject of the peer. Its earlier records are still delivered: under credit this
+/// record may have passed held ones, and in a pair that closes in order the other lane may bring more.
+fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure: Failure) {
+    let index = core.table.application_lane_of(index);
     let Some(connection) = core.table.get(index) else { return };
+    let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
+    let has_more = lanes.any(|lane| lane.has_credit() && core.rotation.has_held(lane.account))
+        || reason == LostReason::Orderly && connection.partner.is_some();
     // The monitor may have reported the disconnect before this record was read.
-    let may_bring_more = matches!(connection.phase(), Phase::Admitted | Phase::Ready | Phase::HalfClosed(_));
-    if may_bring_more && connection.partner.is_some() {
-        lifecycle::half_close(core, index, LostReason::Orderly);
-    } else {
-        lifecycle::end_as(core, index, LostReason::Orderly, Failure::Unreachable);
+    match connection.phase() {
+        Phase::HalfClosed(earlier) if earlier.reason != LostReason::Transport && connection.has_credit() => {}
+        Phase::Admitted | Phase::Ready | Phase::HalfClosed(_) if has_more => {
+            lifecycle::half_close(core, index, reason);
+        }
+        _ => lifecycle::end_as(core, index, reason, failure),
     }
 }
 
 /// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
 /// is one, and is fenced. A dialled connection is closed.
-fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
+pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
     core.counters.protocol_errors += 1;
     if let Some(reason) = told {
         lifecycle::reject(core, index, reason);

@@ -9,7 +9,8 @@
 
 use std::time::Duration;
 
-use super::{egress, lifecycle};
+use super::lifecycle;
+use crate::flow::Control;
 use crate::name::Rid;
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
@@ -58,7 +59,7 @@ fn judge_successor(core: &Core, existing: ConnectionIx, hello: &Admission<'_>) -
 pub(crate) fn accept_hello(core: &mut Core, index: ConnectionIx, existing: Option<ConnectionIx>) {
     match existing {
         Some(existing) => wait_for_end(core, index, existing),
-        None if end_competing_dials(core, index) => egress::queue_greeting(core, index),
+        None if end_competing_dials(core, index) => lifecycle::send_control(core, index, Control::Greeting),
         None => {}
     }
 }
@@ -139,7 +140,7 @@ pub(crate) fn probe_again(core: &mut Core, index: ConnectionIx) {
     }
     connection.probed_again = Some(now);
     if let Some(id) = connection.check.and_then(|key| core.liveness.probe_now(key)) {
-        egress::send_extra_probe(core, index, id);
+        lifecycle::send_extra_probe(core, index, id);
     }
 }
 

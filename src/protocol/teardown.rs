@@ -1,13 +1,16 @@
 //! The last step of every end: notifies the host once, ends the connection's requests, and frees its lane and
 //! its place in the table.
 
-use super::{dialling, egress, fanout, lifecycle, mesh, replacement};
+use std::sync::Arc;
+
+use super::{credit, dialling, egress, fanout, lifecycle, mesh, replacement};
+use crate::flow::Control;
 use crate::io::KEEP_ALIVE_PATIENCE;
 use crate::state::Core;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{ConnectionId, Failure, LostReason};
+use crate::state::peer::{ConnectionId, Failure, LostReason, Peer};
 use crate::state::phase::{End, Phase};
 use crate::state::timers::HANDSHAKE_PATIENCE;
 use crate::wire::{PairLane, RejectReason};
@@ -43,14 +46,19 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let waiting_hello = connection.waiting_hello.take();
     let peer = connection.peer.clone();
     let source = connection.source.take();
+    let (topology, delivery) = (connection.topology, connection.ledger.delivery());
+    credit::release(core, index);
+    // A host that waits for room must learn that its next call fails.
+    for lane in core.table.pair(index) {
+        egress::emit_writable(core, lane);
+    }
     core.table.unbind_rid(index);
     mesh::departed(core, index);
-    while let Some(request) = core.requests.next_of(index.number()) {
-        core.end_unanswered(request, index.number(), Unanswered::RouteLost);
-    }
-    core.replies.forget(index.number());
+    end_requests(core, index);
     if let (End::Lost(reason), Some(peer)) = (how, peer) {
         core.count_lost(index, reason);
+        core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
+        let peer = Arc::new(Peer { delivery: Some(delivery), ..Peer::clone(&peer) });
         core.tell_end(index, HostEvent::Lost { peer, reason });
     }
     fanout::lost(core, index, source, how);
@@ -63,6 +71,14 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     if intent.is_none() {
         replacement::accept_waiting_hello(core, waiting_hello);
     }
+}
+
+/// Ends the requests of a connection, in both directions.
+pub(super) fn end_requests(core: &mut Core, index: ConnectionIx) {
+    while let Some(request) = core.requests.next_of(index.number()) {
+        core.end_unanswered(request, index.number(), Unanswered::RouteLost);
+    }
+    core.replies.forget(index.number());
 }
 
 /// Closes the transport of an ended connection, as far as this side can.
@@ -111,7 +127,7 @@ pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let totals = &mut core.topologies.get_mut(connection.topology).totals;
     totals.received.add(&core.rotation.counters(connection.account).unwrap_or_default());
-    totals.sent.add(&connection.sent);
+    totals.sent.add(&connection.sent, core.watch.moment().now);
 }
 
 /// Sends another reject to a fenced connection, because the send shows whether the transport is gone. The
@@ -157,7 +173,7 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
     if is_accepted && connection.extended % LIMITS_PER_UPDATE == 0 {
         // Repeat our update. The send shows whether the peer is still there, even without keep-alive.
         let lane = connection.partner.unwrap_or(index);
-        egress::queue_update(core, lane);
+        lifecycle::send_control(core, lane, Control::Update);
     }
     core.timers.handshake(&core.watch.moment(), id);
 }

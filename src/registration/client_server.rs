@@ -8,6 +8,7 @@ use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
+use crate::protocol::credit;
 use crate::rng::random;
 use crate::state::Core;
 use crate::state::allowed::AllowedKey;
@@ -19,7 +20,6 @@ use crate::state::registry::{Descriptors, Registry};
 use crate::state::routing::Selector;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topologies::{Topology, TopologyEnd};
-use crate::wire::pack;
 use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
@@ -45,6 +45,7 @@ pub struct Server {
     advertised: Option<Endpoint>,
     weight: Weight,
     allowed: Option<Vec<AllowedKey>>,
+    requires_credit: bool,
 }
 
 /// A client of one ClientServer channel. Register it with [`Engine::connect`](crate::Engine::connect).
@@ -134,7 +135,15 @@ impl Server {
     /// records.
     pub fn new(channel: ChannelName, rid: Rid, bind: BindEndpoint) -> Self {
         let node = Node::new(rid);
-        Self { channel, node, bind, advertised: None, weight: WEIGHT_DEFAULT, allowed: None }
+        Self {
+            channel,
+            node,
+            bind,
+            advertised: None,
+            weight: WEIGHT_DEFAULT,
+            allowed: None,
+            requires_credit: false,
+        }
     }
 
     /// Sets the endpoint at which clients reach the server, if this endpoint differs from the bound one.
@@ -164,6 +173,14 @@ impl Server {
     /// Sets the weight with which clients pick this server, 0 to 10,000.
     pub fn weight(mut self, weight: Weight) -> Self {
         self.weight = weight;
+        self
+    }
+
+    /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
+    /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
+    /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
+    pub fn require_flow_control(mut self) -> Self {
+        self.requires_credit = true;
         self
     }
 }
@@ -205,7 +222,7 @@ impl Client {
 
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {
-    let Server { channel, node, bind, advertised, weight, allowed } = server;
+    let Server { channel, node, bind, advertised, weight, allowed, requires_credit } = server;
     check(core, &node)?;
     if core.topologies.is_server(&channel) {
         return Err(RegisterError::SecondServer { channel });
@@ -221,13 +238,13 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
     let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(core.host_state, service, &node, endpoint, vec![(channel.clone(), weight)]);
+    let body = body(core, service, &node, endpoint, vec![(channel.clone(), weight)]);
     let key = core.rotation.add_shared(lane.number());
     let end = TopologyEnd::Server { lane, bound: bound.clone() };
     let index = core.next_topology();
     let (body, bytes_max) = (Some(body), node.bytes_max);
     let topology = Topology::new(topology, body, bytes_max, None, end).under(keys).with_allowed(allowed);
-    core.add_topology(index, topology);
+    core.add_topology(index, Topology { requires_credit, ..topology });
     let attached = Attached::Listener(Listener::new(index));
     core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application });
     Ok(bound)
@@ -252,7 +269,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     intents::check_foreign(&topology, &node.rid, &wanted)?;
     let keys = keys::settle(node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(core.host_state, service, &node, None, Vec::new());
+    let body = body(core, service, &node, None, Vec::new());
     let end = TopologyEnd::Client { selector: Selector::default() };
     let index = core.next_topology();
     let (body, bytes_max, is_described) = (Some(body), node.bytes_max, registry.is_some());
@@ -360,7 +377,7 @@ pub(crate) fn check_limit(bytes: u32) -> Result<(), RegisterError> {
 }
 
 fn body(
-    state: HostState,
+    core: &Core,
     service: Service,
     node: &Node,
     endpoint: Option<Endpoint>,
@@ -373,6 +390,6 @@ fn body(
         security: node.security.clone(),
         endpoint,
     };
-    AdmissionBody::new(identity, state, channels, vec![pack::announce(node.bytes_max)])
+    AdmissionBody::new(identity, core.host_state, channels, credit::extensions(core, node.bytes_max))
         .expect("one channel always fits an admission")
 }

@@ -5,10 +5,13 @@ use std::hash::Hash;
 
 use crate::endpoint::Endpoint;
 use crate::error::RegisterError;
+use crate::liveness::PEER_DEADLINE;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::lifecycle;
+use crate::protocol::parting;
 use crate::state::Core;
 use crate::state::descriptor::{Expected, Wanted};
+use crate::state::ids::ConnectionIx;
 use crate::state::ids::{IntentIx, TopologyIx};
 use crate::state::intents::{Intent, IntentPhase};
 use crate::state::peer::LostReason;
@@ -19,8 +22,13 @@ fn retire(core: &mut Core, intent: IntentIx) {
     let entry = core.table.intent_mut(intent);
     let before = std::mem::replace(&mut entry.phase, IntentPhase::Retired);
     if let IntentPhase::Connected { connection } = before {
-        lifecycle::end_locally(core, connection, LostReason::Retired);
+        let_finish(core, connection);
     }
+}
+
+/// Ends new calls on a connection. Its pending requests and queued records get time to finish.
+fn let_finish(core: &mut Core, connection: ConnectionIx) {
+    parting::begin(core, connection, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
 }
 
 /// Gives an intent another endpoint or peer. Its connection ends. The engine dials the new endpoint only
@@ -37,7 +45,19 @@ fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Exp
     (entry.last_end, entry.was_ready) = (None, false);
     entry.begin_afresh();
     if let IntentPhase::Connected { connection } = phase {
-        lifecycle::end_locally(core, connection, LostReason::Retired);
+        let entry = core.table.intent(intent);
+        let still_fits = core.table.get(connection).is_some_and(|old| {
+            old.key.as_ref() == entry.endpoint.key()
+                && old
+                    .admission
+                    .as_ref()
+                    .is_some_and(|admission| entry.expected.judge(&admission.read()).is_ok())
+        });
+        if still_fits {
+            let_finish(core, connection);
+        } else {
+            lifecycle::end_locally(core, connection, LostReason::Retired);
+        }
         lifecycle::suppress_failure(core, connection);
     } else {
         core.timers.retry(moment.now, intent);

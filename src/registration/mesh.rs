@@ -10,6 +10,7 @@ use crate::error::RegisterError;
 use crate::io::{Linger, Listen};
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, TopologyName, Weight};
+use crate::protocol::credit;
 use crate::protocol::{self, dialling};
 use crate::rng::random;
 use crate::rotation::AccountKey;
@@ -26,7 +27,6 @@ use crate::state::phase::{End, Phase};
 use crate::state::registry::Descriptors;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topologies::{Listening, Mesh, Topology, TopologyEnd};
-use crate::wire::pack;
 use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
@@ -76,6 +76,7 @@ pub struct MeshNode {
     peers: Vec<NodeEndpoint>,
     keys: Option<KeyPair>,
     allowed: Option<Vec<AllowedKey>>,
+    requires_credit: bool,
 }
 
 /// An endpoint from the host's own list of nodes to dial.
@@ -105,6 +106,7 @@ impl MeshNode {
             peers: Vec::new(),
             keys: None,
             allowed: None,
+            requires_credit: false,
         }
     }
 
@@ -167,6 +169,14 @@ impl MeshNode {
         self
     }
 
+    /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
+    /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
+    /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
+    pub fn require_flow_control(mut self) -> Self {
+        self.requires_credit = true;
+        self
+    }
+
     /// Adds a node to dial, whatever its RID. `endpoint` is the `application` endpoint that the other node
     /// gave to [`listen`](Self::listen). The node itself reports its other endpoint.
     /// [`Outbox::set_endpoints`](crate::Outbox::set_endpoints) replaces all nodes to dial.
@@ -213,15 +223,16 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         security: node.security.clone(),
         endpoint,
     };
-    let body = AdmissionBody::new(identity, core.host_state, node.serves.clone(), vec![pack::announce(0)])
-        .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
+    let body =
+        AdmissionBody::new(identity, core.host_state, node.serves.clone(), credit::extensions(core, 0))
+            .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
     let loopback = loopback_connection(core, index, &name, &node);
     let mut members = Members::default();
     members.arrived(&node.rid, loopback, None, node.serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
     let topology = Topology::new(name, Some(body), 0, None, end).under(keys).with_allowed(allowed);
-    core.add_topology(index, topology);
+    core.add_topology(index, Topology { requires_credit: node.requires_credit, ..topology });
     core.add_intents(index, wanted, false);
     Ok(bound)
 }
@@ -307,7 +318,15 @@ fn loopback_connection(
 ) -> ConnectionIx {
     let id = core.table.next_id();
     let (topology, rid, generation) = (name.clone(), node.rid.clone(), node.generation);
-    let peer = Arc::new(Peer { connection: id, topology, rid, generation, endpoint: None, key: None });
+    let peer = Arc::new(Peer {
+        connection: id,
+        topology,
+        rid,
+        generation,
+        endpoint: None,
+        key: None,
+        delivery: None,
+    });
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host_state, true);

@@ -93,6 +93,11 @@ impl Replies {
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
+
+    /// Returns whether a request of this connection is pending.
+    pub(crate) fn has_any(&self, owner: u32) -> bool {
+        self.pending.count(owner) > 0
+    }
 }
 
 #[cfg(test)]

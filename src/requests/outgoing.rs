@@ -114,6 +114,11 @@ impl Requests {
         self.pending.len()
     }
 
+    /// Returns whether a request of this connection is pending.
+    pub(crate) fn has_any(&self, owner: u32) -> bool {
+        self.pending.count(owner) > 0
+    }
+
     /// Returns whether no further request can begin.
     pub(crate) fn is_full(&self) -> bool {
         self.pending.is_full()

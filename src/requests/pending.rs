@@ -89,6 +89,10 @@ impl<T> Pending<T> {
         self.slots.contains(key)
     }
 
+    pub(super) fn count(&self, owner: u32) -> u32 {
+        self.chains.get(owner as usize).map_or(0, |chain| chain.len)
+    }
+
     /// Removes an entry, if it is still pending.
     pub(super) fn remove(&mut self, key: Key) -> Option<(u32, T)> {
         let Entry { owner, older, newer, value } = self.slots.remove(key)?;

@@ -90,7 +90,10 @@ pub(super) struct LaneAccount {
     pub(super) was_too_late: bool,
     /// The peers that have a hold. The head is served next.
     pub(super) held: Ring,
+    /// What is held for peers without credit.
     pub(super) load: Load,
+    /// How many of its peers have credit.
+    pub(super) credited: u32,
     /// How many of the holds are full.
     pub(super) full: u32,
     /// The peer whose record was read last.
@@ -115,6 +118,7 @@ impl LaneAccount {
             was_too_late: false,
             held: Ring::EMPTY,
             load: Load::default(),
+            credited: 0,
             full: 0,
             last_read: NONE,
             reads: 0,
@@ -153,12 +157,19 @@ impl LaneAccount {
         self.complete = self.reads;
     }
 
+    /// Notes that the limited load of one hold has changed.
+    pub(super) fn rebook(&mut self, before: Load, after: Load, limits: HoldLimits) {
+        self.load.take(before);
+        self.load.add(after);
+        self.full = self.full + u32::from(limits.reached(after)) - u32::from(limits.reached(before));
+    }
+
     /// Returns whether a rotation has work for this lane.
     pub(super) fn wants_service(&self) -> bool {
         if self.is_paused() {
             self.readable && !self.is_pause_full()
         } else {
-            self.readable || self.load.records > 0
+            self.readable || self.held.head().is_some()
         }
     }
 

@@ -44,8 +44,12 @@
 //! caller [holds](Rotation::hold_piece) the rest of a pack that it has just read. It [puts
 //! back](Rotation::give_back) the rest of a pack that came from the hold.
 //!
+//! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
+//! the rotation the caller [reads ahead](ahead) on its lane.
+//!
 //! `handle` may mark, add, pause and remove any lane or peer, including those being served.
 
+mod ahead;
 mod caps;
 mod lane;
 mod meter;
@@ -126,6 +130,8 @@ pub(crate) struct Rotation<R> {
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
     spares: Vec<Box<Hold<R>>>,
     report: RotationReport,
+    /// The lanes that are left to read ahead, the next one last.
+    ahead: Vec<LaneKey>,
 }
 
 impl<R> Rotation<R> {
@@ -145,6 +151,7 @@ impl<R> Rotation<R> {
             metered: None,
             spares: Vec::new(),
             report: RotationReport::default(),
+            ahead: Vec::new(),
         }
     }
 
@@ -202,6 +209,7 @@ impl<R> Rotation<R> {
             return self.lanes.key_at(index).and_then(|key| self.remove_lane(LaneKey(key)));
         }
         let dropped = self.drop_held(key);
+        self.set_credit(key, false);
         self.peers.remove(key.0);
         dropped
     }
@@ -209,12 +217,11 @@ impl<R> Rotation<R> {
     /// Drops a peer's held records. Returns how many, or `None` if the peer is gone.
     pub(crate) fn drop_held(&mut self, key: AccountKey) -> Option<u32> {
         let peer = self.peers.get_mut(key.0)?;
-        let (index, load) = (peer.lane, peer.load());
+        let (index, load, limited) = (peer.lane, peer.load(), peer.limited_load());
         let Some(hold) = peer.hold.take() else { return Some(0) };
         let lane = &mut self.lanes[index];
         lane.held.remove(&mut self.peers, key.index());
-        lane.load.take(load);
-        lane.full -= u32::from(self.hold_limits.reached(load));
+        lane.rebook(limited, Load::default(), self.hold_limits);
         self.recycle(hold);
         self.settle(index);
         Some(load.records)
@@ -262,15 +269,15 @@ impl<R> Rotation<R> {
     ///
     /// A complete look shows that the peer had its chance: if the peer had input when the look began, the
     /// engine has read some of that input. A look may take many rotations. A look is complete when the lane
-    /// was read until empty, or when every peer behind it had its chance. If records of this peer are held,
-    /// another rule applies. The look is then complete when this rotation has served any record of this peer.
+    /// was read until empty, or when every peer behind it had its chance. If records of a peer without credit
+    /// are held, the look is complete when this rotation has served any record of this peer.
     ///
     /// A lane that is not marked as readable counts as empty. This method does not check whether the lane was
     /// polled or is paused. The caller must check both.
     pub(crate) fn look(&self, peer: AccountKey, begun: Option<LookMark>) -> Option<Looked> {
         let peer = self.peer(peer)?;
         let lane = &self.lanes[peer.lane];
-        Some(match &peer.hold {
+        Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
             None => lane.looked(self.number, begun),
             Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
             Some(_) => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
@@ -289,6 +296,13 @@ impl<R> Rotation<R> {
             let lane = &self.lanes[peer.lane];
             lane.is_paused() && (peer.hold.is_some() || lane.is_pause_full())
         })
+    }
+
+    /// Returns whether the host's pause may hide an ACK of this peer. The ACK of a peer with credit passes its
+    /// held records.
+    pub(crate) fn hides_answers(&self, key: AccountKey) -> bool {
+        self.is_held_back(key)
+            && self.peer(key).is_some_and(|peer| !peer.has_credit || self.lanes[peer.lane].is_pause_full())
     }
 
     /// Returns why the lane's last service ended. `None` before the first service and during each service.

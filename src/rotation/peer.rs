@@ -49,7 +49,7 @@ impl Share {
         }
         let reached = match cost {
             Cost::Record { bytes } => {
-                self.records += 1;
+                self.records = self.records.saturating_add(1);
                 self.bytes = self.bytes.saturating_add(bytes);
                 if self.records >= COUNT_CAP {
                     Some(Cap::Records)
@@ -115,6 +115,19 @@ impl<R> Hold<R> {
         self.load.add(load);
     }
 
+    /// Lets `append` add records with this load to the last piece. Returns whether it did.
+    pub(super) fn extend(&mut self, load: Load, append: impl FnOnce(&mut R) -> bool) -> bool {
+        let Some(Piece { content: Some(content), load: last, .. }) = self.pieces.back_mut() else {
+            return false;
+        };
+        let is_added = append(content);
+        if is_added {
+            last.add(load);
+            self.load.add(load);
+        }
+        is_added
+    }
+
     /// Lends the first piece, so that the caller can handle its first record. The piece still counts as held
     /// until it is [removed](Self::pop).
     pub(super) fn lend(&mut self) -> Option<(R, u64)> {
@@ -130,11 +143,11 @@ impl<R> Hold<R> {
         *piece = Piece { content: Some(content), bytes, load };
     }
 
-    /// Removes the lent piece. Returns how much it held.
-    pub(super) fn pop(&mut self) -> Option<Load> {
-        let piece = self.pieces.pop_front()?;
-        self.load.take(piece.load);
-        Some(piece.load)
+    /// Removes the lent piece.
+    pub(super) fn pop(&mut self) {
+        if let Some(piece) = self.pieces.pop_front() {
+            self.load.take(piece.load);
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -203,6 +216,8 @@ pub(super) struct PeerAccount<R> {
     /// peers have a hold at the same time.
     pub(super) hold: Option<Box<Hold<R>>>,
     pub(super) counters: AccountCounters,
+    /// Credit bounds this peer's hold. So the hold counts against no limit of the lane, and never stops the reading.
+    pub(super) has_credit: bool,
 }
 
 impl<R> PeerAccount<R> {
@@ -216,6 +231,7 @@ impl<R> PeerAccount<R> {
             reads: [0; 2],
             hold: None,
             counters: AccountCounters::default(),
+            has_credit: false,
         }
     }
 }
@@ -235,6 +251,11 @@ impl<R> PeerAccount<R> {
 
     pub(super) fn load(&self) -> Load {
         self.hold.as_ref().map_or(Load::default(), |hold| hold.load())
+    }
+
+    /// Returns the load that counts against the limits of the lane.
+    pub(super) fn limited_load(&self) -> Load {
+        if self.has_credit { Load::default() } else { self.load() }
     }
 }
 

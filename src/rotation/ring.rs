@@ -23,6 +23,10 @@ impl Link {
         self.next != NONE
     }
 
+    pub(super) fn next(self) -> u32 {
+        self.next
+    }
+
     #[cfg(test)]
     pub(super) fn ends(self) -> (u32, u32) {
         (self.prev, self.next)

@@ -79,6 +79,7 @@ pub(crate) struct RotationReport {
 /// reuses its index, the new peer is mistaken for the old one. That costs the new peer at most its place in
 /// one round.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Serving {
     pub(super) lane: u32,
     /// The holds were served. Now the lane itself is read.
@@ -100,9 +101,31 @@ pub(super) struct Serving {
     reads: u32,
     /// Whether records of more than one peer were read.
     has_several_readers: bool,
+    /// Whether the lane is read ahead: records for the host are only held.
+    is_ahead: bool,
 }
 
 impl Serving {
+    fn new(lane: u32, holds_end: RealTime, cut_short: bool) -> Self {
+        Self {
+            lane,
+            reading: false,
+            holds_end,
+            held_peer: None,
+            cut_short,
+            last_reader: None,
+            first_reader: NONE,
+            before: NONE,
+            reads: 0,
+            has_several_readers: false,
+            is_ahead: false,
+        }
+    }
+
+    pub(super) fn ahead(lane: u32) -> Self {
+        Self { reading: true, is_ahead: true, ..Self::new(lane, RealTime::START, true) }
+    }
+
     fn note_reader(&mut self, index: u32) {
         if self.reads == 0 {
             self.first_reader = index;
@@ -149,6 +172,11 @@ impl<R> Rotation<R> {
         self.turn_end = self.turn_end.max(self.meter.now().plus(Duration::from_nanos(1)));
     }
 
+    /// Ends the rotation at `end`, if that is earlier. It still serves at least one lane.
+    pub(crate) fn end_by(&mut self, end: RealTime) {
+        self.turn_end = self.turn_end.min(end.max(self.meter.now().plus(Duration::from_nanos(1))));
+    }
+
     /// Returns the next lane to serve. Returns `None` when every ready lane was served or the turn's time is
     /// used up.
     ///
@@ -173,18 +201,7 @@ impl<R> Rotation<R> {
         // On a shared lane, held records get half of the remaining time. It is rounded up, so at least one
         // held record is served.
         let holds_time = if lane.is_dedicated() { time } else { time - time / 2 };
-        self.serving = Some(Serving {
-            lane: index,
-            reading: false,
-            holds_end: now.plus(holds_time),
-            held_peer: None,
-            cut_short: leaves_out_holds,
-            last_reader: None,
-            first_reader: NONE,
-            before: NONE,
-            reads: 0,
-            has_several_readers: false,
-        });
+        self.serving = Some(Serving::new(index, now.plus(holds_time), leaves_out_holds));
         self.report.lanes += 1;
         let owner = lane.owner;
         if leaves_out_holds {
@@ -228,16 +245,10 @@ impl<R> Rotation<R> {
     pub(crate) fn give_back(&mut self, record: R, bytes: u64, left: Load) -> Result<(), R> {
         let Some(key) = self.lent.take() else { return Err(record) };
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
+        let (index, before) = (peer.lane, peer.limited_load());
         let Some(hold) = &mut peer.hold else { return Err(record) };
-        let before = hold.load();
         hold.take_back(record, bytes, left);
-        let after = hold.load();
-        let index = peer.lane;
-        let lane = &mut self.lanes[index];
-        lane.load.take(before);
-        lane.load.add(after);
-        let was_full = self.hold_limits.reached(before);
-        lane.full -= u32::from(was_full && !self.hold_limits.reached(after));
+        self.lanes[index].rebook(before, peer.limited_load(), self.hold_limits);
         // A paused lane is read only until its holds reach a limit. The host may have paused this lane while
         // it handled these records. They still counted as held then, so the lane may have left the ready set.
         // Now the holds may be below the limit again.
@@ -269,9 +280,34 @@ impl<R> Rotation<R> {
     /// Set `can_take` to false if the record must wait because the host is paused. The caller must know this
     /// before the call, because [`Offer::Deliver`] charges the record at once.
     pub(crate) fn offer(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
+        if self.note_read(key) { self.offer_read(key, bytes, can_take) } else { Offer::Gone }
+    }
+
+    /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
+    /// If it is beyond the peer's share and no other peer has input, the lane's service ends.
+    pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
+        if self.note_read(key) {
+            self.charge_record(key, bytes);
+            if let Some(cap) = self.peers[key.index()].share.spent(self.number) {
+                self.stop_spent(key.index(), cap);
+            }
+        }
+    }
+
+    /// Charges a record that was put together from pieces, so that the byte cap bounds what the host gets.
+    pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
+        let spent = peer_mut(&mut self.peers, key)
+            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Record { bytes }));
+        if let Some(cap) = spent {
+            self.stop_spent(key.index(), cap);
+        }
+    }
+
+    /// Notes that a frame of this peer was read. Returns false if the peer is gone.
+    fn note_read(&mut self, key: AccountKey) -> bool {
         let (Some(serving), Some(peer)) = (&mut self.serving, peer_mut(&mut self.peers, key)) else {
             self.note_unknown_sender();
-            return Offer::Gone;
+            return false;
         };
         serving.note_reader(key.index());
         let lane = &mut self.lanes[serving.lane];
@@ -280,7 +316,7 @@ impl<R> Rotation<R> {
         if serving.last_reader == Some(key.index()) {
             lane.stop.get_or_insert(Stop::HoldFull);
         }
-        self.offer_read(key, bytes, can_take)
+        true
     }
 
     /// Decides what to do with a further record of the pack that was read last. The whole pack counts as one
@@ -332,18 +368,18 @@ impl<R> Rotation<R> {
     pub(crate) fn hold_piece(&mut self, record: R, load: Load) -> Result<(), R> {
         let Some(InHand { peer: key, bytes, before }) = self.in_hand.take() else { return Err(record) };
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
-        let hold = peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default());
-        let was_full = self.hold_limits.reached(hold.load());
-        hold.push(record, bytes, load);
-        let is_full = self.hold_limits.reached(hold.load());
+        let earlier = peer.limited_load();
+        peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default()).push(record, bytes, load);
+        let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| self.hold_limits.reached(load));
         peer.counters.held += u64::from(load.records);
         self.report.held += load.records;
 
         let lane = &mut self.lanes[peer.lane];
-        lane.load.add(load);
-        lane.full += u32::from(is_full && !was_full);
+        lane.rebook(earlier, peer.limited_load(), self.hold_limits);
         let index = peer.lane;
-        let spent = if lane.is_dedicated() {
+        let spent = if peer.has_credit {
+            None
+        } else if lane.is_dedicated() {
             // Charge the held record, too. On a paused lane, this charge limits how much one rotation reads
             // into the hold. Without it, the rotation could fill the hold up to the pause's limits.
             peer.charge(self.number, &self.caps, Cost::Record { bytes })
@@ -368,6 +404,24 @@ impl<R> Rotation<R> {
             self.hold_is_full(key.index(), was_full, before);
         }
         Ok(())
+    }
+
+    /// Lets `append` add the records just offered to the last piece in the hold of a peer with credit. Returns
+    /// whether it did.
+    pub(crate) fn extend_hold(
+        &mut self,
+        key: AccountKey,
+        load: Load,
+        append: impl FnOnce(&mut R) -> bool,
+    ) -> bool {
+        let Some(peer) = peer_mut(&mut self.peers, key).filter(|peer| peer.has_credit) else { return false };
+        let is_added = peer.hold.as_mut().is_some_and(|hold| hold.extend(load, append));
+        if is_added {
+            self.in_hand = None;
+            peer.counters.held += u64::from(load.records);
+            self.report.held += load.records;
+        }
+        is_added
     }
 
     /// Drops the record just offered instead of holding it. The lane's service ends, as with a full hold.
@@ -480,7 +534,8 @@ impl<R> Rotation<R> {
     fn stop_spent(&mut self, index: u32, cap: Cap) {
         let lane = self.peers[index].lane;
         let Some(serving) = self.serving.as_ref().filter(|serving| serving.lane == lane) else { return };
-        if self.lanes[lane].is_dedicated() || serving.reads_only(index) {
+        let reads_on = serving.is_ahead && self.peers[index].has_credit;
+        if !reads_on && (self.lanes[lane].is_dedicated() || serving.reads_only(index)) {
             self.stop(Stop::Capped(cap));
         }
     }
@@ -556,13 +611,11 @@ impl<R> Rotation<R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         let lane_index = peer.lane;
         let lane = &mut self.lanes[lane_index];
+        let before = peer.limited_load();
         let Some(hold) = &mut peer.hold else { return };
-        let was_full = self.hold_limits.reached(hold.load());
-        let Some(load) = hold.pop() else { return };
-        let is_full = self.hold_limits.reached(hold.load());
+        hold.pop();
         let is_empty = hold.load().records == 0;
-        lane.load.take(load);
-        lane.full -= u32::from(was_full && !is_full);
+        lane.rebook(before, peer.limited_load(), self.hold_limits);
         if is_empty {
             let emptied = peer.hold.take();
             lane.held.remove(&mut self.peers, index);

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::{
-    Capped, ConnectionStatus, IntentStatus, LossStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
-    StallStatus, TopologyStatus, Volume,
+    Capped, ConnectionStatus, FlowStatus, IntentStatus, LossStatus, RoundTrip, RouteState, Snapshot,
+    SourceStatus, StallStatus, TopologyStatus, Volume,
 };
 use crate::state::events::Pressure;
 use crate::wire::HostState;
@@ -92,6 +92,13 @@ impl fmt::Display for ConnectionStatus {
         write!(f, ", in {}, out {}", self.received, self.sent)?;
         if self.queue_full > 0 {
             write!(f, ", queue full {} times", self.queue_full)?;
+        }
+        if self.flow.queued > 0 {
+            let FlowStatus { queued, in_flight, send_window, .. } = self.flow;
+            write!(f, ", {queued} bytes queued, {in_flight} of {send_window} in flight")?;
+        }
+        if !self.blocked.is_zero() {
+            write!(f, ", blocked for {:.1?}", self.blocked)?;
         }
         let Capped { by_records, by_bytes, by_time } = self.capped;
         match by_records + by_bytes + by_time {

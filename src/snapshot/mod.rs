@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
+use crate::flow::Delivery;
 use crate::name::{MeshName, Rid, TopologyName};
 use crate::registration::Registration;
 use crate::registration::mesh::Dialler;
@@ -360,6 +361,30 @@ pub struct ConnectionStatus {
     pub held: u64,
     /// The number of turns in which a cap ended the peer's share, for each cap.
     pub capped: Capped,
+    /// Whether both ends use flow control. Without it, `flow` shows only what is queued.
+    pub has_flow_control: bool,
+    /// Windows and queues. Those of a mesh peer are the sums of its two lanes.
+    pub flow: FlowStatus,
+    /// How long accepted records have waited for credit or for the transport, in all.
+    pub blocked: Duration,
+    /// What is known of this host's messages.
+    pub delivery: Delivery,
+}
+
+/// The windows and queues of a connection, in bytes. Credit counts a small charge for each record, too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FlowStatus {
+    /// How much the peer has promised to hold.
+    pub send_window: u64,
+    /// What was sent, and is not confirmed as handled or discarded.
+    pub in_flight: u64,
+    /// What was accepted, and waits for credit or for the transport.
+    pub queued: u64,
+    /// How much this host holds for the peer at most.
+    pub receive_window: u64,
+    /// What was received, and is not handled yet.
+    pub unhandled: u64,
 }
 
 /// A number of records, and their size with their heads.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Capped, ConnectionStatus, Degraded, IntentStatus, LastFailure, LeftOut, ListenerStatus, LossStatus,
-    MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus, StallStatus,
-    Tally, TopologyState, TopologyStatus, Volume,
+    Capped, ConnectionStatus, Degraded, FlowStatus, IntentStatus, LastFailure, LeftOut, ListenerStatus,
+    LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
+    StallStatus, Tally, TopologyState, TopologyStatus, Volume,
 };
 use crate::clock::{ClockTime, Stall};
+use crate::flow::Delivery;
 use crate::liveness::Standing;
 use crate::name::TopologyName;
 use crate::registration::Registration;
@@ -79,7 +80,7 @@ impl Snapshot {
                 }
                 status.nodes.push(NodeStatus {
                     rid: rid.clone(),
-                    is_ready: connection.and_then(|it| core.table.get(it)).is_some_and(Connection::is_ready),
+                    is_ready: connection.and_then(|it| core.table.get(it)).is_some_and(Connection::is_in_use),
                     dialler: descriptor.map(|descriptor| dialler(topology, descriptor)),
                 });
             }
@@ -243,7 +244,7 @@ fn intent_state(core: &Core, intent: &Intent) -> RouteState {
         IntentPhase::Waiting { .. } => on_its_way,
         IntentPhase::Connected { connection } | IntentPhase::Covered { connection } => {
             match core.table.get(connection) {
-                Some(connection) if connection.is_ready() => RouteState::Ready,
+                Some(connection) if connection.is_in_use() => RouteState::Ready,
                 Some(connection) if connection.phase() == Phase::Admitted => RouteState::Admitted,
                 Some(connection) if connection.ready_at.is_some() => RouteState::Reconnecting,
                 _ => on_its_way,
@@ -320,6 +321,10 @@ impl ConnectionStatus {
             queue_full: 0,
             held: 0,
             capped: Capped::default(),
+            has_flow_control: false,
+            flow: FlowStatus::default(),
+            blocked: Duration::ZERO,
+            delivery: Delivery::default(),
         }
     }
 
@@ -348,6 +353,25 @@ impl ConnectionStatus {
         self.queue_full = sent.queue_full;
         self.held = counted.held;
         self.capped = capped(counted);
+        self.has_flow_control = connection.has_credit();
+        self.flow = FlowStatus::default();
+        for lane in core.table.pair(connection.id.index()).filter_map(|lane| core.table.get(lane)) {
+            self.flow.add(lane);
+        }
+        self.blocked = sent.blocked;
+        self.delivery = connection.ledger.delivery();
+    }
+}
+
+impl FlowStatus {
+    pub(crate) fn add(&mut self, lane: &Connection) {
+        self.queued += lane.queue.bytes();
+        if let Some(credit) = lane.queue.credit().filter(|_| lane.may_bring_work()) {
+            self.send_window += credit.window();
+            self.in_flight += credit.in_flight();
+            self.receive_window += lane.window.size();
+            self.unhandled += lane.window.held();
+        }
     }
 }
 
@@ -390,9 +414,9 @@ fn is_unadmitted(connection: &Connection) -> bool {
 
 fn state_of(connection: &Connection) -> Option<RouteState> {
     match connection.phase() {
-        Phase::Ready => Some(RouteState::Ready),
+        Phase::Ready if connection.is_in_use() => Some(RouteState::Ready),
         Phase::Admitted => Some(RouteState::Admitted),
-        Phase::HalfClosed(_) => Some(RouteState::Reconnecting),
+        Phase::Ready | Phase::HalfClosed(_) => Some(RouteState::Reconnecting),
         _ => None,
     }
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use super::packs::Packs;
 use super::peer::{ConnectionId, Failure, LostReason, Peer, PublisherInfo};
 use super::phase::{End, HalfClosed, Phase};
+use super::sending::Listed;
 use super::traffic::{RoundTrips, Sent};
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, WatchTime};
 use crate::endpoint::Endpoint;
+use crate::flow::{Assembly, Ledger, SendQueue, Window};
 use crate::io::Linger;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
@@ -37,17 +38,49 @@ pub(crate) enum Side {
     Loopback,
 }
 
-/// Control records that wait for the next free slot, at most one of each kind.
+impl Side {
+    /// Returns the identity by which our ROUTER addresses the peer: its route, or the identity that it is bound as.
+    pub(crate) fn address<'a>(&'a self, bound_as: Option<&'a [u8; 1]>) -> Option<&'a [u8]> {
+        match self {
+            Self::Accepted { route, .. } => Some(route),
+            Self::Dialled { .. } | Self::Loopback => bound_as.map(<[u8; 1]>::as_slice),
+        }
+    }
+}
+
+/// The content of the control records that wait in the send queue.
 #[derive(Debug, Default)]
 pub(crate) struct PendingControl {
-    /// Our hello, or our admit.
-    pub(crate) greeting: bool,
-    /// Our current state, weights and extensions.
-    pub(crate) update: bool,
-    /// The answer to this probe.
     pub(crate) ack: Option<ProbeId>,
-    /// Whether the connection is on the list for the next retry.
-    pub(crate) is_listed: bool,
+    pub(crate) probe: Option<ProbeId>,
+    /// The revision of the peer's last notice that it leaves.
+    pub(crate) noticed: u64,
+}
+
+/// A ready connection that this host ends in order. It takes no new calls, and stays until the peer has taken
+/// everything.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Parting {
+    pub(crate) reason: LostReason,
+    /// The connection ends at this time in any case.
+    pub(crate) until: ClockTime,
+    /// Whether the update that says `stopped` may leave.
+    pub(crate) says_stopped: bool,
+}
+
+/// The wait for the calls that a peer made before it learned that this host leaves.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Notice {
+    /// The revision of our update.
+    pub(crate) revision: u64,
+    /// The number of the peer's last record that counts as such a call.
+    pub(crate) last: u64,
+    /// Whether the peer has named that number. Until then it is only a bound.
+    pub(crate) is_answered: bool,
+    /// When the wait ends, unless records are still on their way.
+    pub(crate) until: WatchTime,
+    /// How much of the window was consumed when `until` was set.
+    pub(crate) consumed: u64,
 }
 
 /// What the peer has reported about its handlers on this connection.
@@ -94,7 +127,17 @@ pub(crate) struct Connection {
     pub(crate) peer_state: HostState,
     /// The largest record that the peer accepts, in bytes; 0 means no limit.
     pub(crate) peer_bytes_max: u32,
-    pub(crate) packs: Packs,
+    pub(crate) queue: SendQueue,
+    pub(crate) listed: Listed,
+    /// Whether a call to this peer was refused, and the host waits for room.
+    pub(crate) wants_room: bool,
+    /// Only a connection with credit uses its window.
+    pub(crate) window: Window,
+    pub(crate) assembly: Option<Assembly>,
+    pub(crate) ledger: Ledger,
+    /// Both lanes of a pair have the same value.
+    pub(crate) parting: Option<Parting>,
+    pub(crate) notice: Option<Box<Notice>>,
     pub(crate) sent: Sent,
     pub(crate) round_trips: RoundTrips,
     pub(crate) control: PendingControl,
@@ -153,7 +196,14 @@ impl Connection {
             admission: None,
             peer_state: HostState::Preparing,
             peer_bytes_max: 0,
-            packs: Packs::default(),
+            queue: SendQueue::default(),
+            listed: Listed::default(),
+            wants_room: false,
+            window: Window::new(0, ClockTime::START),
+            assembly: None,
+            ledger: Ledger::default(),
+            parting: None,
+            notice: None,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),
             control: PendingControl::default(),
@@ -184,7 +234,7 @@ impl Connection {
         self.phase = phase;
         // Records that have not left by the end of a connection are never sent (000 §6).
         if self.has_ended() {
-            self.packs.clear();
+            self.queue.clear();
         }
     }
 
@@ -246,7 +296,19 @@ impl Connection {
 
     /// Returns the identity by which our ROUTER addresses the peer.
     pub(crate) fn address(&self) -> Option<&[u8]> {
-        self.route().or(self.bound_as.as_ref().map(<[u8; 1]>::as_slice))
+        self.side.address(self.bound_as.as_ref())
+    }
+
+    /// Returns whether both ends have agreed on credit.
+    #[inline]
+    pub(crate) fn has_credit(&self) -> bool {
+        self.queue.credit().is_some()
+    }
+
+    /// Returns whether the connection is ready, and neither end has begun to close it.
+    #[inline]
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.is_ready() && self.parting.is_none() && !self.window.is_closing
     }
 
     #[inline]
@@ -256,7 +318,7 @@ impl Connection {
 
     /// Returns whether the peer accepts new work on this connection.
     pub(crate) fn takes_work(&self) -> bool {
-        self.is_ready() && self.peer_state.takes_work()
+        self.is_in_use() && self.peer_state.takes_work()
     }
 
     /// Returns whether only this host keeps the connection from being ready. The peer has sent its opening

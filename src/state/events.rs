@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::peer::{Failure, LostReason, Peer, PublisherInfo};
 use crate::clock::ClockTime;
 use crate::endpoint::Endpoint;
-use crate::name::TopologyName;
+use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::RequestId;
 use crate::wire::HostState;
 
@@ -64,6 +64,8 @@ pub(crate) enum HostEvent {
     StateChanged { peer: Arc<Peer>, state: HostState },
     Missed { peer: Arc<Peer>, asks: u8 },
     Lost { peer: Arc<Peer>, reason: LostReason },
+    PeerWritable(Arc<Peer>),
+    ChannelWritable(TopologyName, ChannelName),
     DescriptorsExhausted,
     DescriptorsFree { lasted: Duration },
     Failed { topology: TopologyName, endpoint: Endpoint, failure: Failure, attempt: u32 },

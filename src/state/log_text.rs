@@ -41,7 +41,10 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         HostEvent::Lost { reason, .. } | HostEvent::PublisherLost { reason, .. } => {
             (About::Connection, level_of(*reason))
         }
-        HostEvent::Failed { failure: Failure::NoSocket, .. } | HostEvent::Ended { .. } => return None,
+        HostEvent::Failed { failure: Failure::NoSocket, .. }
+        | HostEvent::Ended { .. }
+        | HostEvent::PeerWritable(_)
+        | HostEvent::ChannelWritable(..) => return None,
         HostEvent::Failed { .. } => (About::Intent, Level::Warn),
         HostEvent::DescriptorsExhausted | HostEvent::DescriptorsFree { .. } | HostEvent::Stalled { .. } => {
             (About::Host, Level::Warn)
@@ -134,6 +137,7 @@ impl fmt::Display for LogText<'_> {
             HostEvent::Stopped(left) => {
                 write!(f, "stopped; {} replies and {} requests were left undone", left.replies, left.requests)
             }
+            HostEvent::PeerWritable(_) | HostEvent::ChannelWritable(..) => f.write_str("a queue has room"),
             HostEvent::Ended { why, .. } => write!(f, "a request ended: {why}"),
         }
     }

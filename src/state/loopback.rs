@@ -29,26 +29,17 @@ impl Loopback {
         !self.completion.is_empty() || (pressure == Pressure::Running && !self.application.is_empty())
     }
 
-    /// Queues a record from a node to itself. Returns false if there is no room.
-    ///
-    /// At most `most` messages and requests may wait. A reply always has room, because the number of open
-    /// requests is bounded.
-    pub(crate) fn push(
-        &mut self,
-        owner: ConnectionIx,
-        head: &[u8],
-        parts: &[&[u8]],
-        is_reply: bool,
-        most: usize,
-    ) -> bool {
+    /// Returns how many messages and requests wait.
+    pub(crate) fn calls(&self) -> usize {
+        self.application.len()
+    }
+
+    /// Queues a record from a node to itself.
+    pub(crate) fn push(&mut self, owner: ConnectionIx, head: &[u8], parts: &[&[u8]], is_reply: bool) {
         let queue = if is_reply { &mut self.completion } else { &mut self.application };
-        if !is_reply && queue.len() >= most {
-            return false;
-        }
         let mut record = self.spares.pop().unwrap_or_default();
         record.copy(head, parts);
         queue.push_back((owner, record));
-        true
     }
 
     /// Removes the next record to handle, and returns it with its connection.

@@ -160,6 +160,12 @@ impl Members {
         }
     }
 
+    /// Returns the connections to the nodes that serve a channel with a weight above 0.
+    pub(crate) fn connections_of(&self, channel: &ChannelName) -> impl Iterator<Item = ConnectionIx> {
+        let numbers = self.selectors.get(channel).into_iter().flat_map(Selector::members);
+        numbers.filter_map(|number| self.nodes.get(number.place())?.connection)
+    }
+
     fn known(&self, rid: &[u8]) -> Option<&Member> {
         self.numbers.get(rid).and_then(|number| self.nodes.get(number.place()))
     }

@@ -14,12 +14,12 @@ pub(crate) mod listener;
 mod log_text;
 pub(crate) mod loopback;
 pub(crate) mod members;
-pub(crate) mod packs;
 pub(crate) mod peer;
 pub(crate) mod phase;
 pub(crate) mod registry;
 pub(crate) mod routing;
 pub(crate) mod selection;
+pub(crate) mod sending;
 pub(crate) mod table;
 pub(crate) mod timers;
 pub(crate) mod topologies;
@@ -33,8 +33,9 @@ use std::sync::Arc;
 use crate::clock::{Clock, ClockTime, Watch};
 use crate::collections::histogram::Histogram;
 use crate::collections::slots::EngineNumber;
-use crate::config::Config;
-use crate::io::{Inbound, Io, Linger};
+use crate::config::{Config, Tuning};
+use crate::flow::{Budget, Delivery};
+use crate::io::{Inbound, Io, Linger, Records};
 use crate::liveness::Liveness;
 use crate::logs::{self, About, Level, Logs};
 use crate::requests::incoming::Replies;
@@ -51,9 +52,9 @@ use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use intents::{Intent, IntentPhase, Outage};
 use log_text::Carried;
 use loopback::Loopback;
-use packs::Packing;
-use peer::{LostReason, Peer};
+use peer::{ConnectionId, LostReason, Peer};
 use phase::Phase;
+use sending::Sending;
 use table::{Attached, LaneEntry, Table, Traffic};
 use timers::Timers;
 use topologies::{Topologies, Topology};
@@ -84,6 +85,7 @@ pub(crate) enum Handlers {
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
+    pub(crate) tuning: Tuning,
     pub(crate) clock: Clock,
     pub(crate) watch: Watch,
     pub(crate) io: Io,
@@ -105,10 +107,18 @@ pub(crate) struct Core {
     /// The durations of all turns.
     pub(crate) turns: Histogram,
     pub(crate) file_descriptors: FileDescriptors,
-    /// Connections on which a control record waits for a slot.
-    pub(crate) control_waiting: Vec<ConnectionIx>,
-    /// The lists and buffers that the packs of all connections share.
-    pub(crate) packing: Packing,
+    pub(crate) sending: Sending,
+    pub(crate) budget: Budget,
+    /// The record being read, and spare buffers. The reader takes them out meanwhile.
+    pub(crate) records: Records,
+    /// Connections that this host ends in order, by their application lanes.
+    pub(crate) parting: Vec<ConnectionId>,
+    /// Connections that may still bring calls from before this host's notice that it leaves.
+    pub(crate) noticed: Vec<ConnectionId>,
+    /// Topologies that have stopped, with the listening lanes that close after their last parting.
+    pub(crate) stopping: Vec<(TopologyIx, [Option<LaneIx>; 2])>,
+    /// What the host had left undone at its stop, until it gets `Event::Stopped`.
+    pub(crate) undone: Option<Unfinished>,
     /// Ended connections whose last records are still being read.
     pub(crate) half_closed: Vec<ConnectionIx>,
     /// Ended connections that the sweep has not closed yet.
@@ -136,7 +146,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn new(config: Config, clock: Clock, watch: Watch, io: Io) -> Self {
+    pub(crate) fn new(config: Config, tuning: Tuning, clock: Clock, watch: Watch, io: Io) -> Self {
         let (requests_max, replies_max, seed) =
             (config.requests_max, config.replies_max, config.seed.unwrap_or_else(random));
         let (engine, now) = (EngineNumber::next(), watch.moment().now);
@@ -159,8 +169,13 @@ impl Core {
             losses: VecDeque::with_capacity(LOSSES_KEPT),
             turns: Histogram::default(),
             file_descriptors: FileDescriptors::new(now),
-            control_waiting: Vec::new(),
-            packing: Packing::default(),
+            sending: Sending::default(),
+            budget: Budget::new(tuning.window_bytes_max, tuning.window_budget_bytes),
+            records: Records::default(),
+            parting: Vec::new(),
+            noticed: Vec::new(),
+            stopping: Vec::new(),
+            undone: None,
             half_closed: Vec::new(),
             closing: VecDeque::new(),
             unplaced_rejects: (now, 0),
@@ -173,6 +188,7 @@ impl Core {
             last_peer: None,
             head: Vec::new(),
             draws: Draws::new(seed),
+            tuning,
             config,
         }
     }
@@ -200,6 +216,24 @@ impl Core {
         Unfinished { replies: self.replies.len(), requests: self.requests.len() }
     }
 
+    /// Returns what is known of the messages on all connections whose end the host has not got.
+    pub(crate) fn delivery(&self) -> Delivery {
+        let open = self.table.iter().filter(|(_, connection)| connection.phase() != Phase::Fenced);
+        open.fold(Delivery::default(), |sum, (_, connection)| sum.plus(connection.ledger.delivery()))
+    }
+
+    pub(crate) fn delivery_to(&self, id: ConnectionId) -> Option<Delivery> {
+        self.table
+            .find(id)
+            .filter(|connection| connection.phase() != Phase::Fenced)
+            .map(|connection| connection.ledger.delivery())
+    }
+
+    /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.
+    pub(crate) fn state_in(&self, topology: TopologyIx) -> HostState {
+        self.topologies.get(topology).body.as_ref().map_or(self.host_state, AdmissionBody::state)
+    }
+
     /// Returns how long the last records of a lane may take to leave after an orderly close.
     pub(crate) fn orderly_linger(&self) -> Linger {
         match self.leaving {
@@ -211,8 +245,7 @@ impl Core {
     /// Returns how long the last records of a dialled connection may take to leave. They get time only if the host
     /// has closed the connection, or if the topology has stopped. Otherwise they are dropped.
     pub(crate) fn linger_of(&self, connection: &Connection) -> Linger {
-        let body = self.topologies.get(connection.topology).body.as_ref();
-        match body.map_or(self.host_state, AdmissionBody::state) {
+        match self.state_in(connection.topology) {
             HostState::Stopped => self.orderly_linger(),
             _ => connection.linger,
         }
@@ -389,7 +422,7 @@ impl Core {
         let mut carried = (AccountCounters::default(), Sent::default());
         for lane in [Some(connection), partner].into_iter().flatten() {
             carried.0.add(&self.rotation.counters(lane.account).unwrap_or_default());
-            carried.1.add(&lane.sent);
+            carried.1.add(&lane.sent, self.watch.moment().now);
         }
         carried
     }

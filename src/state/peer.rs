@@ -5,6 +5,7 @@ use std::fmt;
 use super::ids::ConnectionIx;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::endpoint::Endpoint;
+use crate::flow::Delivery;
 use crate::keys::PublicKey;
 use crate::liveness::Silence;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
@@ -27,7 +28,7 @@ impl ConnectionId {
 
 /// The peer at the other end of an admitted connection. This information does not change while the connection
 /// lives.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Peer {
     pub(crate) connection: ConnectionId,
     pub(crate) topology: TopologyName,
@@ -35,6 +36,14 @@ pub struct Peer {
     pub(crate) generation: Generation,
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) key: Option<PublicKey>,
+    pub(crate) delivery: Option<Delivery>,
+}
+
+impl PartialEq for Peer {
+    /// A connection has one peer, which is the same in all its events.
+    fn eq(&self, other: &Self) -> bool {
+        self.connection == other.connection
+    }
 }
 
 impl fmt::Display for Peer {
@@ -70,6 +79,12 @@ impl Peer {
     /// secret key.
     pub fn key(&self) -> Option<&PublicKey> {
         self.key.as_ref()
+    }
+
+    /// Returns the final account of this host's messages on the connection. Only the peer of
+    /// [`Event::Lost`](crate::Event::Lost) has one. Before that, ask [`Outbox::delivery_to`](crate::Outbox::delivery_to).
+    pub fn delivery(&self) -> Option<Delivery> {
+        self.delivery
     }
 
     /// Returns the endpoint that we dialled to reach the peer; `None` if the peer dialled us.

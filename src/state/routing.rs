@@ -37,6 +37,16 @@ pub enum Target<'a> {
     Node(&'a MeshName, &'a Rid),
 }
 
+impl<'a> Target<'a> {
+    #[inline]
+    pub(crate) fn channel(self) -> Option<&'a ChannelName> {
+        match self {
+            Self::Channel(channel) | Self::MeshChannel(_, channel) => Some(channel),
+            Self::Node(..) => None,
+        }
+    }
+}
+
 impl<'a> From<&'a ChannelName> for Target<'a> {
     fn from(channel: &'a ChannelName) -> Self {
         Self::Channel(channel)
@@ -83,7 +93,7 @@ impl Fitness {
     pub(crate) fn of(connection: Option<&Connection>) -> Self {
         match connection {
             Some(connection) if connection.stands() => match connection.peer_state {
-                HostState::Serving if connection.is_ready() => Self::Ready,
+                HostState::Serving if connection.is_in_use() => Self::Ready,
                 HostState::Serving | HostState::Preparing => Self::NotReady,
                 _ => Self::NotServing,
             },
@@ -144,6 +154,11 @@ impl<K: Copy + Ord> Selector<K> {
 
     pub(crate) fn contains(&self, number: K) -> bool {
         self.find(number).is_ok()
+    }
+
+    /// Returns the members that can be picked at all.
+    pub(crate) fn members(&self) -> impl Iterator<Item = K> {
+        self.members.iter().filter(|member| member.weight.get() > 0).map(|member| member.number)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -94,6 +94,15 @@ impl Table {
         self.get(id.index()).filter(|connection| connection.id == id)
     }
 
+    pub(crate) fn find_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.get_mut(id.index()).filter(|connection| connection.id == id)
+    }
+
+    /// Returns a connection, and then the other lane of its pair.
+    pub(crate) fn pair(&self, index: ConnectionIx) -> impl Iterator<Item = ConnectionIx> + use<> {
+        [Some(index), self.get(index).and_then(|connection| connection.partner)].into_iter().flatten()
+    }
+
     pub(crate) fn get(&self, index: ConnectionIx) -> Option<&Connection> {
         self.connections.at(index.number())
     }

@@ -35,6 +35,8 @@ pub(crate) struct Topology {
     /// The keys that may connect. Without a list, any client that knows the topology's public key may
     /// connect.
     pub(crate) allowed: Option<Allowed>,
+    /// Whether a hello without credit is refused.
+    pub(crate) requires_credit: bool,
 }
 
 impl Topology {
@@ -45,7 +47,17 @@ impl Topology {
         registry: Option<Registry>,
         end: TopologyEnd,
     ) -> Self {
-        Self { name, body, bytes_max, registry, end, totals: Totals::new(), keys: None, allowed: None }
+        Self {
+            name,
+            body,
+            bytes_max,
+            registry,
+            end,
+            totals: Totals::new(),
+            keys: None,
+            allowed: None,
+            requires_credit: false,
+        }
     }
 
     /// Sets the keys.
@@ -76,7 +88,7 @@ impl Topology {
     }
 
     pub(crate) fn is_mesh(&self) -> bool {
-        matches!(self.end, TopologyEnd::Mesh(_))
+        matches!(self.name, TopologyName::RouteMesh(_))
     }
 
     /// Returns whether this end offers a channel to its peers.

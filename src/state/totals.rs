@@ -27,6 +27,8 @@ pub(crate) struct Totals {
     /// Records sent to connections that have been removed, and published records.
     pub(crate) sent: Sent,
     pub(crate) round_trips: Histogram,
+    /// Messages that were not confirmed as handled when their connection ended.
+    pub(crate) unconfirmed: u64,
 }
 
 /// Counts by kind. Each kind has a name.
@@ -43,6 +45,7 @@ impl Totals {
         Self {
             opened: 0,
             missed: 0,
+            unconfirmed: 0,
             lost: Tally::of(LostReason::NAMES),
             failed: Tally::of(Failure::NAMES),
             refused: Tally::of(RejectReason::NAMES),

@@ -14,6 +14,9 @@ pub(crate) struct Sent {
     pub(crate) bytes: u64,
     /// How often a record was refused because the queue was full.
     pub(crate) queue_full: u64,
+    /// How long accepted records have waited for credit or a slot, without the running wait.
+    pub(crate) blocked: Duration,
+    pub(crate) blocked_since: Option<ClockTime>,
 }
 
 impl Sent {
@@ -24,8 +27,23 @@ impl Sent {
         self.bytes += bytes as u64;
     }
 
+    /// Notes whether accepted records are left after a flush. Asks for the time only if that has changed.
+    pub(crate) fn note_blocked(&mut self, is_blocked: bool, now: impl FnOnce() -> ClockTime) {
+        match (self.blocked_since, is_blocked) {
+            (None, true) => self.blocked_since = Some(now()),
+            (Some(_), false) => (self.blocked, self.blocked_since) = (self.blocked_until(now()), None),
+            _ => {}
+        }
+    }
+
+    /// Returns how long accepted records have waited in all.
+    pub(crate) fn blocked_until(&self, now: ClockTime) -> Duration {
+        self.blocked + self.blocked_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
     /// Adds the counts of another lane.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self, now: ClockTime) {
+        self.blocked += other.blocked_until(now);
         self.records += other.records;
         self.bytes += other.bytes;
         self.queue_full += other.queue_full;

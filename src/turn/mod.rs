@@ -12,14 +12,13 @@ use crate::host::{Completion, Event, Host, Outbox};
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
-use crate::protocol::{authentication, egress};
+use crate::protocol::{authentication, calls, credit, flushing, notice, parting};
 use crate::protocol::{host_state, monitor, teardown};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::wire::HostState;
-use receive::Records;
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,21 +106,25 @@ pub enum DueReason {
     Descriptors,
     /// The host is relocating or draining, and its time to stop has come.
     Leaving,
+    /// A peer must be told that its messages were handled.
+    Confirmation,
+    /// A connection that this host ends in order has run out of time, or is done.
+    Closing,
 }
 
 /// Buffers that every turn reuses.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
-    records: Records,
     verdicts: Vec<Verdict>,
 }
 
-/// Runs one turn at `now`. The caller has polled since `begun`.
+/// Runs one turn at `now`. The caller has polled since `begun`. Receiving stops at `end` at the latest.
 pub(crate) fn run<H: Host + ?Sized>(
     core: &mut Core,
     buffers: &mut Buffers,
     now: ClockTime,
     begun: RealTime,
+    end: Option<RealTime>,
     host: &mut H,
 ) -> Report {
     let wanted = core.wanted_at;
@@ -138,20 +141,27 @@ pub(crate) fn run<H: Host + ?Sized>(
     host_state::open_prepared(core);
     deliver_events(core, host);
 
-    egress::flush_control(core);
-    egress::flush_stuck_packs(core);
-    let received = receive::run(core, &mut buffers.records, begun, host);
+    flushing::flush_stuck(core);
+    let received = receive::run(core, begun, end, host);
 
     timers::probes(core, &moment);
     timers::verdicts(core, &moment, &mut buffers.verdicts);
     timers::time_outs(core, &moment);
+    credit::confirm(core, moment.now);
+    flushing::flush_open(core);
+    notice::expire(core);
+    parting::advance(core, moment.now);
     deliver_events(core, host);
 
     teardown::sweep(core);
+    calls::emit_writable_channels(core);
     deliver_events(core, host);
     if host_state::stop_if_done(core) {
         tell_all(core, host);
     }
+    // The handlers of the last events may have sent, too.
+    calls::emit_writable_channels(core);
+    (core.sending.looked_at, core.sending.is_starved) = (begun, false);
     if cfg!(debug_assertions) {
         core.table.verify();
     }
@@ -188,6 +198,15 @@ fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
                 let outcome = Completion::Unanswered(*why);
                 host.on_event(Event::Completed { request: *request, outcome }, outbox);
             }
+            HostEvent::PeerWritable(peer) => {
+                host.on_event(
+                    Event::Writable { topology: peer.topology(), channel: None, peer: Some(peer) },
+                    outbox,
+                );
+            }
+            HostEvent::ChannelWritable(topology, channel) => {
+                host.on_event(Event::Writable { topology, channel: Some(channel), peer: None }, outbox);
+            }
             HostEvent::DescriptorsExhausted => host.on_event(Event::DescriptorsExhausted, outbox),
             HostEvent::DescriptorsFree { lasted } => {
                 host.on_event(Event::DescriptorsFree { lasted: *lasted }, outbox);
@@ -206,7 +225,7 @@ fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
             }
         }
     }
-    egress::flush_packs(core);
+    flushing::flush_open(core);
 }
 
 /// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
@@ -270,10 +289,15 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
         handshake.map(|at| (at, DueReason::Watch)),
         half_close::look_at(core).map(|at| (at, DueReason::HalfClosed)),
         half_close::held_back_ends_at(core).map(|at| (at, DueReason::Watch)),
-        egress::retry_stuck_at(core).map(|at| (at, DueReason::QueueFull)),
+        flushing::retry_at(core).map(|at| (at, DueReason::QueueFull)),
         core.requests.earliest().map(|at| (at, DueReason::TimeOut)),
         core.timers.retry_at().map(|at| (at, DueReason::Retry)),
-        core.file_descriptors.look_at().map(|at| (at, DueReason::Descriptors)),
+        core.file_descriptors
+            .look_at()
+            .filter(|_| core.host_state != HostState::Stopped)
+            .map(|at| (at, DueReason::Descriptors)),
+        core.sending.confirmations.front().map(|&(at, _)| (at, DueReason::Confirmation)),
+        parting::due_at(core).map(|at| (at, DueReason::Closing)),
         host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
     ]
     .into_iter()

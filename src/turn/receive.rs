@@ -1,65 +1,43 @@
 //! The receive phase of a turn: one rotation over the lanes with input. Here a record reaches the host.
 
 use crate::clock::RealTime;
+use crate::flow::Assembly;
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
-use crate::io::{Inbound, Reading, Received, Rest};
+use crate::io::{Inbound, LaneId, Reading, Received, Records};
 use crate::name::TopologyName;
+use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
 use crate::protocol::records::{self, Step};
-use crate::protocol::{egress, fanout, half_close, newcomers};
-use crate::rotation::{COUNT_CAP, Held, Load, Offer, RotationEnd, RotationReport, ServedLane};
+use crate::protocol::{calls, fanout, flushing, half_close};
+use crate::rotation::{COUNT_CAP, Held, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
-use crate::state::connection::Connection;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::{Attached, Traffic};
-use crate::wire::pack;
-use crate::wire::{Name, Outcome, PairLane, Record};
+use crate::wire::{Name, Outcome, pack};
 
-/// The most record buffers kept for reuse. With 256 frames each they take 4 MiB, plus the data that they
-/// still hold.
-const SPARES_MAX: usize = 256;
-/// A spare buffer larger than this drops its data. A smaller one keeps it, because receiving into used
-/// messages costs less.
-const SPARE_BYTES_MAX: usize = 1024;
+/// Reading ahead may add this part of the time that the rotation took.
+const AHEAD_PARTS: u32 = 8;
 
-/// The record being read, and spare buffers. Each held record needs its own buffer. Without spares, a peer
-/// that is capped in every turn would cause allocations in every turn.
-#[derive(Debug, Default)]
-pub(super) struct Records {
-    inbound: Inbound,
-    spares: Vec<Inbound>,
-}
+struct ToHost<'a, H: ?Sized>(&'a mut H);
 
-impl Records {
-    /// Takes the record that was just read, so that it can be held.
-    fn take(&mut self) -> Inbound {
-        self.inbound.forget_rest(SPARE_BYTES_MAX);
-        std::mem::replace(&mut self.inbound, self.spares.pop().unwrap_or_default())
-    }
+impl<H: Host + ?Sized> Handler for ToHost<'_, H> {
+    const HAS_HOST: bool = true;
 
-    /// Takes back the buffer of a handled record of `bytes` bytes.
-    fn give_back(&mut self, mut record: Inbound, bytes: u64) {
-        if self.spares.len() < SPARES_MAX {
-            if bytes > SPARE_BYTES_MAX as u64 {
-                record.clear();
-            }
-            self.spares.push(record);
-        }
+    #[inline]
+    fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
+        handle(core, index, received, self.0);
     }
 }
 
-/// Runs the turn's rotation, and returns what it did. The turn's poll came after `begun`.
+/// Runs the turn's rotation, and returns what it did. The turn's poll came after `begun`. The host's
+/// budget, if it gave one, is spent at `end`.
 pub(super) fn run<H: Host + ?Sized>(
     core: &mut Core,
-    records: &mut Records,
     begun: RealTime,
+    end: Option<RealTime>,
     host: &mut H,
 ) -> RotationReport {
-    while let Some(lane) = core.io.next_readable() {
-        if let Some(entry) = core.io.owner(lane).and_then(|owner| core.table.lane(LaneIx::of_number(owner))) {
-            core.rotation.mark(entry.key);
-        }
-    }
+    intake::mark_readable(core);
     if !core.rotation.work_left() && !core.loopback.has_work(core.pressure) {
         half_close::finish_half_closed(core, begun);
         return RotationReport::default();
@@ -76,14 +54,21 @@ pub(super) fn run<H: Host + ?Sized>(
     if own.records > 0 {
         core.rotation.charge_nobody(core.clock.now());
     }
-    while let Some(service) = core.rotation.next_lane() {
-        core.packing.flushed_at = core.rotation.now();
-        serve(core, service, records, host);
-        egress::flush_packs(core);
+    if let Some(end) = end {
+        core.rotation.end_by(end);
     }
+    let mut records = std::mem::take(&mut core.records);
+    while let Some(service) = core.rotation.next_lane() {
+        core.sending.flushed_at = core.rotation.now();
+        serve(core, service, &mut records, host);
+        flushing::flush_open(core);
+    }
+    let (served, stopped) = (core.rotation.now(), core.rotation.report().end);
+    intake::read_ahead(core, &mut records, served.plus(served.since(now) / AHEAD_PARTS));
+    core.records = records;
     half_close::finish_half_closed(core, begun);
     let report = core.rotation.report();
-    let end = if report.end == RotationEnd::Empty { own.end } else { report.end };
+    let end = if report.end == RotationEnd::Empty { own.end } else { stopped };
     RotationReport { records: own.records + report.records, bytes: own.bytes + report.bytes, end, ..report }
 }
 
@@ -110,7 +95,8 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
         handle(core, index, &received, host);
         core.loopback.give_back(record);
     }
-    egress::flush_packs(core);
+    flushing::flush_open(core);
+    calls::emit_writable_loopbacks(core);
     core.loopback.yields = !yields && before != core.pressure;
     if core.loopback.has_work(core.pressure) {
         taken.end = RotationEnd::Round;
@@ -120,34 +106,40 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
 
 /// Serves one lane: first the held records of its peers, then its socket.
 fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut Records, host: &mut H) {
-    let index = LaneIx::of_number(service.owner);
-    let Some(entry) = core.table.lane(index) else { return };
-    let (lane, is_fanout) = (entry.id, entry.traffic == Traffic::Published);
-    let dialled = match entry.attached {
-        Attached::Dialled { connection } => Some(connection),
-        Attached::Listener(_) | Attached::Publisher | Attached::Closed { .. } => None,
-    };
     while let Some(held) = core.rotation.next_held() {
         serve_held(core, held, records, host);
         step_done(core);
     }
-    if dialled.is_none() {
-        core.io.refresh(lane);
+    let index = LaneIx::of_number(service.owner);
+    match core.table.lane(index) {
+        Some(entry) if entry.traffic == Traffic::Published => {
+            let from = match entry.attached {
+                Attached::Dialled { connection } => Some(connection),
+                _ => None,
+            };
+            read_published(core, entry.id, from, &mut records.inbound, host);
+        }
+        _ => intake::read(core, index, records, &mut ToHost(host)),
     }
+    let clock = core.clock;
+    core.rotation.leave(|| clock.now());
+}
+
+fn read_published<H: Host + ?Sized>(
+    core: &mut Core,
+    lane: LaneId,
+    from: Option<ConnectionIx>,
+    inbound: &mut Inbound,
+    host: &mut H,
+) {
     while core.rotation.may_read() {
-        match core.io.receive(lane, &mut records.inbound) {
-            Reading::Record if is_fanout => handle_published(core, dialled, &records.inbound, host),
-            Reading::Record => {
-                let from = dialled.or_else(|| sender(core, index, &mut records.inbound));
-                offer(core, index, from, records, host);
-            }
+        match core.io.receive(lane, inbound) {
+            Reading::Record => handle_published(core, from, inbound, host),
             Reading::PassedOver => core.rotation.passed_over(),
             Reading::Nothing => core.rotation.emptied(),
         }
         step_done(core);
     }
-    let clock = core.clock;
-    core.rotation.leave(|| clock.now());
 }
 
 /// Handles one held piece: a record, or the rest of a pack. If the peer's share ends within the pack, the
@@ -158,7 +150,7 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
     loop {
         handle(core, index, &walk.record(), host);
         if !walk.go_on() {
-            return records.give_back(piece, held.bytes);
+            return records.give_back(piece);
         }
         pack_step_done(core);
         if !core.rotation.may_go_on(walk.record().bytes as u64) {
@@ -168,24 +160,6 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
     let (bytes, rest) = (walk.record().bytes as u64, walk.rest());
     piece.keep(rest);
     drop(core.rotation.give_back(piece, bytes, load_of(rest)));
-}
-
-/// Tells the rotation that one step of the lane's service is done. Then sends the unfinished packs that have
-/// waited long enough for more records.
-#[inline]
-fn step_done(core: &mut Core) {
-    let clock = core.clock;
-    core.rotation.done(|| clock.now());
-    egress::flush_packs_in_time(core, core.rotation.now());
-}
-
-/// Ends one step between two records of a received pack. Then sends the unfinished outgoing packs that have
-/// waited long enough for more records.
-#[inline]
-fn pack_step_done(core: &mut Core) {
-    let clock = core.clock;
-    core.rotation.step(|| clock.now());
-    egress::flush_packs_in_time(core, core.rotation.now());
 }
 
 /// Handles one record of a publisher. Such a record is never held. Each publisher has its own socket here, so
@@ -214,117 +188,42 @@ fn handle_published<H: Host + ?Sized>(
     }
 }
 
-/// Returns the connection of a record on a shared lane. If the sender's route is not in the connection table,
-/// adds a connection for it. Returns `None` if the table is full, if the route is too long, or if another
-/// client has taken over the route of a lost connection.
-#[inline]
-fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
-    if inbound.peer().len() > newcomers::ROUTE_BYTES_MAX {
-        return None;
-    }
-    if let Some(known) = core.table.listener_mut(lane)?.find_route(inbound.peer()) {
-        return Some(known).filter(|_| !newcomers::is_taken_over(core, known, inbound));
-    }
-    let met = newcomers::add_newcomer(core, lane, inbound.peer())?;
-    newcomers::note_key(core, met, inbound);
-    newcomers::note_fd(core, met, inbound.fd());
-    Some(met)
-}
-
-/// Handles one record that was read, or holds it until its peer's next share.
-#[inline]
-fn offer<H: Host + ?Sized>(
-    core: &mut Core,
-    lane: LaneIx,
-    from: Option<ConnectionIx>,
-    records: &mut Records,
-    host: &mut H,
-) {
-    if records.inbound.is_pack() {
-        let may_bring_work =
-            |index: &ConnectionIx| core.table.get(*index).is_some_and(Connection::may_bring_work);
-        if let Some(index) = from.filter(may_bring_work) {
-            if records.inbound.open_pack(pack_bytes_max(core, index)) {
-                return offer_pack(core, index, records, host);
-            }
-        }
-    }
-    let received = records.inbound.look();
-    let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get(index)?))) else {
-        core.rotation.note_unknown_sender();
-        return newcomers::reject_without_place(core, lane, records.inbound.peer(), &received);
-    };
-    // While the host is paused, held records count against the bound of the whole lane. So the engine holds
-    // only records that can still reach the host. Control records are handled even during a pause, because
-    // they keep connections alive. A completion lane is never paused.
-    let is_paused = core.pressure == Pressure::Paused && connection.pair_lane == PairLane::Application;
-    let may_wait = !is_paused || connection.may_bring_work();
-    let can_take = !(is_paused && may_wait && is_for_the_host(&received));
-    match core.rotation.offer(connection.account, received.bytes as u64, can_take) {
-        Offer::Deliver => handle(core, index, &received, host),
-        Offer::Hold if may_wait => drop(core.rotation.hold(records.take())),
-        Offer::Hold => {
-            core.counters.unadmitted += 1;
-            core.rotation.drop_offered();
-        }
-        Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.peer(), &received),
-    }
-}
-
-/// Handles the records of a pack that was read, as far as its peer's share allows. The rest of the pack is
-/// held as one piece.
-fn offer_pack<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
-    let mut walk = records.inbound.walk();
-    let mut is_first = true;
-    let rest = loop {
-        let record = walk.record();
-        let Some(connection) = core.table.get(index) else { return };
-        let (account, bytes) = (connection.account, record.bytes as u64);
-        let is_paused = core.pressure == Pressure::Paused && connection.pair_lane == PairLane::Application;
-        let offered = if is_first {
-            core.rotation.offer(account, bytes, !is_paused)
-        } else {
-            core.rotation.offer_more(account, bytes, !is_paused)
-        };
-        is_first = false;
-        match offered {
-            Offer::Deliver => handle(core, index, &record, host),
-            Offer::Hold => break walk.rest(),
-            Offer::Gone => return,
-        }
-        if !walk.go_on() {
-            return;
-        }
-        pack_step_done(core);
-    };
-    records.inbound.keep(rest);
-    drop(core.rotation.hold_piece(records.take(), load_of(rest)));
-}
-
-/// Returns the size of the largest pack that this host accepts on a connection.
-fn pack_bytes_max(core: &Core, index: ConnectionIx) -> usize {
-    let topology = core.table.get(index).map(|connection| core.topologies.get(connection.topology));
-    topology.map_or(0, |topology| pack::taken(topology.bytes_max) as usize)
-}
-
-/// Returns how many records and bytes the rest of a pack adds to the held records of its peer.
-fn load_of(rest: Rest) -> Load {
-    Load { records: rest.records, bytes: rest.bytes }
-}
-
-/// Returns whether a record carries a payload for the host.
-fn is_for_the_host(received: &Received<'_>) -> bool {
-    Record::parse(received.head, received.parts.len()).is_ok_and(|record| record.carries_payload())
-}
-
 /// Handles one record: first its effect on the engine, then its event for the host.
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut H) {
     // The host gets the waiting events before this record. If it closes this peer during these events, the
     // record is not delivered.
     super::deliver_events(core, host);
+    match records::take(core, index, received) {
+        Step::Assembled => handle_assembled(core, index, host),
+        step => deliver(core, index, step, received, host),
+    }
+}
+
+/// Handles a large record after its last piece.
+#[cold]
+fn handle_assembled<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, host: &mut H) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(bytes) = connection.assembly.take().map(Assembly::into_bytes) else { return };
+    core.rotation.charge_assembled(connection.account, bytes.len() as u64);
+    if let Some(received) = pack::cut(&bytes, 0).map(Received::packed) {
+        let step = records::dispatch(core, index, &received);
+        deliver(core, index, step, &received, host);
+    }
+    core.sending.buffers.give_back(bytes);
+}
+
+/// Passes a record to the host, as `step` says.
+#[inline]
+fn deliver<H: Host + ?Sized>(
+    core: &mut Core,
+    index: ConnectionIx,
+    step: Step<'_>,
+    received: &Received<'_>,
+    host: &mut H,
+) {
     let parts = received.parts;
-    let (channel, token) = match records::take(core, index, received) {
-        Step::Done => return super::deliver_events(core, host),
+    let (channel, token) = match step {
+        Step::Done | Step::Assembled => return super::deliver_events(core, host),
         Step::Answer(request, outcome) => {
             let outcome = match outcome {
                 Outcome::Reply => Completion::Reply(parts),
@@ -349,7 +248,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Rec
             let event = Event::Request { peer: &peer, channel, parts, token: Unclaimed::new(&slot) };
             host.on_event(event, &mut Outbox::in_turn(core));
             if let Some((token, reason)) = slot.left() {
-                egress::decline_unclaimed(core, &token, reason);
+                calls::decline_unclaimed(core, &token, reason);
             }
         }
     }

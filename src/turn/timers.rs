@@ -3,7 +3,7 @@
 
 use crate::clock::Moment;
 use crate::liveness::{Due, Look, Verdict};
-use crate::protocol::egress;
+
 use crate::protocol::{dialling, fanout, lifecycle, teardown};
 use crate::rotation::Looked;
 use crate::state::Core;
@@ -50,7 +50,7 @@ pub(super) fn probes(core: &mut Core, moment: &Moment) {
             core.topologies.get_mut(topology).totals.missed += 1;
             core.tell(HostEvent::Missed { peer, asks });
         }
-        egress::send_probe(core, index, id);
+        lifecycle::send_probe(core, index, id);
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn verdicts(core: &mut Core, moment: &Moment, verdicts: &mut Vec<Verd
         else {
             return Look::None;
         };
-        if rotation.is_held_back(account) {
+        if rotation.hides_answers(account) {
             return Look::Paused;
         }
         match rotation.look(account, begun) {

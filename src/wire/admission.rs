@@ -112,7 +112,6 @@ impl<'a> Admission<'a> {
         self.generation
     }
 
-    #[cfg(test)]
     pub(crate) fn revision(&self) -> Revision {
         self.revision
     }

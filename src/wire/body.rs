@@ -155,6 +155,15 @@ impl AdmissionBody {
         Some(news)
     }
 
+    /// Changes the content of an extension that the admission has. If it differs, raises the revision.
+    pub(crate) fn set_extension(&mut self, id: u8, content: &[u8]) {
+        let changed = self.extensions.iter_mut().find(|(there, bytes)| *there == id && **bytes != *content);
+        if let Some((_, bytes)) = changed {
+            *bytes = content.into();
+            self.revision = self.revision.next();
+        }
+    }
+
     /// Appends the head of a hello, admit or update for one lane of the connection that `pair` identifies.
     /// ClientServer has only the application lane, so its admissions ignore `lane`.
     pub(crate) fn emit(&self, announce: Announce, lane: PairLane, pair: Pair, out: &mut Vec<u8>) {

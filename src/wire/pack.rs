@@ -28,14 +28,14 @@ pub(crate) const PACK_BYTES_MAX: u32 = 16 << 10;
 /// limit.
 pub(crate) const PACK_RECORDS_MAX: u32 = 64;
 
-/// The most records and bytes of a pack that this node sends. Larger packs would hardly be faster. They would
+/// The most records and bytes of a pack that this node sends to a peer without credit. Larger packs would
 /// lengthen the queue to a slow peer, and probes wait behind that queue.
 pub(crate) const SENT_RECORDS_MAX: u32 = 32;
 pub(crate) const SENT_BYTES_MAX: usize = 8 << 10;
 const _: () = assert!(SENT_RECORDS_MAX <= PACK_RECORDS_MAX && SENT_BYTES_MAX <= PACK_BYTES_MAX as usize);
 
 /// The first bytes of a pack: the head of a record with the pack's own command.
-const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
+pub(crate) const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
 /// The bytes before each record: the length of its head, and the number of its parts. The length of each part
 /// follows.
 const PREFIX: usize = 3;
@@ -60,18 +60,35 @@ pub(crate) struct Packed<'a> {
     pub(crate) end: usize,
 }
 
+impl<'a> Packed<'a> {
+    pub(crate) fn each_part(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.parts;
+        each_length(self.lengths).map(move |length| {
+            let (part, others) = rest.split_at(length);
+            rest = others;
+            part
+        })
+    }
+}
+
 /// Returns whether a frame begins like a pack.
 #[inline]
 pub(crate) fn is_pack(frame: &[u8]) -> bool {
     frame.starts_with(&BEGINNING)
 }
 
+/// Returns whether a head has the command of an application record.
+#[inline]
+pub(crate) fn is_application(head: &[u8]) -> bool {
+    head.get(COMMAND_AT).is_some_and(|&command| command >= FIRST_APPLICATION_COMMAND)
+}
+
 /// The position of the first record in a pack.
 pub(crate) const FIRST_AT: usize = BODY_AT;
 
-/// Checks every length of a pack, and that it holds 1 to [`PACK_RECORDS_MAX`] application records. Returns
+/// Checks every length of a pack, and that it holds 1 to `records_max` application records. Returns
 /// their number. The engine handles no record of a pack that fails this check.
-pub(crate) fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> {
+pub(crate) fn check(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<u32, DecodeError> {
     if frame.len() > bytes_max {
         return Err(Fault::HeadTooLong { bytes: frame.len() }.at(0));
     }
@@ -86,7 +103,7 @@ pub(crate) fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> 
             Some(&command) if command < FIRST_APPLICATION_COMMAND => {
                 return Err(Fault::Command { command }.at(at));
             }
-            Some(_) if records == PACK_RECORDS_MAX => {
+            Some(_) if records == records_max => {
                 return Err(Fault::Value { what: "records of a pack", value: (records + 1).into() }.at(at));
             }
             Some(_) => (at, records) = (record.end, records + 1),
@@ -131,25 +148,35 @@ pub(crate) const fn packed_bytes(bytes: usize, parts: usize) -> usize {
 
 /// Appends a record to a pack. An empty buffer becomes a new pack. The caller has checked that the record
 /// fits and may be packed.
+#[inline]
 pub(crate) fn put(pack: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     debug_assert!(u16::try_from(head.len()).is_ok() && parts.len() <= PARTS_MAX);
     if pack.is_empty() {
         pack.extend_from_slice(&BEGINNING);
     }
-    let [high, low] = (head.len() as u16).to_be_bytes();
-    if let [part] = parts {
-        let [a, b, c, d] = (part.len() as u32).to_be_bytes();
-        pack.extend_from_slice(&[high, low, 1, a, b, c, d]);
-    } else {
-        pack.extend_from_slice(&[high, low, parts.len() as u8]);
-        for part in parts {
-            pack.extend_from_slice(&(part.len() as u32).to_be_bytes());
-        }
-    }
-    pack.extend_from_slice(head);
+    put_preamble(pack, head, parts.iter().map(|part| part.len()));
     for part in parts {
         pack.extend_from_slice(part);
     }
+}
+
+/// Appends the preamble of a packed record: all that comes before its parts.
+#[inline]
+fn put_preamble(out: &mut Vec<u8>, head: &[u8], lengths: impl ExactSizeIterator<Item = usize>) {
+    let [high, low] = (head.len() as u16).to_be_bytes();
+    out.extend_from_slice(&[high, low, lengths.len() as u8]);
+    for length in lengths {
+        out.extend_from_slice(&(length as u32).to_be_bytes());
+    }
+    out.extend_from_slice(head);
+}
+
+/// Reads bytes that are exactly one preamble. Returns the head, the number of parts, and their size together.
+pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
+    let (&[high, low, parts], rest) = bytes.split_first_chunk::<PREFIX>()?;
+    let (lengths, head) = rest.split_at_checked(PART_LENGTH * usize::from(parts))?;
+    let size = each_length(lengths).try_fold(0, usize::checked_add)?;
+    (head.len() == usize::from(u16::from_be_bytes([high, low]))).then_some((head, parts.into(), size))
 }
 
 /// Returns the largest pack that a node takes, as its admission announces it. Returns `None` if the admission
@@ -165,6 +192,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> {
+        super::check(frame, bytes_max, PACK_RECORDS_MAX)
+    }
     use crate::wire::Record;
 
     type Written = (Vec<u8>, Vec<Vec<u8>>);

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::admission::Admission;
 use super::bytes::{DecodeError, Fault, Reader, put_bytes8};
+use super::credit::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
 use super::values::{Command, Correlation, HostState, Name, PairLane, ProbeId, Sender, TopologyKind};
@@ -34,6 +35,15 @@ pub(crate) enum Record<'a> {
     LivenessProbe(ProbeId),
     /// The ACK to the probe with this id.
     LivenessAck(ProbeId),
+    /// More credit for this lane, and what the receiver has handled.
+    Grant(Grant),
+    /// The next bytes of a large record.
+    Piece,
+    /// The sender is about to close the connection.
+    Closing,
+    /// The sender has seen the notice of this revision that its peer leaves. It had accepted this many records
+    /// for the lane by then, and starts no further call.
+    LastCall { revision: u64, records: u64 },
     /// A message to the node.
     NodeSend,
     /// A request to the node.
@@ -76,6 +86,12 @@ impl<'a> Record<'a> {
             Command::Reject => Self::Reject(RejectReason::from_number(body.u32("reason")?)),
             Command::LivenessProbe => Self::LivenessProbe(probe_id(&mut body)?),
             Command::LivenessAck => Self::LivenessAck(probe_id(&mut body)?),
+            Command::Grant => Self::Grant(Grant::read(&mut body)?),
+            Command::Piece => Self::Piece,
+            Command::Closing => Self::Closing,
+            Command::LastCall => {
+                Self::LastCall { revision: body.u64("revision")?, records: body.u64("records")? }
+            }
             Command::NodeSend => Self::NodeSend,
             Command::NodeRequest => Self::NodeRequest { correlation: correlation(&mut body)? },
             Command::ChannelSend => Self::ChannelSend { channel: channel(&mut body)? },
@@ -125,7 +141,12 @@ impl<'a> Record<'a> {
             }
             Self::Reject(reason) => out.extend_from_slice(&reason.number().to_be_bytes()),
             Self::LivenessProbe(id) | Self::LivenessAck(id) => out.extend_from_slice(&id.get().to_be_bytes()),
-            Self::NodeSend => {}
+            Self::Grant(grant) => grant.emit(out),
+            Self::LastCall { revision, records } => {
+                out.extend_from_slice(&revision.to_be_bytes());
+                out.extend_from_slice(&records.to_be_bytes());
+            }
+            Self::NodeSend | Self::Piece | Self::Closing => {}
             Self::NodeRequest { correlation } => out.extend_from_slice(&correlation.get().to_be_bytes()),
             Self::ChannelSend { channel } => put_bytes8(out, channel.as_bytes()),
             Self::ChannelRequest { correlation, channel } => {
@@ -149,12 +170,36 @@ impl<'a> Record<'a> {
             Self::Update(_) => Command::Update,
             Self::LivenessProbe(_) => Command::LivenessProbe,
             Self::LivenessAck(_) => Command::LivenessAck,
+            Self::Grant(_) => Command::Grant,
+            Self::Piece => Command::Piece,
+            Self::Closing => Command::Closing,
+            Self::LastCall { .. } => Command::LastCall,
             Self::NodeSend => Command::NodeSend,
             Self::NodeRequest { .. } => Command::NodeRequest,
             Self::ChannelSend { .. } => Command::ChannelSend,
             Self::ChannelRequest { .. } => Command::ChannelRequest,
             Self::Reply { .. } => Command::Reply,
         }
+    }
+
+    /// Returns the length of an application record's head.
+    #[inline]
+    pub(crate) fn head_bytes(&self) -> usize {
+        debug_assert!(self.carries_payload());
+        BODY_AT
+            + match self {
+                Self::NodeRequest { .. } => 8,
+                Self::ChannelSend { channel } => 1 + channel.as_bytes().len(),
+                Self::ChannelRequest { channel, .. } => 9 + channel.as_bytes().len(),
+                Self::Reply { .. } => 9,
+                _ => 0,
+            }
+    }
+
+    /// Returns whether this is a one-way message.
+    #[inline]
+    pub(crate) const fn is_message(&self) -> bool {
+        matches!(self, Self::NodeSend | Self::ChannelSend { .. })
     }
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
@@ -167,6 +212,11 @@ impl<'a> Record<'a> {
         self.carries_payload() && !matches!(self, Self::Reply { .. })
     }
 
+    /// Returns whether only a peer with credit may send this record.
+    pub(crate) const fn needs_credit(&self) -> bool {
+        matches!(self, Self::Grant(_) | Self::Piece | Self::Closing | Self::LastCall { .. })
+    }
+
     /// Returns how many payload parts may follow this head.
     #[inline]
     pub(crate) const fn parts(&self) -> RangeInclusive<usize> {
@@ -176,6 +226,7 @@ impl<'a> Record<'a> {
             | Self::ChannelSend { .. }
             | Self::ChannelRequest { .. } => 1..=PARTS_MAX,
             Self::Reply { outcome: Outcome::Reply, .. } => 0..=PARTS_MAX,
+            Self::Piece => 1..=1,
             _ => 0..=0,
         }
     }
@@ -185,6 +236,8 @@ impl<'a> Record<'a> {
     pub(crate) fn allowed(&self, topology: TopologyKind, lane: PairLane, sender: Sender) -> Allowed {
         let command = self.command();
         let allowed = match (topology, lane) {
+            (TopologyKind::ClientServer, PairLane::Completion) => false,
+            _ if self.needs_credit() => command != Command::LastCall || lane == PairLane::Application,
             (TopologyKind::RouteMesh, PairLane::Application) => match command {
                 Command::LivenessProbe
                 | Command::LivenessAck
@@ -205,7 +258,6 @@ impl<'a> Record<'a> {
                 Command::Reply => sender == Sender::Acceptor,
                 _ => opens_lane(command, sender),
             },
-            (TopologyKind::ClientServer, PairLane::Completion) => false,
         };
         if allowed { Allowed::Yes } else { Allowed::No }
     }

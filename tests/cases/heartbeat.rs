@@ -10,7 +10,7 @@ use crate::raw::{ACK, PROBE, RawClient, RawServer, check};
 use crate::steps::*;
 use crate::support::*;
 
-/// The transfer takes longer than the deadline. In each second of virtual time, the cable passes a twentieth
+/// A transfer without credit outlasts the deadline. In each second of virtual time, the cable passes a twentieth
 /// of 1 MB. This stands for 200 MB at 10 MB/s. 000 §3 requires a verdict here, because traffic never
 /// refreshes a deadline. A host avoids such transfers with `message_bytes_max`, as the documentation of that
 /// setting says.
@@ -19,7 +19,7 @@ fn case_25_a_transfer_longer_than_the_deadline_causes_a_verdict_and_its_request_
     const BYTES: usize = 1 << 20;
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
-    let mut client = Node::client("client", &cable.endpoint);
+    let mut client = Node::without_credit().dialling("client", &cable.endpoint);
     meet(&mut server, &mut client);
 
     cable.throttle();

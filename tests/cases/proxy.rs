@@ -99,6 +99,12 @@ impl Proxy {
         self.shared.budget.fetch_add(bytes, SeqCst);
     }
 
+    /// Returns whether all allowed bytes have passed or are being read.
+    #[allow(dead_code, reason = "not every test uses it")]
+    pub fn is_spent(&self) -> bool {
+        self.shared.budget.load(SeqCst) == 0
+    }
+
     /// Returns how many connections were dialled.
     pub fn accepted(&self) -> usize {
         self.shared.accepted.load(SeqCst)

@@ -42,7 +42,10 @@ pub struct Follower<H> {
 
 impl<H: Host> Follower<H> {
     pub fn new(config: Config, trigger: Trigger, host: H) -> Self {
-        let engine = Engine::new(config).unwrap();
+        Self::of(Engine::new(config).unwrap(), trigger, host)
+    }
+
+    pub fn of(engine: Engine, trigger: Trigger, host: H) -> Self {
         let poll = Poll::new().unwrap();
         let fd = engine.as_raw_fd();
         poll.registry().register(&mut SourceFd(&fd), Token(0), Interest::READABLE).unwrap();

@@ -26,7 +26,8 @@ impl Flood {
         let mut server = Node::with(config);
         let bind = "tcp://127.0.0.1:0".parse().unwrap();
         let bound = server.engine.serve(wakeful::Server::new(channel(), rid("server"), bind)).unwrap();
-        let mut client = Node::client("client", &wakeful::Endpoint::try_from(&bound).unwrap());
+        let mut client =
+            Node::without_credit().dialling("client", &wakeful::Endpoint::try_from(&bound).unwrap());
         until(&mut [&mut server, &mut client], "both ready", |nodes| {
             nodes.iter().all(|node| node.ready_peers() == 1)
         });
@@ -116,32 +117,20 @@ fn lost(events: &[OwnedEvent]) -> Option<LostReason> {
 
 #[test]
 fn a_pending_probe_gets_the_next_free_slot_before_any_payload() {
-    // The second round has a probe that found no slot.
-    for is_owed in [false, true] {
-        let mut flood = Flood::new();
-        flood.fill_up();
-        for _ in 0..if is_owed { 5 } else { 0 } {
-            let _ = flood.client.pass(s(1));
-        }
-        // The kernel's buffers and both queues drain, so the client has room again.
-        let before = flood.sent;
-        let mut quiet_since = Instant::now();
-        while flood.sent == before && quiet_since.elapsed() < ms(200) {
-            let handled = flood.handled;
-            flood.read();
-            if flood.handled > handled {
-                quiet_since = Instant::now();
-            }
-            flood.fill();
-        }
-        let had_room = flood.sent > before;
-        assert_eq!(had_room, !is_owed, "payload found room: {had_room}");
-        // The turn sends the pending probe. After that there is room for payload, too.
-        let _ = flood.client.turn();
-        let before = flood.sent;
-        flood.fill();
-        assert_eq!(flood.sent > before, is_owed);
+    let mut flood = Flood::new();
+    flood.fill_up();
+    for _ in 0..5 {
+        let _ = flood.client.pass(s(1));
     }
+    let status = |flood: &Flood| flood.client.engine.snapshot().connections.remove(0);
+    assert_eq!(status(&flood).asked_ago, None, "the probe must wait for a slot");
+    let before = flood.sent;
+    crate::support::wait_until("room for payload", || {
+        flood.read();
+        flood.fill();
+        flood.sent > before
+    });
+    assert!(status(&flood).asked_ago.is_some(), "the probe must have left");
 }
 
 /// Uses the default queues and the kernel's own buffers. The kernel enlarges its buffers for a fast reader,

@@ -110,6 +110,10 @@ fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
     stranger.send(&hello("late").hello());
     scene.until("the refusal", |_| stranger.rejected() == Some(9));
     scene.until("the peer's update", |_| known.got(raw::UPDATE).is_some_and(|update| update[0][8] == 3));
+    // The time for messages from before the notice passes.
+    for _ in 0..3 {
+        let _ = scene.server.pass(std::time::Duration::from_secs(1));
+    }
     known.send(&raw::send(CHANNEL, "still here"));
     scene.until("the dropped message", |scene| scene.snapshot().counters.work_refused == 1);
     scene.server.engine.resume().unwrap();

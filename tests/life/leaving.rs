@@ -125,7 +125,7 @@ fn requests_unanswered_at_the_drain_deadline_end_once_on_both_sides() {
 }
 
 #[test]
-fn work_sent_to_a_draining_or_relocating_host_is_refused_without_an_event() {
+fn a_leaving_host_declines_requests_and_takes_the_messages_on_their_way() {
     for relocates in [false, true] {
         let (mut raw, mut node) = Raw::ready_client("raw");
         node.events();
@@ -133,7 +133,7 @@ fn work_sent_to_a_draining_or_relocating_host_is_refused_without_an_event() {
         if relocates { node.engine.relocate(deadline) } else { node.engine.drain(deadline) }.unwrap();
         let told = raw.wait(&mut node, raw::UPDATE).admission().state;
         assert_eq!(told, if relocates { RELOCATING } else { raw::DRAINING });
-        // While new work arrives, the host stays and refuses it.
+        // While new work arrives, the host stays.
         for number in 1..=5 {
             raw.send(&channel_request(number, CHANNEL), &[b"?"]);
             raw.send(&channel_send(CHANNEL), &[b"?"]);
@@ -142,9 +142,16 @@ fn work_sent_to_a_draining_or_relocating_host_is_refused_without_an_event() {
             raw.sync(&mut node);
             let _ = node.pass(ms(150));
         }
-        assert_eq!((node.events(), node.engine.snapshot().counters.work_refused), (vec![], 10));
+        assert_eq!((node.events().len(), node.engine.snapshot().counters.work_refused), (5, 5));
         let _ = node.pass(s(3));
-        assert!(stopped(&node.events()).is_some());
+        assert_eq!(raw.wait(&mut node, raw::UPDATE).admission().state, raw::STOPPED);
+        assert_eq!(
+            stopped(&node.events()),
+            None,
+            "the close of a peer without credit confirms the last replies"
+        );
+        raw.kill();
+        until(&mut [&mut node], "the stop", |nodes| stopped(&nodes[0].inbox.events).is_some());
     }
 }
 
@@ -188,6 +195,7 @@ fn a_leaving_node_gets_no_calls_and_may_call_by_rid_only_while_it_relocates() {
     answer_all(&mut b);
     until(&mut [&mut a, &mut b], "the reply arrives", |nodes| replied(&nodes[0].inbox.events) == 1);
     let _ = b.pass(s(3));
+    until(&mut [&mut a, &mut b], "the stop", |nodes| stopped(&nodes[1].inbox.events).is_some());
     assert_eq!(stopped(&b.events()), Some(Unfinished::default()));
     until(&mut [&mut a], "the connection ends", |nodes| {
         let told = |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Orderly, .. });

@@ -129,7 +129,11 @@ fn a_node_queues_at_most_1024_records_to_itself_and_receives_64_a_turn() {
     assert!(report.records <= 64 && report.work_left, "{report:?}");
     assert_eq!(report.stopped, StopReason::Shares);
     while a.turn().work_left {}
-    assert_eq!(a.events().len(), 1_024);
+    let events = a.events();
+    assert_eq!(
+        (events.len(), count(&events, |event| matches!(event, OwnedEvent::Writable { .. }))),
+        (1_025, 1)
+    );
 }
 
 /// The host pauses after each record, and ends the pause before the next turn.

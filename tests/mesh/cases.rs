@@ -132,6 +132,10 @@ fn case_40_without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict
         let (mut a, at_a, old, mut new, _) = half_open(frozen);
         a.outbox().set_descriptors(&mesh(), &[]).unwrap();
         let _ = a.turn();
+        // A retired node has 2 s to name its last call.
+        for _ in 0..if frozen == "z" { 2 } else { 0 } {
+            let _ = a.pass(s(1));
+        }
         let retired = count(&a.events(), |event| matches!(event, OwnedEvent::Lost { .. }));
         // Without the peer's descriptor, `m` drops a connection that `m` dialled. A connection that the peer
         // dialled stays until the verdict on the peer.

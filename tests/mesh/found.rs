@@ -279,10 +279,13 @@ fn an_endpoint_that_moves_from_the_list_to_a_descriptor_never_has_two_connection
     let described = wakeful::NodeDescriptor { generation, ..described_as("b", 1, &at) };
     a.outbox().set_endpoints(&mesh(), 1, &[]).unwrap();
     a.outbox().set_descriptors(&mesh(), &[described]).unwrap();
-    // The new attempt is due in this turn, but the old connection is closed only at the end of the turn.
+    // The new attempt is due in this turn, but the old connection is not closed yet.
     let _ = a.turn();
     let intents = a.engine.snapshot().intents;
-    assert!(intents.len() == 1 && intents[0].next_attempt.is_some(), "the attempt must wait: {intents:?}");
+    assert!(
+        intents.len() == 1 && intents[0].state == wakeful::RouteState::Reconnecting,
+        "the attempt must wait: {intents:?}"
+    );
     for _ in 0..2_000 {
         let _ = a.turn();
         let _ = b.turn();

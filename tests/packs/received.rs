@@ -359,25 +359,36 @@ fn packs_received_before_a_transport_loss_are_delivered_whole() {
 /// is less.
 #[test]
 fn each_admission_announces_the_largest_pack() {
-    let said = |bytes: u32| [&[1, 0, 0, 0, 4][..], &bytes.to_be_bytes()].concat();
-    for (limit, announced) in [(0, TAKEN as u32), (8_000, 8_000), (1 << 20, TAKEN as u32)] {
+    let said = |bytes: u32, under_credit: u32| {
+        [
+            &[1, 0, 0, 0, 4][..],
+            &bytes.to_be_bytes(),
+            &[2, 0, 0, 0, 8, 0, 1, 0, 0],
+            &under_credit.to_be_bytes(),
+        ]
+        .concat()
+    };
+    let unlimited = said(TAKEN as u32, 256 << 10);
+    for (limit, announced) in
+        [(0, unlimited.clone()), (8_000, said(8_000, 8_000)), (1 << 20, unlimited.clone())]
+    {
         let mut raw = Raw::server("raw");
         let mut node = Node::new();
         let client =
             Client::new(channel(), rid("client")).server(raw.endpoint.clone()).message_bytes_max(limit);
         node.engine.connect(client).unwrap();
-        assert_eq!(raw.hello(&mut node).extensions, said(announced));
+        assert_eq!(raw.hello(&mut node).extensions, announced);
 
         let mut node = Node::new();
         let server = Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap());
         let bound = node.engine.serve(server.message_bytes_max(limit)).unwrap();
         let mut raw = Raw::client("raw", &bound.as_str().parse().unwrap());
         raw.send(&head(raw::HELLO, &raw.admission.bytes()), &[]);
-        assert_eq!(raw.wait(&mut node, raw::ADMIT).admission().extensions, said(announced));
+        assert_eq!(raw.wait(&mut node, raw::ADMIT).admission().extensions, announced);
     }
     let mut raw = RawNode::listening("raw");
     let (mut node, _) = Node::join(support::mesh::plain("node").peer(raw.at()));
-    assert_eq!(raw.hello(&mut node, APPLICATION).extensions, said(TAKEN as u32));
+    assert_eq!(raw.hello(&mut node, APPLICATION).extensions, unlimited);
 }
 
 /// A host that takes 3 ms when the peer `slow` is admitted. That uses up this peer's share.

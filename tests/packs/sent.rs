@@ -381,7 +381,7 @@ const LARGE: usize = 5_000;
 /// with at least `digits` digits. Returns the server, the client and the number of accepted records.
 fn full(digits: usize) -> (Node, Node, usize) {
     let (mut server, at) = Node::server("server");
-    let mut client = Node::client("client", &at);
+    let mut client = Node::without_credit().dialling("client", &at);
     until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
     settle(&mut [&mut server, &mut client]);
     server.events();
@@ -497,7 +497,9 @@ fn a_drain_waits_for_the_records_that_found_no_slot() {
             |events: &[OwnedEvent]| events.iter().any(|event| matches!(event, OwnedEvent::Stopped { .. }));
         assert!(!stopped(&client.inbox.events), "a record has not left yet");
         let (came, reason) = heard_until_lost(&mut [&mut server, &mut client]);
-        assert!(stopped(&client.inbox.events));
+        // A server without credit confirms by the reject that it repeats after a second.
+        let _ = server.pass(s(2));
+        until(&mut [&mut server, &mut client], "the stop", |nodes| stopped(&nodes[1].inbox.events));
         assert!(came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent), "all records, in order");
         assert_eq!(reason, LostReason::Orderly);
     }
@@ -512,14 +514,16 @@ fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
         let mut came = 0;
         until(&mut [&mut server], "all records arrive", |nodes| {
             came += heard(&nodes[0].events()).len();
-            came == sent
+            // One record waits in the engine.
+            came == sent - 1
         });
         if unregisters {
             client.engine.unregister(&Registration::Client(channel())).unwrap();
         } else {
             client.engine.stop(&mut client.inbox);
         }
-        assert_eq!(heard_until_lost(&mut [&mut server]), (vec![], LostReason::Orderly));
+        let (last, reason) = heard_until_lost(&mut [&mut server]);
+        assert_eq!((last.len(), reason), (1, LostReason::Orderly));
     }
 }
 
@@ -548,17 +552,17 @@ fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
         assert!(node.engine.close(peer));
         let _ = node.turn();
     };
-    let (a, mut b) = mesh_pair();
+    let (a, mut b) = crate::support::mesh::mesh_pair_with(Node::without_credit());
     let sent = fill(&mut b, Target::Node(&mesh(), &rid("a")), digits);
     check("close by the node that was dialled", (a, b, sent), &close);
-    let (mut a, b) = mesh_pair();
+    let (mut a, b) = crate::support::mesh::mesh_pair_with(Node::without_credit());
     let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
     check("close by the node that has dialled", (b, a, sent), &close);
-    let (mut a, b) = mesh_pair();
+    let (mut a, b) = crate::support::mesh::mesh_pair_with(Node::without_credit());
     let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
     check("removal from the list of endpoints", (b, a, sent), &|node| {
         node.engine.set_endpoints(&mesh(), 0, &[]).unwrap();
-        let _ = node.turn();
+        let _ = node.pass(s(20));
     });
 }
 

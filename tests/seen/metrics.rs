@@ -138,6 +138,7 @@ fn ended_requests_are_counted_by_outcome() {
     begin(&mut client, ms(10));
     let _ = client.pass(s(3));
     begin(&mut client, s(10));
+    settle(&mut [&mut server, &mut client]);
     drop(server);
     until(&mut [&mut client], "the loss", |nodes| nodes[0].ready_peers() == 0);
     settle(&mut [&mut client]);

@@ -70,7 +70,7 @@ fn each_kind_of_silence_has_its_own_reason() {
     let (_raw, mut node) = Raw::ready_client("frozen");
     ends_as(&mut node, LostReason::Silence(Silence::NoAnswer), 500);
 
-    let (mut server, mut client) = pair();
+    let (mut server, mut client) = crate::support::pair_with(Node::without_credit());
     server.engine.outbox().set_pressure(Pressure::Paused);
     client.send("in the way");
     settle(&mut [&mut server, &mut client]);
@@ -128,7 +128,7 @@ fn a_silent_server_with_unread_input_is_lost_as_no_answer_unread() {
 #[test]
 fn a_peer_whose_queue_takes_no_probe_is_not_askable() {
     // The server's host never turns its engine again.
-    let (_server, mut client) = pair();
+    let (_server, mut client) = crate::support::pair_with(Node::without_credit());
     let record = vec![0; 1 << 16];
     let (mut full_since, mut sent) = (Instant::now(), 0);
     while full_since.elapsed() < ms(500) {

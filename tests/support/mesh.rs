@@ -72,8 +72,13 @@ impl Node {
 /// Creates two ready nodes: "a" dials "b", which listens and serves "work". Their events so far are
 /// discarded.
 pub fn mesh_pair() -> (Node, Node) {
+    mesh_pair_with(Node::new())
+}
+
+/// Does the same as [`mesh_pair`], with this node as `a`.
+pub fn mesh_pair_with(mut a: Node) -> (Node, Node) {
     let (mut b, at) = Node::listens(listening("b").serve(named("work"), weight(100)));
-    let (mut a, _) = Node::join(plain("a").peer(at));
+    a.engine.join(plain("a").peer(at)).unwrap();
     until(&mut [&mut a, &mut b], "both ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
     super::settle(&mut [&mut a, &mut b]);
     a.events();

@@ -89,8 +89,27 @@ impl Node {
     }
 
     pub fn with(config: Config) -> Self {
-        let engine = Engine::new(config).unwrap();
+        Self::of(Engine::new(config).unwrap())
+    }
+
+    /// Makes a node that offers no flow control, like a peer of an earlier release.
+    pub fn without_credit() -> Self {
+        Self::of(
+            Engine::builder(Config { seed: Some(7), ..Config::default() })
+                .flow_control(false)
+                .build()
+                .unwrap(),
+        )
+    }
+
+    pub fn of(engine: Engine) -> Self {
         Self { engine, inbox: Log::default(), now: Instant::now() }
+    }
+
+    /// Registers this node as a client of one server.
+    pub fn dialling(mut self, name: &str, server: &Endpoint) -> Self {
+        self.engine.connect(Client::new(channel(), rid(name)).server(server.clone())).unwrap();
+        self
     }
 
     /// Starts a server of the usual channel and returns its endpoint.
@@ -116,9 +135,7 @@ impl Node {
 
     /// Creates a client of the usual channel.
     pub fn client(name: &str, server: &Endpoint) -> Self {
-        let mut node = Self::new();
-        node.engine.connect(Client::new(channel(), rid(name)).server(server.clone())).unwrap();
-        node
+        Self::new().dialling(name, server)
     }
 
     /// Turns the engine once. No virtual time passes.
@@ -213,8 +230,13 @@ pub fn mute() -> (std::net::TcpListener, Endpoint) {
 
 /// Creates a connected server and client. Both are ready, and each has answered the other's first probe.
 pub fn pair() -> (Node, Node) {
+    pair_with(Node::new())
+}
+
+/// Does the same as [`pair`], with this node as the client.
+pub fn pair_with(client: Node) -> (Node, Node) {
     let (mut server, endpoint) = Node::server("server");
-    let mut client = Node::client("client", &endpoint);
+    let mut client = client.dialling("client", &endpoint);
     until(&mut [&mut server, &mut client], "both ready", |nodes| {
         nodes.iter().all(|node| node.ready_peers() == 1)
     });

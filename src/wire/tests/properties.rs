@@ -7,6 +7,7 @@ use proptest::sample::{Index, select};
 
 use super::*;
 use crate::endpoint::Endpoint;
+use crate::wire::credit::Grant;
 
 /// Generates a text that is valid as a name, with at most `bytes_max` bytes. It may have multi-byte
 /// characters.
@@ -94,6 +95,15 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
                 Command::Reject => Record::Reject(RejectReason::from_number(reason)),
                 Command::LivenessProbe => Record::LivenessProbe(id),
                 Command::LivenessAck => Record::LivenessAck(id),
+                Command::Grant => Record::Grant(Grant {
+                    limit: correlation.get(),
+                    consumed: id.get(),
+                    handled: reason.into(),
+                    discarded: id.get() / 3,
+                }),
+                Command::Piece => Record::Piece,
+                Command::Closing => Record::Closing,
+                Command::LastCall => Record::LastCall { revision: correlation.get(), records: id.get() },
                 Command::NodeSend => Record::NodeSend,
                 Command::NodeRequest => Record::NodeRequest { correlation },
                 Command::ChannelSend => Record::ChannelSend { channel },
@@ -102,6 +112,7 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
             };
             let mut head = Vec::new();
             record.emit(&mut head);
+            assert!(!record.carries_payload() || record.head_bytes() == head.len());
             let (least, most) = record.parts().into_inner();
             let parts = least + parts.index(most - least + 1);
             assert_eq!(Record::parse(&head, parts), Ok(record), "the record must stay the same");

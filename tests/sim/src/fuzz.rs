@@ -109,8 +109,10 @@ fn admission(kind: [u8; 3], generation: u64, pair: u64, endpoints: [&str; 2]) ->
     } else {
         body.extend([0, 0]);
     }
-    // The extension that announces packs of up to 8 KiB.
-    body.extend([0, 0, 0, 9, 1, 0, 0, 0, 4, 0, 0, 32, 0]);
+    // The extension that announces packs of up to 8 KiB. Every second run of a fuzzer offers credit, too.
+    let credit: &[u8] = if generation % 2 == 0 { &[2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 0, 32, 0] } else { &[] };
+    body.extend([0, 0, 0, 9 + credit.len() as u8, 1, 0, 0, 0, 4, 0, 0, 32, 0]);
+    body.extend(credit);
     body
 }
 
@@ -131,7 +133,9 @@ fn corpus(revision: u64) -> Vec<Frames> {
         vec![head(5, &id)],
         vec![head(6, &id)],
         vec![head(7, &[&packed[..], &packed].concat())],
-        vec![head(16, &[]), id.to_vec()],
+        vec![head(8, &[&(1_u64 << 20).to_be_bytes()[..], &[0; 24]].concat())],
+vec![head(9, &[]), packed[..packed.len() - id.len()].to_vec()], vec![head(9, &[]), id.to_vec()], vec![head(10, &[])], vec![head(11, &[id, id].concat())],
+vec![head(16, &[]), id.to_vec()],
         vec![head(17, &id), id.to_vec()],
         vec![send, id.to_vec()],
         vec![head(19, &[&id[..], &text8("orders")].concat()), id.to_vec(), Vec::new()],

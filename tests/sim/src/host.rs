@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::simulated;
 use std::time::Duration;
 
+use crate::node::has_credit;
 use wakeful::{
     Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, ReplyToken, RequestId, SendError,
     Silence, Unanswered, Unclaimed,
@@ -89,6 +90,8 @@ pub struct Seen {
     /// of the reason.
     pub ends: Vec<(usize, &'static str)>,
     pub trace: Vec<String>,
+    /// The nodes whose connections have ended with unconfirmed messages.
+    pub unconfirmed: Vec<usize>,
     pub is_traced: bool,
     /// The number of records in this turn and their bytes, by the number of the sender and by its connection.
     /// A peer has two connections while records of its previous connection still wait.
@@ -106,7 +109,7 @@ impl Seen {
                 ((number_of(peer.rid()), Some(peer.connection())), parts)
             }
             Event::Published { publisher, parts, .. } => ((node_at(publisher.endpoint()), None), parts),
-            Event::Completed { .. } => return,
+            Event::Completed { .. } | Event::Writable { .. } => return,
             // An unauthenticated peer may connect any number of times. Each time causes these two events.
             Event::Admitted { peer } | Event::Lost { peer, .. } if number_of(peer.rid()) == FUZZER => return,
             _ => {
@@ -169,7 +172,8 @@ impl Seen {
         self.verdicts.push((known.node, reason.name(), evidence.was_full));
         // A pause or the peer's own backlog can hold back an ACK that has arrived (000 §3). Then only the
         // time since the connection became ready counts.
-        let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread);
+        let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
+            && !has_credit(self.number, known.node);
         let evidence_at = if is_held_back { 0 } else { evidence.watched };
         let watched = self.watched - known.watched_at_ready.max(evidence_at);
         let wrong = match silence {
@@ -178,6 +182,10 @@ impl Seen {
             // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
             _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
             Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
+            Silence::NoAnswerPaused if !is_held_back => "though the peer has credit",
+            Silence::NoAnswerUnread if !is_held_back && is_unread => {
+                "though the ACK of a peer with credit was unread"
+            }
             Silence::NoAnswer if evidence.probes < 3 => "after fewer than 3 probes",
             Silence::NotAskable if !evidence.was_full => "though the queue was never full",
             _ => return,
@@ -187,6 +195,18 @@ impl Seen {
             known.node,
             watched as f64 / 1e9
         ));
+    }
+
+    /// Checks that the engine counts no message as confirmed that no host has got.
+    fn check_delivery(&mut self, peer: &Peer) {
+        let unconfirmed = peer.delivery().expect("a lost peer has its account").unconfirmed();
+        let unhandled = records::unhandled(peer.connection());
+        if unhandled > unconfirmed {
+            self.fail(format!(
+                "{peer} has not handled {unhandled} messages, but {unconfirmed} are unconfirmed"
+            ));
+        }
+        self.unconfirmed.extend((unconfirmed > 0).then(|| number_of(peer.rid())));
     }
 
     /// Returns the ways that a record can take to node `to`, or to any node that serves the channel.
@@ -268,6 +288,7 @@ impl Host for Seen {
                     None => self.fail(format!("{peer} was lost twice, or without an admission")),
                 }
                 self.ended.insert(peer.connection());
+                self.check_delivery(peer);
             }
             Event::Failed { endpoint, failure, .. } => {
                 self.note(format_args!("failed {endpoint}: {failure}"))

@@ -3,9 +3,10 @@
 use std::simulated;
 use std::time::Instant;
 
+use crate::records::Way;
 use wakeful::{
-    Client, Config, Descriptors, Engine, Generation, Lanes, LostReason, MeshNode, Publisher, Registration,
-    SendError, Server, Silence, Subscriber, TopologyName, Weight,
+    Client, Config, Descriptors, Engine, Generation, Lanes, LostReason, MeshNode, Outbox, Publisher,
+    Registration, SendError, Server, Silence, Subscriber, TopologyName, Weight,
 };
 
 use crate::host::{REQUEST_PATIENCE, Seen, request};
@@ -49,6 +50,8 @@ pub struct Style {
     pub burst: u32,
     /// The size of a record.
     pub bytes: usize,
+    /// One record in eight has up to this many bytes.
+    pub large_bytes: usize,
     /// Whether the first record of each burst is a request.
     pub asks: bool,
     /// After this many sent records, the time between two bursts is at least 5 s.
@@ -186,7 +189,10 @@ impl Node {
     /// to it.
     fn enter(&self, now: u64) {
         logger::enter(self.number);
-        zmq::world::with(|world| world.enter(self.number));
+        zmq::world::with(|world| {
+            world.enter(self.number);
+            world.watched = self.seen.watched;
+        });
         simulated::set_now(self.own(now.max(self.busy_until)));
     }
 
@@ -213,7 +219,12 @@ impl Node {
             ..Seen::default()
         };
         logger::restart(self.number);
-        self.engine = Some(Engine::new(self.config.clone()).expect("the config is within its bounds"));
+        self.engine = Some(
+            Engine::builder(self.config.clone())
+                .flow_control(has_credit(self.number, self.number))
+                .build()
+                .expect("the config is within its bounds"),
+        );
         self.poller = mio::last_made();
         (self.is_stopped, self.is_paused, self.is_drained) = (false, false, false);
         (self.silent_since, self.leaves_by) = (None, None);
@@ -405,11 +416,19 @@ impl Node {
         for at in 0..burst {
             seen.sent += 1;
             let mut payload = seen.sent.to_be_bytes().to_vec();
-            payload.resize(self.style.bytes.max(8), 0);
+            let large = if simulated::draw() % 8 == 0 {
+                simulated::draw() as usize % (self.style.large_bytes + 1)
+            } else {
+                0
+            };
+            payload.resize(self.style.bytes.max(large).max(8), 0);
             let (channel, mesh, work) = (channel(), mesh(), work());
             let is_request = asks && at == 0;
             let is_to_node = matches!(role, Role::Mesh { .. }) && !is_request;
             let ways = seen.ways(role, is_to_node.then_some(to));
+            let pending =
+                |outbox: &Outbox<'_>, way: &Way| way.1.and_then(|connection| outbox.delivery_to(connection));
+            let before: Vec<_> = ways.iter().map(|way| pending(&outbox, way)).collect();
             let sent = match role {
                 Role::Publisher => outbox.publish(&channel, b"topic", &[&payload]),
                 Role::Client { .. } if is_request => {
@@ -424,7 +443,15 @@ impl Node {
             };
             match sent {
                 Ok(()) if matches!(role, Role::Publisher) => {}
-                Ok(()) => records::sent(seen.number, seen.sent, now, ways),
+                Ok(()) => {
+                    let taken =
+                        ways.iter().zip(before).find(|(way, before)| pending(&outbox, way) != *before);
+                    let counted_on = taken.and_then(|(way, _)| way.1);
+                    if counted_on.is_some() == is_request {
+                        return seen.fail("a message was not counted as pending, or a request was".into());
+                    }
+                    records::sent(seen.number, seen.sent, now, ways, counted_on);
+                }
                 Err(
                     SendError::WouldBlock
                     | SendError::RouteNotConnected(_)
@@ -554,4 +581,9 @@ impl Node {
 pub fn is_own_doing(name: &str) -> bool {
     let of = |silence: Silence| LostReason::Silence(silence).name();
     name == of(Silence::NoAnswerPaused)
+}
+
+/// Returns whether the connections between two nodes have credit.
+pub fn has_credit(one: usize, other: usize) -> bool {
+    zmq::world::with(|world| world.has_credit(one, other))
 }

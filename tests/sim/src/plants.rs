@@ -14,7 +14,7 @@ struct Plant {
     by: &'static str,
 }
 
-const PLANTS: [Plant; 7] = [
+const PLANTS: [Plant; 13] = [
     // An ACK delays the verdict by one check interval too many.
     Plant {
         name: "late-timer",
@@ -61,9 +61,45 @@ const PLANTS: [Plant; 7] = [
     // A full pack overtakes the packs that wait for a slot.
     Plant {
         name: "pack-reorder",
-        file: "state/packs.rs",
-        text: "self.waiting.push_back(std::mem::take(&mut self.open));",
-        by: "self.waiting.push_front(std::mem::take(&mut self.open));",
+        file: "flow/queue.rs",
+        text: "self.entries.push_back(Entry {",
+        by: "self.entries.make_contiguous().reverse(); self.entries.push_back(Entry {",
+    },
+    Plant {
+        name: "large-overtakes",
+        file: "flow/queue.rs",
+        text: "let is_next = !self.has_payload() && ",
+        by: "let is_next = ",
+    },
+    Plant {
+        name: "stolen-slot",
+        file: "flow/queue.rs",
+        text: "let is_payload_first = !self.is_stuck && ",
+        by: "let is_payload_first = ",
+    },
+    Plant {
+        name: "lost-grant",
+        file: "protocol/credit.rs",
+        text: "connection.listed.withheld = false;\n        grant_soon(&mut core.sending, connection);",
+        by: "connection.listed.withheld = false;",
+    },
+    Plant {
+        name: "missing-refund",
+        file: "protocol/records.rs",
+        text: "if connection.has_credit() && is_charged(received.head) {",
+        by: "if connection.has_credit() && pack::is_application(received.head) && is_charged(received.head) {",
+    },
+    Plant {
+        name: "no-read-ahead",
+        file: "rotation/ahead.rs",
+        text: "if lane.credited > 0",
+        by: "if lane.credited > 999",
+    },
+    Plant {
+        name: "false-confirmation",
+        file: "protocol/records.rs",
+        text: "credit::count_message(&mut core.sending, connection, is_handled,",
+        by: "credit::count_message(&mut core.sending, connection, true,",
     },
 ];
 

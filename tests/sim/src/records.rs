@@ -17,6 +17,8 @@ struct Sent {
     ways: Vec<Way>,
     /// Since the call, a node that it could go to had a reason to drop it.
     may_be_dropped: bool,
+    /// The connection that counts it, if it is a one-way message.
+    counted_on: Option<ConnectionId>,
 }
 
 #[derive(Default)]
@@ -37,9 +39,9 @@ pub fn begin() {
 }
 
 /// Notes that a call has accepted a record.
-pub fn sent(from: usize, number: u64, at: u64, ways: Vec<Way>) {
+pub fn sent(from: usize, number: u64, at: u64, ways: Vec<Way>, counted_on: Option<ConnectionId>) {
     RECORDS.with_borrow_mut(|records| {
-        records.sent.insert((from, number), Sent { at, ways, may_be_dropped: false })
+        records.sent.insert((from, number), Sent { at, ways, may_be_dropped: false, counted_on })
     });
 }
 
@@ -51,6 +53,13 @@ pub fn may_drop(node: usize) {
             record.may_be_dropped |= record.ways.iter().any(|(to, _)| *to == node);
         }
     });
+}
+
+/// Counts the messages that were accepted for a connection, and that no host has got.
+pub fn unhandled(connection: ConnectionId) -> u64 {
+    RECORDS.with_borrow(|records| {
+        records.sent.values().filter(|it| it.counted_on == Some(connection)).count() as u64
+    })
 }
 
 /// Notes that a record has arrived. Returns what is wrong with it, or with the records before it.

@@ -18,7 +18,7 @@ use crate::names::{Entry, endpoint, guests_endpoint};
 use crate::node::{MILLI, Node, PEER_DEADLINE, Role, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
 use crate::records;
-use draws::{MICRO, below, between, draw_faults, draw_fuzzers, draw_nodes, one_in};
+use draws::{MICRO, Theme, below, between, draw_faults, draw_fuzzers, draw_nodes, one_in};
 use faults::{Fault, Step};
 
 /// The time without faults at the end of a run, in which all nodes must reconnect. It covers the longest wait
@@ -36,6 +36,7 @@ pub struct Outcome {
 }
 
 struct Run {
+    theme: Theme,
     now: u64,
     nodes: Vec<Node>,
     guests: Vec<Guest>,
@@ -94,7 +95,8 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
     let buffer = if one_in(3) { 1 << 10 } else { 32 << 10 };
     world::begin(Habits { latency, io_lag, monitor_lag, buffer });
-    let mut nodes = draw_nodes();
+    let theme = Theme::draw(is_fuzzing);
+    let mut nodes = draw_nodes(theme);
     nodes[0].also_serves = matches!(nodes[0].role, Role::Mesh { .. }) && one_in(3);
     let served_at = match nodes[0].role {
         Role::Server => Some(endpoint(0)),
@@ -102,18 +104,28 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
     };
     let mut guests = Vec::new();
     for number in [HONEST, LIAR] {
-        guests.extend(served_at.clone().filter(|_| one_in(2)).map(|at| Guest::new(number, at, 3 * SECOND)));
+        guests.extend(
+            served_at
+                .clone()
+                .filter(|_| theme.has_strangers() && one_in(2))
+                .map(|at| Guest::new(number, at, 3 * SECOND)),
+        );
     }
     let is_wanted =
         |node: &Node| matches!(&node.role, Role::Client { servers } if servers.contains(&PLAIN_SERVER));
     let server = nodes.iter().any(is_wanted).then(|| PlainServer::new(SECOND));
-    let fuzzers = draw_fuzzers(&nodes[0].role, is_fuzzing);
-    if one_in(3) {
-        (0..nodes.len()).filter(|_| one_in(2)).for_each(|node| world::with(|world| world.make_plain(node)));
+    let fuzzers = if theme.has_strangers() { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
+    for node in 0..nodes.len() {
+        match (theme, below(3)) {
+            (Theme::Mixed, 0) => world::with(|world| world.make_plain(node)),
+            (Theme::Mixed, 1) => {}
+            _ => world::with(|world| world.offer_credit(node)),
+        }
     }
     logger::begin();
     records::begin();
     let mut run = Run {
+        theme,
         now: SECOND,
         nodes,
         guests,
@@ -170,10 +182,17 @@ impl Run {
     fn play(&mut self) {
         // Under --fuzz a run is short, because the fuzzers send many records.
         let span = if self.is_fuzzing { between(3, 20) } else { between(30, 120) } * SECOND;
-        let faults = if self.is_fuzzing { below(2) } else { below(7) };
+        let faults = if self.is_fuzzing {
+            below(2)
+        } else if self.theme == Theme::Rollout {
+            1
+        } else {
+            below(7)
+        };
         self.has_faults = faults > 0;
         let mut last = self.now + span;
-        let faults: Vec<_> = (0..faults).flat_map(|_| draw_faults(self.nodes.len(), span)).collect();
+        let faults: Vec<_> =
+            (0..faults).flat_map(|_| draw_faults(self.theme, self.nodes.len(), span)).collect();
         for (after, fault) in faults {
             let at = self.now + after;
             let lasts = match fault {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use zmq::world;
 
 use super::draws::LAG_MAX;
+use super::draws::Theme;
 use super::{HEALING, Run};
 use crate::fuzz::FUZZER;
 use crate::guest::{HONEST, LIAR};
@@ -55,6 +56,9 @@ impl Run {
             if is_own_doing(name) && !self.nodes[at].is_paused {
                 self.fail(format!("node {at} judged node {on} ({name}), but its host is not paused"));
             }
+            if self.theme == Theme::Pauses && on < self.nodes.len() {
+                self.fail(format!("node {at} judged node {on} ({name}) because of a pause"));
+            }
             if !self.has_faults && !is_own_doing(name) {
                 self.fail(format!("node {at} judged node {on} ({name}) in a run without faults"));
             }
@@ -75,8 +79,19 @@ impl Run {
             // The end of a connection waits for the I/O threads of both nodes, and for earlier records.
             let woke_at = self.woke_at(at, on).max(self.lagged_until);
             let calm_at = (self.disturbed_at(at, on) + self.calm(at, on)).max(woke_at + ARRIVAL_MAX);
-            if on < self.nodes.len() && now > calm_at && now < self.ends_at {
+            let leaves = |node: usize| self.nodes[node].leaves_by.is_some();
+if on < self.nodes.len() && !(leaves(at) && name == "stopped" || leaves(on) && name == "orderly") && now > calm_at && now < self.ends_at {
                 self.fail(format!("node {at} lost node {on} ({name}), though no fault had disturbed them"));
+            }
+        }
+        for on in std::mem::take(&mut self.nodes[at].seen.unconfirmed) {
+            if matches!(self.theme, Theme::Rollout | Theme::Pauses)
+                && on < self.nodes.len()
+                && now < self.ends_at
+            {
+                self.fail(format!(
+                    "messages of node {at} to node {on} stayed unconfirmed, though there was time"
+                ));
             }
         }
         for (number, ways) in std::mem::take(&mut self.nodes[at].seen.unanswered) {
@@ -225,8 +240,9 @@ impl Run {
             }
         }
         self.late = late;
-        let overdue = records::overdue(now.saturating_sub(ARRIVAL_MAX), |from, life, way| {
-            self.is_sound(from, life, way, ARRIVAL_MAX)
+        let time = if self.theme == Theme::SlowHandlers { BACKLOG } else { ARRIVAL_MAX };
+        let overdue = records::overdue(now.saturating_sub(time), |from, life, way| {
+            self.is_sound(from, life, way, time)
         });
         if let Some(overdue) = overdue {
             self.fail(overdue);
@@ -239,7 +255,11 @@ impl Run {
         let (to, _) = way;
         let was_blocked = [(from, to), (to, from)].iter().any(|path| self.disturbed.contains_key(path));
         let is_fast = self.nodes.get(to).is_none_or(|node| node.style.answers_after < ANSWER_MAX);
-        is_fast && !was_blocked && self.is_sound(from, life, way, 2 * ARRIVAL_MAX)
+        is_fast
+            && !self.is_flooded(to)
+            && !self.is_flooded(from)
+            && !was_blocked
+            && self.is_sound(from, life, way, 2 * ARRIVAL_MAX)
     }
 
     /// Returns whether a record of this process of node `from` must have arrived on this way: its connection

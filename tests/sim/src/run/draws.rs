@@ -26,6 +26,42 @@ pub(super) fn between(least: u64, most: u64) -> u64 {
     least + below(most - least + 1)
 }
 
+/// What a run is mainly about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Theme {
+    /// Any faults.
+    Plain,
+    /// Some nodes have no credit, and some of these take no packs.
+    Mixed,
+    /// Handlers are so slow that a backlog lasts longer than a deadline.
+    SlowHandlers,
+    /// Records are larger than the first window.
+    LargeRecords,
+    /// The only faults are pauses. They must cost no connection between nodes.
+    Pauses,
+    /// The only fault is that one node leaves with enough time. No message must stay unconfirmed.
+    Rollout,
+}
+
+impl Theme {
+    pub(super) fn draw(is_fuzzing: bool) -> Self {
+        match below(if is_fuzzing { 8 } else { 12 }) {
+            0..=3 => Self::Plain,
+            4..=7 => Self::Mixed,
+            8 => Self::SlowHandlers,
+            9 => Self::LargeRecords,
+            10 => Self::Pauses,
+            _ => Self::Rollout,
+        }
+    }
+
+    /// Returns whether peers without an engine take part. They have no credit, so overload can cost them their
+    /// connections.
+    pub(super) fn has_strangers(self) -> bool {
+        !matches!(self, Self::SlowHandlers | Self::LargeRecords)
+    }
+}
+
 fn draw_style(role: &Role) -> Style {
     let says = matches!(role, Role::Client { .. } | Role::Mesh { .. } | Role::Publisher);
     let every = match below(4) {
@@ -44,6 +80,7 @@ fn draw_style(role: &Role) -> Style {
         every: if says { every } else { 0 },
         burst: if one_in(4) { between(1, 60) as u32 } else { between(1, 4) as u32 },
         bytes: if one_in(2) { between(8, 400) as usize } else { 8 },
+        large_bytes: if one_in(4) && *role != Role::Publisher { 6 << 10 } else { 0 },
         asks: one_in(2),
         sent_max: between(10, 600),
         answers_after: if one_in(3) { between(MILLI, 25 * SECOND) } else { 0 },
@@ -67,7 +104,7 @@ fn draw_config() -> Config {
     config
 }
 
-pub(super) fn draw_nodes() -> Vec<Node> {
+pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
     let is_described = one_in(3);
     let mut roles = Vec::new();
     match below(4) {
@@ -75,7 +112,7 @@ pub(super) fn draw_nodes() -> Vec<Node> {
             let servers: Vec<usize> = (0..between(1, 2) as usize).collect();
             roles.extend(servers.iter().map(|_| Role::Server));
             let clients = between(1, 3);
-            let plain = one_in(2).then_some(PLAIN_SERVER);
+            let plain = (theme.has_strangers() && one_in(2)).then_some(PLAIN_SERVER);
             let all: Vec<usize> = servers.into_iter().chain(plain).collect();
             roles.extend((0..clients).map(|_| Role::Client { servers: all.clone() }));
         }
@@ -103,6 +140,18 @@ pub(super) fn draw_nodes() -> Vec<Node> {
                 Role::Publisher => Style { every: 100 * MILLI, burst: 6, sent_max: u64::MAX, ..style },
                 _ => Style { cost: between(15 * MILLI, 40 * MILLI), interval: 0, ..style },
             };
+        }
+        if !matches!(role, Role::Publisher | Role::Subscriber { .. }) {
+            match theme {
+                Theme::SlowHandlers => {
+                    (style.cost, style.burst) = (between(15 * MILLI, 40 * MILLI), style.burst.min(15))
+                }
+                Theme::LargeRecords => {
+                    (style.large_bytes, style.burst, style.sent_max) =
+                        (150 << 10, style.burst.min(8), style.sent_max / 6)
+                }
+                Theme::Mixed | Theme::Plain | Theme::Pauses | Theme::Rollout => {}
+            }
         }
         let config = draw_config();
         // With longer intervals, such a host would be too slow for its peers.
@@ -176,7 +225,13 @@ fn draw_fault(count: usize) -> Fault {
 /// Draws when a fault begins, and the fault. Half of the suspended machines and stopped processes are not
 /// alone: one other node or all others fall asleep at the same time. They wake together or one after the
 /// other.
-pub(super) fn draw_faults(count: usize, span: u64) -> Vec<(u64, Fault)> {
+pub(super) fn draw_faults(theme: Theme, count: usize, span: u64) -> Vec<(u64, Fault)> {
+    let node = below(count as u64) as usize;
+    match theme {
+        Theme::Pauses => return vec![(below(span), Fault::Pause { node, lasts: draw_span() })],
+        Theme::Rollout => return vec![(below(span), Fault::Leave { node, lasts: 40 * SECOND })],
+        _ => {}
+    }
     let (at, first) = (below(span), draw_fault(count));
     let (node, lasts) = match first {
         Fault::Stop { node, lasts } | Fault::Suspend { node, lasts } if one_in(2) => (node, lasts),

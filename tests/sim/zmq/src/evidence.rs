@@ -61,6 +61,7 @@ impl World {
     }
 
     pub(crate) fn note_full(&mut self, link: LinkIx, end: usize) {
+        self.note_no_slot(link, end);
         let is_own = |each: &&mut Evidence| (each.link, each.end) == (link, end);
         self.evidence.values_mut().filter(is_own).for_each(|each| each.was_full = true);
     }

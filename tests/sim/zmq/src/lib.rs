@@ -9,6 +9,7 @@
 
 mod evidence;
 mod plain;
+mod slots;
 mod socket;
 pub mod world;
 

@@ -15,7 +15,7 @@ const ANNOUNCED: [u8; 9] = [0, 0, 0, 9, 1, 0, 0, 0, 4];
 /// The same with an id that no engine knows.
 const HIDDEN: [u8; 9] = [0, 0, 0, 9, 200, 0, 0, 0, 4];
 
-fn command(frame: &[u8]) -> Option<u8> {
+pub(crate) fn command(frame: &[u8]) -> Option<u8> {
     frame.strip_prefix(&[0x5A, 0x4D, 1])?.first().copied()
 }
 

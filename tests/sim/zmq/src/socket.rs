@@ -237,6 +237,7 @@ impl World {
                     state.active.rotate_left(1);
                     let kind = state.kind;
                     self.note_read(link, end, &record, kind);
+                    self.note_probe(link, end, &record);
                     return Some((record, link, fd));
                 }
                 None => {
@@ -425,6 +426,7 @@ impl World {
 
     fn put_into(&mut self, link: LinkIx, end: usize, record: Record) {
         self.check_plain(link, end, &record);
+        self.check_slot(link, end, &record);
         self.note_sent(link, end, &record);
         if let Some(this) = self.links.get_mut(&link) {
             this.ends[end].pipe.written += 1;

@@ -195,6 +195,10 @@ pub struct World {
     pub(crate) evidence: BTreeMap<(Process, Process), Evidence>,
     /// The processes that do not announce packs.
     pub(crate) plain: BTreeSet<Process>,
+    /// The processes that offer credit.
+    pub(crate) credited: BTreeSet<Process>,
+    /// The ends of links that owe an ACK, and whether it has found no slot.
+    pub(crate) owed_acks: BTreeMap<(LinkIx, usize), bool>,
     /// The watched time of the running process. The driver sets it before each turn.
     pub watched: u64,
 }
@@ -228,6 +232,8 @@ impl World {
             next_id: simulated::draw() as u32,
             evidence: BTreeMap::new(),
             plain: BTreeSet::new(),
+            credited: BTreeSet::new(),
+            owed_acks: BTreeMap::new(),
             watched: 0,
         }
     }

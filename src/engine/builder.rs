@@ -1,0 +1,64 @@
+//! The builder of an engine, for the settings that [`Config`] does not have.
+
+use super::Engine;
+use crate::config::{Config, Tuning};
+use crate::error::StartError;
+
+/// Makes an [`Engine`] from a [`Config`] and further settings.
+///
+/// ```
+/// use wakeful::{Config, Engine};
+/// let engine = Engine::builder(Config::default()).window_bytes_max(512 << 10).build()?;
+/// # Ok::<(), wakeful::StartError>(())
+/// ```
+#[derive(Debug, Clone)]
+#[must_use = "it does nothing until `build` is called"]
+pub struct EngineBuilder {
+    config: Config,
+    tuning: Tuning,
+}
+
+impl Engine {
+    /// Returns a builder, for the settings that [`Config`] does not have.
+    pub fn builder(config: Config) -> EngineBuilder {
+        EngineBuilder { config, tuning: Tuning::default() }
+    }
+}
+
+impl EngineBuilder {
+    /// Sets the ceiling of each receive window: how much a peer may send on one lane before this host has
+    /// handled it. Default 4 MiB, 64 KiB to 1 GiB.
+    ///
+    /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A lane carries at most one
+    /// window in each round trip. A probe waits behind at most one window. So if a fast link can suddenly
+    /// become slow, choose what it then carries in 5 s.
+    pub fn window_bytes_max(mut self, bytes: u32) -> Self {
+        self.tuning.window_bytes_max = bytes;
+        self
+    }
+
+    /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
+    ///
+    /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each lane of a peer with
+    /// flow control. Each lane can also have one large record whose pieces are arriving.
+    pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
+        self.tuning.window_budget_bytes = bytes;
+        self
+    }
+
+    /// Sets whether the engine offers flow control to its peers. Default true. Turn it off only to test how your
+    /// host fares beside peers that lack it.
+    pub fn flow_control(mut self, is_offered: bool) -> Self {
+        self.tuning.flow_control = is_offered;
+        self
+    }
+
+    /// Makes an engine with nothing registered.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Engine::new`].
+    pub fn build(self) -> Result<Engine, StartError> {
+        Engine::start(self.config, self.tuning)
+    }
+}

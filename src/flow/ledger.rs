@@ -1,0 +1,111 @@
+//! Counts the application records of one lane in both directions, so that each end knows what arrived.
+
+use crate::wire::Record;
+use crate::wire::credit::Grant;
+
+/// What is known of the one-way messages that this host has sent. Requests are not counted, because each ends
+/// with an event of its own.
+///
+/// A message is confirmed when the peer's engine has passed it to its host and has said so, which it does
+/// within 50 ms. A peer without flow control confirms nothing. The engine never sends a message again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// Messages of which the peer has said nothing yet. They are the last ones sent on their connection. The
+    /// peer may have handled some of them, so sending them again can duplicate them.
+    pub pending: u64,
+    /// Earlier messages that the peer discarded, because its host was not serving or had stopped.
+    pub discarded: u64,
+}
+
+impl Delivery {
+    /// Returns how many messages are not confirmed as handled: the pending and the discarded ones.
+    pub fn unconfirmed(self) -> u64 {
+        self.pending + self.discarded
+    }
+
+    /// Returns whether every message is confirmed as handled.
+    pub fn is_confirmed(self) -> bool {
+        self.unconfirmed() == 0
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self { pending: self.pending + other.pending, discarded: self.discarded + other.discarded }
+    }
+}
+
+/// The counts of one lane since the start of the connection.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// Application records that this engine accepted for sending, and the one-way messages among them.
+    pub(crate) accepted: u64,
+    messages: u64,
+    /// The peer's last word on these messages.
+    peer_handled: u64,
+    peer_discarded: u64,
+    /// The id of the last probe, and how many records had left before it.
+    probed: (u64, u64),
+    /// Records that left before a probe that was answered.
+    acknowledged: u64,
+    /// The number of the last record that is no request. A request needs no confirmation but its own end.
+    last_one_way: u64,
+    /// Application records of the peer that were handled or discarded here.
+    pub(crate) taken: u64,
+    /// One-way messages of the peer, by their fate.
+    pub(crate) handled: u64,
+    pub(crate) discarded: u64,
+    /// Whether the peer has not been told the fate of some of them.
+    pub(crate) owes_confirmation: bool,
+}
+
+impl Ledger {
+    #[inline]
+    pub(crate) fn accept(&mut self, record: &Record<'_>) {
+        self.accepted += 1;
+        self.messages += u64::from(record.is_message());
+        if record.is_message() || !record.carries_new_work() {
+            self.last_one_way = self.accepted;
+        }
+    }
+
+    /// Applies a grant. Returns false if it takes something back, or confirms more than was accepted.
+    pub(crate) fn apply(&mut self, grant: &Grant) -> bool {
+        let is_valid = grant.handled >= self.peer_handled
+            && grant.discarded >= self.peer_discarded
+            && grant.handled.saturating_add(grant.discarded) <= self.messages;
+        if is_valid {
+            (self.peer_handled, self.peer_discarded) = (grant.handled, grant.discarded);
+        }
+        is_valid
+    }
+
+    /// Confirms the messages of a node to itself.
+    pub(crate) fn confirm_own(&mut self) {
+        (self.peer_handled, self.peer_discarded) = (self.handled, self.discarded);
+    }
+
+    pub(crate) fn delivery(&self) -> Delivery {
+        Delivery {
+            pending: self.messages - self.peer_handled - self.peer_discarded,
+            discarded: self.peer_discarded,
+        }
+    }
+
+    /// Notes that a probe has left. Only the first probe with an id counts, because any of them may be the one
+    /// that is answered.
+    pub(crate) fn probe_left(&mut self, id: u64, is_behind_all: bool) {
+        if self.probed.0 != id {
+            self.probed = (id, if is_behind_all { self.accepted } else { self.acknowledged });
+        }
+    }
+
+    pub(crate) fn probe_answered(&mut self) {
+        self.acknowledged = self.probed.1;
+    }
+
+    /// Returns whether an ACK shows that the peer has read every message and reply. A peer without credit
+    /// gives no better sign.
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.acknowledged >= self.last_one_way
+    }
+}

@@ -1,0 +1,23 @@
+//! Flow control for one lane of a connection: the send queue with its credit, the receive window, the assembly
+//! of large records, and the count of what the peer has confirmed. This module knows no socket, no other
+//! connection and no clock.
+
+mod assembly;
+mod buffers;
+mod control;
+mod credit;
+mod ledger;
+mod queue;
+#[cfg(test)]
+mod tests;
+mod window;
+
+pub use self::ledger::Delivery;
+pub(crate) use self::{
+    assembly::Assembly,
+    buffers::Buffers,
+    control::{Control, Controls},
+    ledger::Ledger,
+    queue::{Outgoing, Refusal, SendQueue, TransportLost},
+    window::{Budget, Overrun, Window},
+};

@@ -1,0 +1,264 @@
+//! A send queue and a window, joined by a model of a link. The model keeps a plain list of what was accepted.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::*;
+use crate::clock::{ClockTime, Watch};
+use crate::rng::Draws;
+use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
+use crate::wire::pack;
+
+const HEAD: [u8; 5] = [0x5A, 0x4D, 1, 16, 0];
+const BUDGET: u64 = 256 << 20;
+const MILLI: Duration = Duration::from_millis(1);
+
+type Parts = Vec<Vec<u8>>;
+/// The records of one frame, each with its head.
+type Frame = Vec<(Vec<u8>, Parts)>;
+
+fn cost((head, parts): &(Vec<u8>, Parts)) -> u64 {
+    credit::cost(head.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len())
+}
+
+fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
+    if !pack::is_pack(head) {
+        return vec![(head.to_vec(), parts.iter().map(|part| part.to_vec()).collect())];
+    }
+    pack::check(head, 256 << 10, u32::MAX).unwrap();
+    let records = std::iter::successors(pack::cut(head, pack::FIRST_AT), |last| pack::cut(head, last.end));
+    records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
+}
+
+struct Link {
+    queue: SendQueue,
+    buffers: Buffers,
+    window: Window,
+    budget: Budget,
+    watch: Watch,
+    assembly: Option<Assembly>,
+    /// What was accepted and has not arrived.
+    expected: VecDeque<Parts>,
+    wire: VecDeque<Frame>,
+    slots: usize,
+    is_grant_due: bool,
+}
+
+impl Link {
+    fn new(has_credit: bool) -> Self {
+        let mut queue = SendQueue::default();
+        queue.allow_packs(16 << 10);
+        if has_credit {
+            queue.use_credit(Terms::own(WINDOW_MIN, 0), 128, false);
+        }
+        Self {
+            queue,
+            buffers: Buffers::default(),
+            window: Window::new(WINDOW_MIN, ClockTime::START),
+            budget: Budget::new(4 << 20, BUDGET),
+            watch: Watch::start(ClockTime::START),
+            assembly: None,
+            expected: VecDeque::new(),
+            wire: VecDeque::new(),
+            slots: usize::MAX,
+            is_grant_due: false,
+        }
+    }
+
+    fn send(&mut self, parts: Parts) -> bool {
+        let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
+        let packed = pack::packed_bytes(HEAD.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
+        if !self.queue.has_room(packed) {
+            return false;
+        }
+        let transmit = || {
+            self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
+            self.wire.push_back(decode(&HEAD, &slices));
+            Ok(())
+        };
+        if self.queue.packs(packed) || !self.queue.pass(packed, transmit).unwrap() {
+            self.queue.push(&HEAD, &slices, packed, &mut self.buffers);
+        }
+        self.expected.push_back(parts);
+        true
+    }
+
+    fn flush(&mut self) {
+        let mut waiting = if self.queue.is_stuck() { self.queue.controls } else { Controls::default() };
+        self.queue
+            .flush(Controls::default(), &mut self.buffers, |outgoing| {
+                self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
+                match outgoing {
+                    Outgoing::Control(kind) => waiting.remove(kind),
+                    Outgoing::Payload(head, parts) => {
+                        assert!(waiting.is_empty(), "payload took the slot of {waiting:?}");
+                        self.wire.push_back(decode(head, parts));
+                    }
+                }
+                Ok(())
+            })
+            .unwrap();
+        assert!(self.queue.is_stuck() || self.queue.controls.is_empty(), "a control record needs no credit");
+    }
+
+    fn receive(&mut self, frame: Frame) {
+        if self.queue.credit().is_some() {
+            let cost = FRAME_CHARGE + frame.iter().map(cost).sum::<u64>();
+            assert_eq!(self.window.receive(cost, &mut self.budget), Ok(()));
+            self.is_grant_due |= self.window.consume(cost);
+        } else {
+            assert!(frame.len() <= pack::SENT_RECORDS_MAX as usize);
+        }
+        for (head, mut parts) in frame {
+            if head == PIECE_HEAD {
+                match &mut self.assembly {
+                    Some(assembly) => assert!(assembly.add(&parts[0])),
+                    None => {
+                        self.assembly = Some(Assembly::begin(
+                            Vec::new(),
+                            &parts[0],
+                            pack::read_preamble(&parts[0]).unwrap().2,
+                        ))
+                    }
+                }
+                let Some(whole) = self.assembly.take_if(|it| it.is_complete()) else { continue };
+                parts = pack::cut(&whole.into_bytes(), 0).unwrap().each_part().map(<[u8]>::to_vec).collect();
+            }
+            assert!(self.assembly.is_none() && self.expected.pop_front() == Some(parts), "out of order");
+        }
+    }
+
+    fn grant(&mut self) -> Option<Grant> {
+        std::mem::take(&mut self.is_grant_due).then(|| {
+            let (limit, consumed) = self.window.grant(&self.watch.moment(), false, &mut self.budget);
+            Grant { limit, consumed, ..Grant::default() }
+        })
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.watch.advance(self.watch.moment().now.plus(time));
+    }
+
+    fn carry_one(&mut self) {
+        if let Some(frame) = self.wire.pop_front() {
+            self.receive(frame);
+        }
+        if let Some(grant) = self.grant() {
+            assert!(self.queue.apply(&grant));
+        }
+    }
+
+    /// Floods a link for `millis`. Returns the part of its second half in which the link was busy, and the longest
+    /// time that a probe would have waited, in milliseconds.
+    fn flood(&mut self, bytes: usize, bytes_a_milli: u64, round_trip: u64, millis: u64) -> (u64, u64) {
+        let size =
+            |frame: &Frame| frame.iter().map(|record| cost(record) - credit::RECORD_CHARGE).sum::<u64>();
+        let (mut frames, mut grants) = (VecDeque::new(), VecDeque::new());
+        let (mut free_at, mut carried, mut wait_max) = (0, 0, 0);
+        for now in 0..millis {
+            self.pass(MILLI);
+            while self.queue.has_room(bytes + 12) {
+                self.send(vec![vec![0; bytes]]);
+            }
+            self.flush();
+            for frame in self.wire.drain(..) {
+                free_at = size(&frame) + free_at.max(now * bytes_a_milli);
+                wait_max = wait_max.max(free_at / bytes_a_milli - now);
+                frames.push_back((free_at / bytes_a_milli + round_trip / 2, frame));
+            }
+            while frames.front().is_some_and(|(at, _)| *at <= now) {
+                let frame = frames.pop_front().unwrap().1;
+                carried += if now >= millis / 2 { size(&frame) } else { 0 };
+                self.receive(frame);
+            }
+            grants.extend(self.grant().map(|grant| (now + round_trip / 2, grant)));
+            while grants.front().is_some_and(|(at, _)| *at <= now) {
+                assert!(self.queue.apply(&grants.pop_front().unwrap().1));
+            }
+        }
+        (200 * carried / (millis * bytes_a_milli), wait_max)
+    }
+}
+
+#[test]
+fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
+    for seed in 0..200 {
+        let (mut link, mut draws) = (Link::new(seed % 4 != 0), Draws::new(seed));
+        let mut below = |bound: usize| draws.next() as usize % bound;
+        link.slots = 0;
+        for step in 0..400_u32 {
+            match below(10) {
+                0..=3 => {
+                    let most = [20, 20, 300, 5_000, 30_000, 150_000][below(6)];
+                    link.send((0..=below(3)).map(|_| vec![step as u8; below(most)]).collect());
+                }
+                4 => link.queue.controls.insert([Control::Ack, Control::Probe, Control::Grant][below(3)]),
+                5 => link.slots += below(8),
+                6 => link.flush(),
+                7 => link.pass(MILLI * below(900) as u32),
+                _ => link.carry_one(),
+            }
+        }
+        link.slots = usize::MAX;
+        link.flush();
+        while !link.wire.is_empty() {
+            link.carry_one();
+            link.flush();
+        }
+        assert!(link.expected.is_empty() && link.queue.is_writable(), "seed {seed} ends in a deadlock");
+        link.window.release(&mut link.budget);
+        assert_eq!(link.budget.free(), BUDGET);
+    }
+}
+
+#[test]
+fn a_queue_reports_a_lost_transport_to_its_caller() {
+    let mut link = Link::new(true);
+    link.send(vec![vec![1]]);
+    assert_eq!(
+        link.queue.flush(Controls::default(), &mut link.buffers, |_| Err(Refusal::Lost)),
+        Err(TransportLost)
+    );
+}
+
+#[test]
+fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
+    for bytes in [1_000, 256 << 10] {
+        let (percent, wait) = Link::new(true).flood(bytes, 12_500, 50, 1_500);
+        assert!(percent >= 90 && wait < 1_000, "{bytes} B: {percent} %, {wait} ms");
+    }
+}
+
+#[test]
+fn a_probe_waits_less_than_two_seconds_on_a_slow_link() {
+    for (bytes, rate) in [(64, 100), (256 << 10, 100), (256 << 10, 300), (256 << 10, 1_000)] {
+        let (percent, wait) = Link::new(true).flood(bytes, rate, 20, 20_000);
+        assert!(percent >= 90 && wait < 2_000, "{bytes} B at {rate} KB/s: {percent} %, {wait} ms");
+    }
+}
+
+#[test]
+fn all_windows_together_stay_within_the_budget() {
+    let (mut budget, moment) = (Budget::new(4 << 20, 8 << 20), Watch::start(ClockTime::START).moment());
+    let mut windows: Vec<_> = (0..1_000).map(|_| Window::new(WINDOW_MIN, moment.now)).collect();
+    for window in &mut windows {
+        for _ in 0..8 {
+            window.receive(window.size(), &mut budget).unwrap();
+            window.consume(window.size());
+            window.grant(&moment, false, &mut budget);
+        }
+    }
+    let grown: u64 = windows.iter().map(|window| window.size() - u64::from(WINDOW_MIN)).sum();
+    assert!((7 << 20..=8 << 20).contains(&grown), "{grown}");
+}
+
+#[test]
+fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
+    let (mut window, mut budget) = (Window::new(0, ClockTime::START), Budget::new(4 << 20, 1 << 20));
+    assert_eq!(window.receive(1, &mut budget), Err(Overrun::Limit));
+    window.is_closing = true;
+    assert_eq!(window.receive(CLOSING_ALLOWANCE + 1, &mut budget), Err(Overrun::Limit));
+    assert_eq!(window.receive(1 << 20, &mut budget), Ok(()));
+    assert_eq!(window.receive(1 << 19, &mut budget), Err(Overrun::Budget));
+    assert_eq!(window.receive(1, &mut budget), Err(Overrun::Budget), "no record may follow a gap");
+}

@@ -1,0 +1,260 @@
+//! The host's messages, requests and replies: picks the connection, and accepts the record or refuses it.
+
+use std::time::Duration;
+
+use super::{egress, lifecycle};
+use crate::config::Config;
+use crate::error::{NoRoute, SendError};
+use crate::logs::{About, Level};
+use crate::requests::{ReplyToken, RequestId};
+use crate::state::connection::{Connection, Side};
+use crate::state::events::HostEvent;
+use crate::state::ids::ConnectionIx;
+use crate::state::routing::{Destination, Target};
+use crate::state::{Core, selection};
+use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
+
+/// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
+/// allows. These records are never packed, so each needs a place of its own.
+const LOOPBACK_FRAMES: usize = 8;
+const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
+
+/// Sends a message to one peer.
+#[inline]
+pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+    let record =
+        to.channel().map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) });
+    let bytes = size(&record, parts);
+    let connection = pick(core, to, parts, bytes)?;
+    send_payload(core, connection, &record, parts, bytes)
+}
+
+/// Sends a request to one peer. The request is pending from now on.
+pub(crate) fn send_request(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+    timeout: Duration,
+) -> Result<RequestId, SendError> {
+    // Refuse before `pick`, because each pick uses up a turn of the chosen peer.
+    if core.requests.is_full() {
+        return Err(SendError::TooManyRequests);
+    }
+    let record = |number| {
+        let correlation = Correlation::new(number).ok_or(SendError::TooManyRequests)?;
+        Ok(match to.channel() {
+            Some(channel) => Record::ChannelRequest { correlation, channel: Name::from(channel) },
+            None => Record::NodeRequest { correlation },
+        })
+    };
+    let bytes = size(&record(1)?, parts);
+    let connection = pick(core, to, parts, bytes)?;
+    let deadline = core.clock_now().plus(timeout);
+    let request =
+        core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
+    let sent = record(request.correlation())
+        .and_then(|record| send_payload(core, connection, &record, parts, bytes));
+    if sent.is_err() {
+        core.requests.abandon(request);
+    }
+    sent.map(|()| request)
+}
+
+/// Answers a request. If the answer cannot be sent, the request stays open and its token stays valid.
+pub(crate) fn send_reply(
+    core: &mut Core,
+    token: &ReplyToken,
+    outcome: Outcome,
+    parts: &[&[u8]],
+) -> Result<(), SendError> {
+    check_parts(parts, 0)?;
+    let (owner, correlation) = core.replies.peek(token).ok_or(SendError::RequestGone)?;
+    let correlation = Correlation::new(correlation).ok_or(SendError::RequestGone)?;
+    let index = ConnectionIx::of_number(owner);
+    if !core.table.get(index).is_some_and(Connection::is_ready) {
+        return Err(LOST);
+    }
+    let record = Record::Reply { correlation, outcome };
+    send_payload(core, reply_lane(core, index), &record, parts, size(&record, parts))?;
+    core.replies.take(token);
+    Ok(())
+}
+
+/// Declines a request that the host neither answered nor claimed. The request is over even if the answer
+/// cannot be sent.
+pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
+    core.counters.unclaimed += 1;
+    let unclaimed = core.counters.unclaimed;
+    // Log again each time the count has doubled.
+    if unclaimed.is_power_of_two() {
+        core.log(
+            About::Host,
+            Level::Warn,
+            format_args!(
+                "a request was neither answered nor claimed: declined as {reason}, {unclaimed} so far"
+            ),
+        );
+    }
+    if let Some((owner, Some(correlation))) =
+        core.replies.take(token).map(|(owner, id)| (owner, Correlation::new(id)))
+    {
+        decline(core, ConnectionIx::of_number(owner), correlation, reason);
+    }
+}
+
+/// Declines a request for the host. If the queue to the caller is full, the answer is dropped. The caller's own
+/// time-out then ends the request.
+pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correlation, kind: DeclineReason) {
+    let (lane, record) =
+        (reply_lane(core, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
+    // A request can still arrive after its connection has ended, or has said so.
+    let is_open =
+        |each: &&mut Connection| !each.has_ended() && each.parting.is_none_or(|it| !it.says_stopped);
+    let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
+    if connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
+        let _ = send_payload(core, lane, &record, &[], record.head_bytes());
+    } else {
+        connection.sent.queue_full += 1;
+    }
+}
+
+/// Selects the connection for a call.
+#[inline]
+fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Result<ConnectionIx, SendError> {
+    check_parts(parts, 1)?;
+    // A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
+    // nodes by RID, to move its work there.
+    let may_call = match core.host_state {
+        HostState::Preparing | HostState::Serving => true,
+        HostState::Relocating => matches!(to, Target::Node(..)),
+        HostState::Draining | HostState::Stopped | HostState::Error => false,
+    };
+    if !may_call {
+        return Err(SendError::ShuttingDown);
+    }
+    let Core { topologies, table, loopback, config, .. } = core;
+    let mut full = None;
+    let picked = selection::select(topologies, table, to, |member| {
+        let has_room = has_room(member, pack::packed_bytes(bytes, parts.len()), loopback.calls(), config);
+        if !has_room {
+            full = Some(member.id.index());
+        }
+        has_room
+    })?;
+    match (picked, full) {
+        (Destination::Connection(connection), _) => Ok(connection),
+        (_, Some(full)) => Err(refuse_channel_call(core, to, full, bytes)),
+        (Destination::Unavailable, None) => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
+        (Destination::NotFound, None) => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
+    }
+}
+
+/// Notes that no member of a channel has room. `member` is one of them.
+#[cold]
+fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, bytes: usize) -> SendError {
+    let (Some(connection), Some(channel)) = (core.table.get_mut(member), to.channel()) else { return LOST };
+    if let Err(error) = check_size(connection, bytes) {
+        return error;
+    }
+    connection.sent.queue_full += 1;
+    let full = &mut core.sending.full_channels;
+    if !full.iter().any(|(topology, name)| *topology == connection.topology && name == channel) {
+        full.push((connection.topology, channel.clone()));
+    }
+    SendError::WouldBlock
+}
+
+/// Notifies the host of each full channel on which a call would not meet `WouldBlock` any more.
+pub(crate) fn emit_writable_channels(core: &mut Core) {
+    let mut at = 0;
+    while let Some((topology, channel)) = core.sending.full_channels.get(at) {
+        let topology = core.topologies.get(*topology);
+        if selection::are_all(&topology.end, &core.table, channel, |member| !is_writable(core, member)) {
+            at += 1;
+        } else {
+            let (_, channel) = core.sending.full_channels.remove(at);
+            core.tell(HostEvent::ChannelWritable(topology.name.clone(), channel));
+        }
+    }
+}
+
+/// Notifies the host if a mesh node waits for room in the queue to itself, and room has come.
+pub(crate) fn emit_writable_loopbacks(core: &mut Core) {
+    let waiting = |core: &Core| {
+        let mut own =
+            core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
+        own.find(|&own| core.table.get(own).is_some_and(|own| own.wants_room && is_writable(core, own)))
+    };
+    while let Some(own) = waiting(core) {
+        egress::emit_writable(core, own);
+    }
+}
+
+fn is_writable(core: &Core, connection: &Connection) -> bool {
+    match connection.side {
+        Side::Loopback => has_room(connection, 0, 2 * core.loopback.calls(), &core.config),
+        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
+    }
+}
+
+/// `own_calls` is the number of calls that wait in the queue from this engine's nodes to themselves.
+#[inline]
+fn has_room(connection: &Connection, packed: usize, own_calls: usize, config: &Config) -> bool {
+    match connection.side {
+        Side::Loopback => own_calls < LOOPBACK_FRAMES * usize::from(config.queue_frames_max),
+        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
+    }
+}
+
+/// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
+#[inline]
+fn send_payload(
+    core: &mut Core,
+    index: ConnectionIx,
+    record: &Record<'_>,
+    parts: &[&[u8]],
+    bytes: usize,
+) -> Result<(), SendError> {
+    let connection = core.table.get_mut(index).ok_or(LOST)?;
+    check_size(connection, bytes)?;
+    let packed = pack::packed_bytes(bytes, parts.len());
+    // A node's reply to itself always has room, because the number of open requests is bounded.
+    let own_calls = if record.carries_new_work() { core.loopback.calls() } else { 0 };
+    if !has_room(connection, packed, own_calls, &core.config) {
+        connection.sent.queue_full += 1;
+        connection.wants_room = true;
+        return Err(SendError::WouldBlock);
+    }
+    if egress::accept(core, index, record, parts, packed).is_err() {
+        lifecycle::transport_lost(core, index);
+        return Err(LOST);
+    }
+    let connection = core.table.get_mut(index).ok_or(LOST)?;
+    connection.sent.count(bytes);
+    connection.ledger.accept(record);
+    Ok(())
+}
+
+#[inline]
+fn size(record: &Record<'_>, parts: &[&[u8]]) -> usize {
+    record.head_bytes() + parts.iter().map(|part| part.len()).sum::<usize>()
+}
+
+#[inline]
+fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
+    let bytes_max = if connection.peer_bytes_max == 0 { u32::MAX } else { connection.peer_bytes_max };
+    if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
+}
+
+/// Returns the lane that carries replies to the peer of an application lane.
+fn reply_lane(core: &Core, index: ConnectionIx) -> ConnectionIx {
+    core.table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
+}
+
+fn check_parts(parts: &[&[u8]], least: usize) -> Result<(), SendError> {
+    match parts.len() {
+        count if count < least => Err(SendError::NoParts),
+        0..=PARTS_MAX => Ok(()),
+        parts => Err(SendError::TooManyParts { parts }),
+    }
+}

@@ -1,0 +1,130 @@
+//! Credit between two engines: agrees on it, charges what arrives, and says when a grant is due.
+
+use std::time::Duration;
+
+use super::egress;
+use crate::clock::ClockTime;
+use crate::flow::{Control, Overrun};
+use crate::state::Core;
+use crate::state::connection::{Connection, Side};
+use crate::state::ids::ConnectionIx;
+use crate::state::sending::Sending;
+use crate::state::topologies::{Topology, TopologyEnd};
+use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
+use crate::wire::{Admission, PairLane, RejectReason, pack};
+
+/// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
+
+/// Returns the extensions of this node's admission. `bytes_max` is the topology's limit on records.
+pub(crate) fn extensions(core: &Core, bytes_max: u32) -> Vec<(u8, Box<[u8]>)> {
+    let mut extensions = vec![pack::announce(bytes_max)];
+    if core.tuning.flow_control {
+        extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
+    }
+    extensions
+}
+
+/// Refuses a hello without credit, if the listener requires it.
+pub(super) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<(), RejectReason> {
+    if topology.requires_credit && Terms::announced(hello.extensions()).is_none() {
+        return Err(RejectReason::CapabilityMismatch);
+    }
+    Ok(())
+}
+
+/// Puts a lane under credit if this engine and the peer's greeting both offer it.
+pub(super) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
+    let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
+    let (Some(terms), Some(connection)) = (terms, core.table.get_mut(index)) else { return };
+    let carries_replies = connection.pair_lane == PairLane::Completion
+        || matches!(core.topologies.get(connection.topology).end, TopologyEnd::Server { .. });
+    connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
+    core.rotation.set_credit(connection.account, true);
+}
+
+/// Charges a frame whose records have this cost. The frame's own charge returns at once, because it is read.
+#[inline]
+pub(super) fn charge(core: &mut Core, index: ConnectionIx, cost: u64) -> Result<(), Overrun> {
+    let Some(connection) = core.table.get_mut(index) else { return Ok(()) };
+    connection.window.receive(cost + FRAME_CHARGE, &mut core.budget)?;
+    refund(&mut core.sending, connection, FRAME_CHARGE);
+    Ok(())
+}
+
+/// Returns the credit of a record that is handled or discarded.
+#[inline]
+pub(super) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u64) {
+    if connection.window.consume(cost) {
+        grant_soon(sending, connection);
+    }
+}
+
+pub(super) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
+    if connection.has_credit() {
+        connection.queue.controls.insert(Control::Grant);
+        egress::flush_soon(sending, connection);
+    }
+}
+
+/// Counts a one-way message of the peer, and sees to its confirmation.
+#[inline]
+pub(super) fn count_message(
+    sending: &mut Sending,
+    connection: &mut Connection,
+    is_handled: bool,
+    now: ClockTime,
+) {
+    connection.ledger.handled += u64::from(is_handled);
+    connection.ledger.discarded += u64::from(!is_handled);
+    if connection.has_credit() {
+        connection.ledger.owes_confirmation = true;
+        if !std::mem::replace(&mut connection.listed.confirmations, true) {
+            sending.confirmations.push_back((now.plus(CONFIRMATION_DELAY), connection.id));
+        }
+    } else if let Side::Loopback = connection.side {
+        connection.ledger.confirm_own();
+    }
+}
+
+/// Queues the confirmations that are due.
+pub(crate) fn confirm(core: &mut Core, now: ClockTime) {
+    while let Some(&(_, id)) = core.sending.confirmations.front().filter(|(at, _)| *at <= now) {
+        core.sending.confirmations.pop_front();
+        let Some(connection) = core.table.find_mut(id) else { continue };
+        connection.listed.confirmations = false;
+        if connection.ledger.owes_confirmation {
+            grant_soon(&mut core.sending, connection);
+        }
+    }
+}
+
+/// Grants the credit that a pause has withheld.
+pub(crate) fn resume(core: &mut Core) {
+    while let Some(id) = core.sending.withheld.pop() {
+        let Some(connection) = core.table.find_mut(id) else { continue };
+        connection.listed.withheld = false;
+        grant_soon(&mut core.sending, connection);
+    }
+}
+
+/// Applies a grant of the peer. Returns whether it is valid.
+pub(super) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool {
+    let Some(connection) = core.table.get_mut(index) else { return true };
+    if connection.queue.has_payload() {
+        egress::flush_soon(&mut core.sending, connection);
+    }
+    connection.queue.apply(grant) && connection.ledger.apply(grant)
+}
+
+/// Frees what an ended connection had for flow control.
+pub(super) fn release(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    connection.window.release(&mut core.budget);
+    connection.assembly = None;
+    connection.sent.note_blocked(false, || core.watch.moment().now);
+    if std::mem::take(&mut connection.listed.withheld) {
+        core.sending.withheld.retain(|id| *id != connection.id);
+    }
+    core.rotation.set_credit(connection.account, false);
+}

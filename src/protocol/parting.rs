@@ -1,0 +1,148 @@
+//! The confirmed close. If a socket closes while its peer's receive queue is full, libzmq discards what is still
+//! in the peer's kernel. So a connection that this host ends in order stays until the peer has taken everything,
+//! or its time is over.
+//!
+//! A peer with credit confirms by a grant. Any other peer gets the update that says `stopped`, and its own close
+//! is the confirmation.
+
+use super::{egress, lifecycle, notice};
+use crate::clock::ClockTime;
+use crate::flow::Control;
+use crate::io::ORDERLY;
+use crate::state::Core;
+use crate::state::connection::{Connection, Parting, Side};
+use crate::state::ids::ConnectionIx;
+use crate::state::peer::LostReason;
+use crate::wire::PairLane;
+
+/// Ends a connection in order, by `until` at the latest. If nothing is on its way, it ends now.
+///
+/// With the reason `Retired`, the requests of both ends finish first. With any other, the topology has stopped.
+pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, until: ClockTime) {
+    let Some(connection) = core.table.get(index) else { return };
+    let (id, earlier, is_retired) = (connection.id, connection.parting, reason == LostReason::Retired);
+    let is_mesh = core.topologies.get(connection.topology).is_mesh();
+    let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
+    if !has_peer || !(connection.is_ready() || is_retired && connection.may_deliver()) {
+        return finish(core, index, reason);
+    }
+    let until = earlier.map_or(until, |earlier| earlier.until.min(until));
+    let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
+    let may_be_called = is_retired && is_mesh && connection.has_credit();
+    set(core, index, Parting { reason, until, says_stopped });
+    if earlier.is_none() {
+        if may_be_called {
+            notice::give(core, index, notice::CLOSING);
+        }
+        if is_settled(core, index, reason) {
+            return finish(core, index, reason);
+        }
+        core.parting.push(id);
+    }
+    let is_hurried = until <= core.clock_now().plus(ORDERLY);
+    for lane in core.table.pair(index) {
+        if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
+            if is_hurried {
+                connection.queue.hurry();
+            }
+            lifecycle::send_control(core, lane, Control::Closing);
+        }
+    }
+    say_stopped_if_flushed(core, index);
+}
+
+/// Ends the parting connections that are done, or whose time is over at `now`.
+pub(crate) fn advance(core: &mut Core, now: ClockTime) {
+    let mut parting = std::mem::take(&mut core.parting);
+    parting.retain(|&id| {
+        let (index, open) = (id.index(), core.table.find(id).filter(|each| each.may_deliver()));
+        let Some(Parting { reason, until, .. }) = open.and_then(|each| each.parting) else { return false };
+        say_stopped_if_flushed(core, index);
+        let is_done = now >= until || is_settled(core, index, reason);
+        if is_done {
+            finish(core, index, reason);
+        }
+        !is_done
+    });
+    core.parting = parting;
+}
+
+/// Returns when the first parting connection ends, as things stand now.
+pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
+    let ends = core.parting.iter().map(|&id| match core.table.find(id).and_then(|each| each.parting) {
+        Some(Parting { reason, until, .. }) if !is_settled(core, id.index(), reason) => until,
+        _ => core.watch.moment().now,
+    });
+    ends.min()
+}
+
+/// Returns whether closing the transport now loses nothing.
+fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
+    let Some(connection) = core.table.get(index) else { return true };
+    let is_retired = reason == LostReason::Retired;
+    if !connection.is_ready() {
+        // A last grant or a last reply may still be readable. The half-close ends by itself.
+        return !is_retired && !connection.has_credit();
+    }
+    let has_work = core.requests.has_any(index.number())
+        || core.replies.has_any(index.number())
+        || notice::is_awaited(core, connection);
+    let is_mesh = core.topologies.get(connection.topology).is_mesh();
+    let is_taken = |lane: &Connection| {
+        let carries_replies =
+            if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.route().is_some() };
+        !lane.queue.has_payload()
+            && match (lane.queue.credit(), carries_replies) {
+                (Some(credit), true) => credit.in_flight() == 0,
+                (Some(_), false) => lane.ledger.delivery().pending == 0,
+                // A completion lane has no probes, and a retired peer gets no notice that would make it close.
+                (None, true) if is_retired => true,
+                (None, _) => lane.ledger.is_acknowledged(),
+            }
+    };
+    !(is_retired && has_work) && lanes(core, index).all(is_taken)
+}
+
+/// Tells a peer without credit of the stop, behind the last record.
+fn say_stopped_if_flushed(core: &mut Core, index: ConnectionIx) {
+    if lanes(core, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload()) {
+        if let Some(parting) = core.table.get(index).and_then(|each| each.parting) {
+            say_stopped(core, index, parting.reason);
+        }
+    }
+}
+
+fn say_stopped(core: &mut Core, index: ConnectionIx, reason: LostReason) {
+    let Some(connection) = core.table.get(index) else { return };
+    let has_handshake = core.topologies.get(connection.topology).body.is_some();
+    if reason == LostReason::Retired || !has_handshake || connection.parting.is_some_and(|it| it.says_stopped)
+    {
+        return;
+    }
+    if let Some(parting) = connection.parting {
+        set(core, index, Parting { says_stopped: true, ..parting });
+    }
+    for lane in core.table.pair(index) {
+        lifecycle::send_control(core, lane, Control::Update);
+    }
+}
+
+fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
+    for lane in core.table.pair(index) {
+        egress::flush_before_end(core, lane);
+    }
+    say_stopped(core, index, reason);
+    lifecycle::end_locally(core, index, reason);
+}
+
+fn set(core: &mut Core, index: ConnectionIx, parting: Parting) {
+    for lane in core.table.pair(index) {
+        if let Some(connection) = core.table.get_mut(lane) {
+            connection.parting = Some(parting);
+        }
+    }
+}
+
+fn lanes(core: &Core, index: ConnectionIx) -> impl Iterator<Item = &Connection> {
+    core.table.pair(index).filter_map(|lane| core.table.get(lane))
+}

@@ -1,0 +1,104 @@
+//! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, what a record
+//! costs, and the content of a grant.
+
+use super::bytes::{DecodeError, Reader};
+use super::pack::{self, PACK_BYTES_MIN};
+use super::values::Command;
+
+/// The id of the admission extension that announces credit.
+pub(crate) const CREDIT_EXTENSION: u8 = 2;
+/// What each record costs besides its packed size.
+pub(crate) const RECORD_CHARGE: u64 = 32;
+/// What each ZeroMQ message with payload costs besides its records. It bounds the number of reads between a
+/// receiver and the next probe. The frames of the smallest window fit libzmq's default receive queue.
+pub(crate) const FRAME_CHARGE: u64 = 512;
+/// The smallest window of a receiver that is not paused.
+pub(crate) const WINDOW_MIN: u32 = 64 << 10;
+/// How far a sender may exceed its limit after it has said that it closes.
+pub(crate) const CLOSING_ALLOWANCE: u64 = 2 << 20;
+/// The largest pack that this node takes from a peer with credit.
+const PACK_BYTES_MAX: u32 = 256 << 10;
+
+/// The content of the admission extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Terms {
+    /// The first limit of the lane that the admission opens.
+    pub(crate) limit: u32,
+    /// The largest pack that the node takes, with any number of records.
+    pub(crate) pack_bytes_max: u32,
+}
+
+impl Terms {
+    /// Returns this node's terms. `record_bytes_max` is the topology's limit on records (0: no limit).
+    pub(crate) fn own(limit: u32, record_bytes_max: u32) -> Self {
+        let pack_bytes_max = match record_bytes_max {
+            0 => PACK_BYTES_MAX,
+            bytes => bytes.min(PACK_BYTES_MAX),
+        };
+        Self { limit, pack_bytes_max }
+    }
+
+    /// Finds valid terms among the extensions of an admission.
+    pub(crate) fn announced<'a>(mut extensions: impl Iterator<Item = (u8, &'a [u8])>) -> Option<Self> {
+        let (_, bytes) = extensions.find(|(id, _)| *id == CREDIT_EXTENSION)?;
+        let both = u64::from_be_bytes(bytes.try_into().ok()?);
+        let terms = Self { limit: (both >> 32) as u32, pack_bytes_max: both as u32 };
+        (terms.pack_bytes_max >= PACK_BYTES_MIN).then_some(terms)
+    }
+
+    pub(crate) fn to_bytes(self) -> [u8; 8] {
+        (u64::from(self.limit) << 32 | u64::from(self.pack_bytes_max)).to_be_bytes()
+    }
+}
+
+/// A receiver's account of one lane. Every number counts from the start of the connection, so a grant replaces
+/// all earlier ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Grant {
+    /// The cost that the sender may reach.
+    pub(crate) limit: u64,
+    /// The cost of all that the receiver has handled or discarded.
+    pub(crate) consumed: u64,
+    /// One-way messages that reached the receiver's host.
+    pub(crate) handled: u64,
+    /// One-way messages that the receiver discarded.
+    pub(crate) discarded: u64,
+}
+
+impl Grant {
+    pub(super) fn read(body: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            limit: body.u64("limit")?,
+            consumed: body.u64("consumed")?,
+            handled: body.u64("handled")?,
+            discarded: body.u64("discarded")?,
+        })
+    }
+
+    pub(super) fn emit(&self, out: &mut Vec<u8>) {
+        for number in [self.limit, self.consumed, self.handled, self.discarded] {
+            out.extend_from_slice(&number.to_be_bytes());
+        }
+    }
+}
+
+/// The head of a piece of a large record.
+pub(crate) const PIECE_HEAD: [u8; 5] = [0x5A, 0x4D, 1, Command::Piece.number(), 0];
+
+/// Returns what a record costs. `bytes` is the size of its head and parts together.
+#[inline]
+pub(crate) const fn cost(bytes: usize, parts: usize) -> u64 {
+    pack::packed_bytes(bytes, parts) as u64 + RECORD_CHARGE
+}
+
+/// Returns what records cost that take `bytes` in a pack.
+#[inline]
+pub(crate) const fn cost_of_packed(bytes: u64, records: u32) -> u64 {
+    bytes + records as u64 * RECORD_CHARGE
+}
+
+/// Returns whether a record with this head costs credit: an application record, or a piece of one.
+#[inline]
+pub(crate) fn is_charged(head: &[u8]) -> bool {
+    pack::is_application(head) || head == PIECE_HEAD
+}
