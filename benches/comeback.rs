@@ -1,4 +1,4 @@
-//! Measures how long many clients take to reconnect to a server that was away (000 §6).
+//! Measures how long many clients take to reconnect to a server that was away (contract §6).
 //!
 //! Every client must be ready within `retry_wait_max` plus the time that opening takes. The bench also prints
 //! the busiest second, which should see less than a third of the clients.

@@ -1,4 +1,4 @@
-//! The owners of the host's objects, and the look-up that finds an owner (000 §7, §8).
+//! The owners of the host's objects, and the look-up that finds an owner (contract §7, §8).
 //!
 //! A look-up combines three facts, each from its own source:
 //! * The *authority* records the owner of each object. Only the host's own lifecycle changes it.

@@ -4,7 +4,7 @@
 //!
 //! * [`ClockTime`] is the monotonic clock, read once per turn or supplied by the host. Probes, beacons,
 //!   retries and time-outs follow it.
-//! * [`WatchTime`] is the time that this engine was awake and watching (000 §2). Only this time counts
+//! * [`WatchTime`] is the time that this engine was awake and watching (contract §2). Only this time counts
 //!   against a peer.
 //! * [`RealTime`] is an extra reading of the monotonic clock. It measures how long a turn or libzmq takes.
 //!

@@ -1,5 +1,5 @@
 //! The settings of an engine, each with its unit, default and bounds. The fixed values (5 s, 15 s, 64
-//! records) are not here: 000 §2 lets no host change them.
+//! records) are not here: contract §2 lets no host change them.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub struct Config {
     /// pause it can hold more, until the backlog is handled.
     pub share_bytes_max: u64,
     /// The longest time that one turn spends on the records of one connection. The time of the host's own
-    /// handler counts (000 §4). Default 250 µs, 50 µs to 10 ms.
+    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
     ///
     /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
     /// wait less for a connection whose records are slow to handle.
@@ -77,21 +77,21 @@ pub struct Config {
     pub queue_frames_max: u16,
     /// The number of records that each connection of a fanout channel queues in each direction. Default
     /// 1,000, 2 to 10,000. If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber
-    /// (000 §4).
+    /// (contract §4).
     pub published_records_max: u16,
-    /// The most records that the engine holds for each lane while the host is paused (000 §9). Default
+    /// The most records that the engine holds for each lane while the host is paused (contract §9). Default
     /// 10,000, 1 to 1,000,000.
     ///
     /// When a lane reaches this number, the engine stops reading the lane. The engine then reads no ACKs
     /// from the peers on this lane, and answers none of their probes. So the peers on this lane are lost
-    /// after 15 s of watched time, as `NoAnswerPaused` (000 §3).
+    /// after 15 s of watched time, as `NoAnswerPaused` (contract §3).
     pub pause_records_max: u32,
     /// The most bytes of record content that the engine holds for each lane while the host is paused. The
     /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
     /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
     pub pause_bytes_max: u64,
     /// The most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
-    /// [`Snapshot`](crate::Snapshot) (000 §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
+    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
     pub snapshot_entries_max: u32,
     /// The number of connections at which the engine accepts no more (`resourceLimit`). Default 10,000, 1 to
     /// 1,000,000. It counts the connections of all topologies together. Connections that this host dials
@@ -123,7 +123,7 @@ pub struct Config {
     /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
     /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
     pub replies_max: u32,
-    /// The longest wait between two attempts to connect to the same endpoint (000 §6). Default 5 s, 100 ms to
+    /// The longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
     /// 60 s.
     ///
     /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node

@@ -22,8 +22,9 @@ use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
 use crate::registration::{self, Registration};
 use crate::snapshot::Snapshot;
+use crate::state::Core;
 use crate::state::peer::Evidence;
-use crate::state::{Core, selection};
+use crate::state::topology::selection;
 use crate::turn::{self, Buffers, NextDue, Report};
 
 pub use builder::EngineBuilder;

@@ -81,7 +81,7 @@ pub enum RegisterError {
         /// The mesh or channel.
         topology: TopologyName,
     },
-    /// The topic is the topic of the liveness beacon. Applications cannot use it (000 §4).
+    /// The topic is the topic of the liveness beacon. Applications cannot use it (contract §4).
     #[error("the topic 01 5A 4C 46 31 is reserved for the liveness beacon")]
     ReservedTopic,
     /// The filter is longer than [`FILTER_BYTES_MAX`].
@@ -248,7 +248,7 @@ pub enum StateError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// No ready connection leads to the target (000 §6).
+    /// No ready connection leads to the target (contract §6).
     #[error("route not connected: {0}")]
     RouteNotConnected(NoRoute),
     /// The queue to the peer is full, or its next free slot is reserved for a control record. Try again after
@@ -265,7 +265,7 @@ pub enum SendError {
     /// This engine has no node in that mesh.
     #[error("this engine has no node of that mesh")]
     UnknownMesh,
-    /// The topic is the topic of the liveness beacon. Applications cannot use it (000 §4).
+    /// The topic is the topic of the liveness beacon. Applications cannot use it (contract §4).
     #[error("the topic 01 5A 4C 46 31 is reserved for the liveness beacon")]
     ReservedTopic,
     /// The record has no payload part. A message or request needs at least one.

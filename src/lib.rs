@@ -148,7 +148,7 @@
 //!
 //! ## Further documents
 //!
-//! * `docs/contract.md` states what the engine promises, and why. In these pages, `000 §n` names a section of
+//! * `docs/contract.md` states what the engine promises, and why. In these pages, `contract §n` names a section of
 //!   it.
 //! * `docs/WIRE.md` describes the protocol byte for byte. These pages call it `WIRE.md`.
 //! * `docs/architecture.md` shows how the code is built.
@@ -208,12 +208,12 @@ pub use snapshot::{
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
     StallStatus, TopologyState, TopologyStatus, Volume,
 };
-pub use state::allowed::AllowedKey;
-pub use state::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
+pub use state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 pub use state::events::{Counters, Pressure, Unanswered, Unfinished, Whom};
 pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo};
-pub use state::registry::Descriptors;
-pub use state::routing::Target;
+pub use state::topology::allowed::AllowedKey;
+pub use state::topology::registry::Descriptors;
+pub use state::topology::routing::Target;
 pub use turn::{DueReason, NextDue, Report, StopReason};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 

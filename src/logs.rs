@@ -1,6 +1,6 @@
 //! The host's log. This module owns the log targets and their limits, and it alone writes log lines. If no
 //! logger wants a level, a line costs one comparison. Lines of `Info` and above name no RID, endpoint or
-//! connection (000 §9). Lines of `Debug` may name them.
+//! connection (contract §9). Lines of `Debug` may name them.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -138,7 +138,7 @@ macro_rules! text_name {
 }
 
 text_name! {
-    /// The name of one channel: 1 to 255 bytes of UTF-8 without NUL (000 §1).
+    /// The name of one channel: 1 to 255 bytes of UTF-8 without NUL (contract §1).
     ///
     /// ```
     /// use wakeful::ChannelName;
@@ -149,11 +149,11 @@ text_name! {
     ChannelName, "channel name"
 }
 text_name! {
-    /// The name of one RouteMesh: 1 to 255 bytes of UTF-8 without NUL (000 §1).
+    /// The name of one RouteMesh: 1 to 255 bytes of UTF-8 without NUL (contract §1).
     MeshName, "mesh name"
 }
 
-/// The name of a topology, with its kind (000 §1).
+/// The name of a topology, with its kind (contract §1).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopologyName {
     /// A RouteMesh.
@@ -318,8 +318,8 @@ macro_rules! token {
 }
 
 token! {
-    /// A lifecycle generation: identifies one run of a process (000 §5). Generations can only be compared for
-    /// equality. They have no order, so no code can compare them by size (000 §6).
+    /// A lifecycle generation: identifies one run of a process (contract §5). Generations can only be compared for
+    /// equality. They have no order, so no code can compare them by size (contract §6).
     ///
     /// ```
     /// use wakeful::Generation;

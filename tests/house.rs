@@ -43,32 +43,33 @@ const ROOMS: [&str; 25] = [
 /// The files of three modules, lowest first. A file imports only from files listed before it; `mod.rs`
 /// imports from all. Files in one group may import each other. For example, a send in `egress` can find that
 /// the transport is gone, and a phase change in `lifecycle` can queue a record.
-const FILES: [(&str, &[&[&str]]); 3] = [
+const FILES: [(&str, &[&[&str]]); 4] = [
+    (
+        "io",
+        &[
+            &["error"],
+            &["calls"],
+            &["curve"],
+            &["inbound"],
+            &["records"],
+            &["monitor"],
+            &["zap"],
+            &["contexts"],
+            &["lane"],
+            &["tests"],
+        ],
+    ),
     (
         "state",
         &[
             &["ids"],
-            &["backoff"],
-            &["allowed"],
-            &["descriptor"],
             &["peer"],
-            &["phase"],
-            &["sending"],
-            &["traffic"],
             &["events"],
-            &["log_text"],
-            &["totals"],
+            &["stats"],
             &["connection"],
-            &["listener"],
-            &["intents"],
+            &["dial"],
             &["table"],
-            &["routing"],
-            &["members"],
-            &["filters"],
-            &["registry"],
-            &["topologies"],
-            &["selection"],
-            &["loopback"],
+            &["topology"],
             &["timers"],
             &["file_descriptors"],
         ],
@@ -135,12 +136,12 @@ fn a_module_imports_only_from_modules_listed_before_it() {
 
 #[test]
 fn a_file_of_an_ordered_module_imports_only_from_files_listed_before_it() {
-    catches(file_order, "src/state/backoff.rs", "use super::intents::Intent;");
-    catches(file_order, "src/state/backoff.rs", "use crate::state::table::Table;");
+    catches(file_order, "src/state/peer.rs", "use super::dial::intents::Intent;");
+    catches(file_order, "src/state/dial/backoff.rs", "use crate::state::table::Table;");
     catches(file_order, "src/state/table.rs", "use super::Core;");
     catches(file_order, "src/state/unlisted.rs", "struct S;");
     catches(file_order, "src/registration/intents.rs", "fn f() { super::mesh::join(); }");
-    passes(file_order, "src/state/table.rs", "use super::{connection::Connection, intents::Intent};");
+    passes(file_order, "src/state/table.rs", "use super::{connection::Connection, dial::intents::Intent};");
     passes(file_order, "src/state/mod.rs", "use table::Table;");
     catches(file_order, "src/protocol/egress.rs", "use super::mesh;");
     passes(file_order, "src/protocol/lifecycle.rs", "use super::egress; use crate::state::Core;");
@@ -160,7 +161,7 @@ fn only_the_logs_module_writes_to_the_log() {
     whole_house(RULE);
 }
 
-/// A verdict must not change who owns an object (000 §8). So no engine code may import `authority`.
+/// A verdict must not change who owns an object (contract §8). So no engine code may import `authority`.
 #[test]
 fn no_engine_module_imports_authority() {
     const RULE: Rule = |file| match file.path.as_str() {
@@ -221,8 +222,9 @@ fn only_lifecycle_changes_a_phase() {
 
 #[test]
 fn nothing_reads_the_wall_clock() {
-    const RULE: Rule =
-        |file| file.bans(&["SystemTime", "UNIX_EPOCH"], TestsToo, "000 §2 allows only the monotonic clock");
+    const RULE: Rule = |file| {
+        file.bans(&["SystemTime", "UNIX_EPOCH"], TestsToo, "contract §2 allows only the monotonic clock")
+    };
     catches(RULE, "src/snapshot.rs", "use std::time::{Duration, SystemTime};");
     catches(RULE, "src/clock.rs", "#[cfg(test)] mod tests { fn f() { std::time::UNIX_EPOCH; } }");
     passes(RULE, "src/snapshot.rs", "//! Never a SystemTime.\nconst WHY: &str = \"SystemTime\";");
@@ -441,9 +443,9 @@ fn every_report_and_every_clause_cited_in_a_comment_exists() {
                 lost.push(format!("{path}: CASES {cited}"));
             }
         }
-        for cited in numbers_after(&text, "000 §") {
+        for cited in numbers_after(&text, "contract §") {
             if !contract.contains(&format!("\n## {cited}. ")) {
-                lost.push(format!("{path}: 000 §{cited}"));
+                lost.push(format!("{path}: contract §{cited}"));
             }
         }
     }

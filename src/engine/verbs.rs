@@ -13,12 +13,12 @@ use crate::name::{ChannelName, MeshName, TopologyName, Weight};
 use crate::registration::Registration;
 use crate::registration::mesh::NodeEndpoint;
 use crate::requests::{ReplyError, ReplyToken, RequestId};
-use crate::state::allowed::AllowedKey;
-use crate::state::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
+use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::Pressure;
 use crate::state::peer::ConnectionId;
-use crate::state::registry::Descriptors;
-use crate::state::routing::Target;
+use crate::state::topology::allowed::AllowedKey;
+use crate::state::topology::registry::Descriptors;
+use crate::state::topology::routing::Target;
 use crate::wire::DeclineReason;
 
 /// The calls of an [`Outbox`](crate::Outbox), for single calls between turns. For a burst of calls,

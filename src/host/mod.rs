@@ -60,7 +60,7 @@ pub fn host_fn<F: FnMut(Event<'_>, &mut Outbox<'_>)>(handler: F) -> F {
     handler
 }
 
-/// An event for the host. The host gets no event for probes, ACKs and beacons (000 §3).
+/// An event for the host. The host gets no event for probes, ACKs and beacons (contract §3).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
@@ -106,7 +106,7 @@ pub enum Event<'a> {
     },
     /// An attempt to connect has failed. The next attempt follows after a back-off. No attempt follows if the
     /// reason is [`RejectReason::NotRequired`](crate::RejectReason) and this host does not need the
-    /// connection either (000 §3). For each endpoint, the host gets one event for each kind of failure until
+    /// connection either (contract §3). For each endpoint, the host gets one event for each kind of failure until
     /// the connection is ready again. [`IntentStatus`](crate::IntentStatus) counts all attempts.
     Failed {
         /// The mesh, or the channel of the client or subscriber.
@@ -143,7 +143,7 @@ pub enum Event<'a> {
         /// The right to answer the request, once.
         token: Unclaimed<'a>,
     },
-    /// A request of this host has ended. Each request ends exactly once (000 §6).
+    /// A request of this host has ended. Each request ends exactly once (contract §6).
     Completed {
         /// The request.
         request: RequestId,

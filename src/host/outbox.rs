@@ -15,14 +15,15 @@ use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
 use crate::requests::incoming::{ReplyError, ReplyToken};
 use crate::requests::outgoing::RequestId;
-use crate::state::allowed::AllowedKey;
+use crate::state::Core;
 use crate::state::connection::{Connection, Side};
-use crate::state::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
+use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::{Pressure, Unanswered};
 use crate::state::peer::{ConnectionId, Evidence};
-use crate::state::registry::Descriptors;
-use crate::state::routing::Target;
-use crate::state::{Core, selection};
+use crate::state::topology::allowed::AllowedKey;
+use crate::state::topology::registry::Descriptors;
+use crate::state::topology::routing::Target;
+use crate::state::topology::selection;
 use crate::wire::{DeclineReason, HostState, Outcome};
 
 /// Sends records, answers requests, and changes the host's state and registrations. Every call returns its
@@ -45,7 +46,7 @@ impl<'a> Outbox<'a> {
     }
 
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
-    /// (000 §6).
+    /// (contract §6).
     ///
     /// ```
     /// use wakeful::{ChannelName, Config, Engine, MeshName, MeshNode, NoRoute, Rid, SendError};
@@ -144,7 +145,7 @@ impl<'a> Outbox<'a> {
         true
     }
 
-    /// Enters the state `Preparing`: the host prepares its handlers (000 §5). To prepare them at the start,
+    /// Enters the state `Preparing`: the host prepares its handlers (contract §5). To prepare them at the start,
     /// call this before you register anything.
     ///
     /// The engine notifies the peers. It still dials and admits connections, but none becomes ready before
@@ -269,7 +270,7 @@ impl<'a> Outbox<'a> {
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
     /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
-    /// not connected, its record is dropped. No event reports that (000 §4).
+    /// not connected, its record is dropped. No event reports that (contract §4).
     ///
     /// # Errors
     ///
@@ -301,7 +302,7 @@ impl<'a> Outbox<'a> {
     /// in both snapshots are left alone. Publishers that are no longer named are lost as `Retired`.
     ///
     /// If a new publisher has the endpoint or the RID of a retired one, the engine dials the new publisher
-    /// only after the old connection is physically closed (000 §5).
+    /// only after the old connection is physically closed (contract §5).
     ///
     /// # Errors
     ///
@@ -337,7 +338,7 @@ impl<'a> Outbox<'a> {
     /// a client or subscriber that was registered with descriptors.
     ///
     /// This changes no connection. The last snapshot stays valid, its intents are still dialled, and checks
-    /// go on (000 §7). Until the host passes the next snapshot of the registry, the engine's own
+    /// go on (contract §7). Until the host passes the next snapshot of the registry, the engine's own
     /// [`Snapshot`](crate::Snapshot) shows the topology as degraded, with the age of the last registry
     /// snapshot.
     ///
@@ -387,7 +388,7 @@ impl<'a> Outbox<'a> {
     ///
     /// * **Who dials.** Of two described nodes that both listen, the node with the smaller RID dials. If only
     ///   one node listens, the other node dials. Two nodes with the role
-    ///   [`ObjectRole::Client`](crate::ObjectRole) that serve no channel are not connected (000 §3).
+    ///   [`ObjectRole::Client`](crate::ObjectRole) that serve no channel are not connected (contract §3).
     /// * **A described node** must match its descriptor on every connection, whichever side dialled. Another
     ///   lifecycle generation or security identity is refused. An existing connection that does not match is
     ///   lost as `Unverified`.
@@ -409,7 +410,7 @@ impl<'a> Outbox<'a> {
 
     /// Replaces a mesh node's own list of endpoints to dial. Endpoints in both lists are left alone.
     ///
-    /// The engine may learn that an endpoint needs no connection (`RejectReason::NotRequired`, 000 §3). It
+    /// The engine may learn that an endpoint needs no connection (`RejectReason::NotRequired`, contract §3). It
     /// does not dial that endpoint again while the endpoint's entry in this list and the `configuration`
     /// number stay the same. To have it dialled, change the endpoint, its expected RID or that number. The
     /// `configuration` number is 0 at first.
@@ -464,7 +465,7 @@ impl<'a> Outbox<'a> {
         registration::set_keys(self.core, end, keys)
     }
 
-    /// Sets whether the host takes application records now (000 §9). The last call counts, for every present
+    /// Sets whether the host takes application records now (contract §9). The last call counts, for every present
     /// and future connection of a server, a client or a mesh node. Published records are still delivered.
     /// Replies of mesh nodes are still delivered, too, because they have a lane of their own.
     ///
@@ -484,7 +485,7 @@ impl<'a> Outbox<'a> {
 
     /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to
     /// the run of the node's process that `generation` identifies. This is evidence for an
-    /// [`Authority`](crate::Authority) (000 §8).
+    /// [`Authority`](crate::Authority) (contract §8).
     pub fn evidence(&self, mesh: &MeshName, rid: &Rid, generation: Generation) -> Evidence {
         selection::evidence(&self.core.topologies, &self.core.table, mesh, rid, generation)
     }

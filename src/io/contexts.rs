@@ -1,8 +1,8 @@
 //! ZeroMQ contexts, opened on demand. A context has an authentication socket if it needs one. This module
 //! counts lanes, and must not know what they are for.
 
-use super::IoError;
-use super::authentication::AuthSocket;
+use super::error::IoError;
+use super::zap::ZapSocket;
 
 /// The most lanes of one context. A lane takes three of the context's 1,023 sockets: its own, its monitor and
 /// the monitor's reader. The rest is for closed sockets that ZeroMQ has not removed yet.
@@ -21,7 +21,7 @@ pub(super) struct Contexts {
 
 struct Shared {
     /// Declared first, so that it is dropped first: dropping the context waits for all its sockets.
-    authentication: Option<AuthSocket>,
+    authentication: Option<ZapSocket>,
     context: zmq::Context,
     lanes: usize,
 }
@@ -45,7 +45,7 @@ impl Contexts {
     ) -> Result<(), IoError> {
         let Shared { authentication, context, .. } = &mut self.all[number];
         if authentication.is_none() {
-            let opened = AuthSocket::open(context)?;
+            let opened = ZapSocket::open(context)?;
             register(&opened.socket)?;
             *authentication = Some(opened);
         }
@@ -54,21 +54,21 @@ impl Contexts {
 
     /// Returns the next authentication socket with a request, and reads the request. Starts after the context
     /// that was answered last, so that all get their turn.
-    pub(super) fn next_door(&mut self) -> Option<&mut AuthSocket> {
+    pub(super) fn next_request(&mut self) -> Option<&mut ZapSocket> {
         let count = self.all.len();
         let mut others = (1..=count).map(|step| (self.answered + step) % count);
         self.answered =
-            others.find(|at| self.all[*at].authentication.as_mut().is_some_and(AuthSocket::read))?;
+            others.find(|at| self.all[*at].authentication.as_mut().is_some_and(ZapSocket::read))?;
         self.all[self.answered].authentication.as_mut()
     }
 
-    pub(super) fn authentication(&mut self, number: usize) -> Option<&mut AuthSocket> {
+    pub(super) fn authentication(&mut self, number: usize) -> Option<&mut ZapSocket> {
         self.all.get_mut(number)?.authentication.as_mut()
     }
 
     /// Returns whether an authentication request may be waiting.
-    pub(super) fn has_knocks(&self) -> bool {
-        self.all.iter().filter_map(|shared| shared.authentication.as_ref()).any(AuthSocket::is_listed)
+    pub(super) fn has_requests(&self) -> bool {
+        self.all.iter().filter_map(|shared| shared.authentication.as_ref()).any(ZapSocket::is_listed)
     }
 
     /// Returns whether a lane can be opened without another context.

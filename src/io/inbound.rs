@@ -7,7 +7,7 @@ use std::slice;
 
 use smallvec::SmallVec;
 
-use super::retry;
+use super::calls::retry;
 use crate::keys::PublicKey;
 use crate::wire::pack::{self, Packed};
 

@@ -7,11 +7,13 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixDatagram;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use std::time::Duration;
 
-use super::authentication::AuthSocket;
-use super::{IoError, Limits, monitor, retry};
+use super::calls::{catch_panic, retry};
+use super::error::IoError;
+use super::monitor;
+use super::zap::ZapSocket;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::keys::{KeyPair, PublicKey};
@@ -42,6 +44,16 @@ pub(crate) const KEEP_ALIVE_PATIENCE: Duration =
 /// The bytes that encryption adds to a frame: a header of 16 bytes, the flags and a code of 16 bytes. libzmq
 /// checks the size of the encrypted frame.
 const CURVE_BYTES: i64 = 33;
+
+/// High-water marks: how many records each connection of a lane may queue in each direction. A pack counts as
+/// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// For a lane that carries published records.
+    pub(crate) published_hwm: u16,
+    /// For any other lane.
+    pub(crate) hwm: u16,
+}
 
 /// The kind of socket that dials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +156,7 @@ impl<'k> Plan<'k> {
     }
 
     /// Returns whether clients of this lane must pass authentication.
-    pub(super) fn has_door(&self) -> bool {
+    pub(super) fn needs_zap(&self) -> bool {
         matches!(self.curve, Curve::Listener(_))
     }
 
@@ -178,7 +190,7 @@ impl<'k> Plan<'k> {
             Curve::Plain => {}
             Curve::Listener(own) => {
                 socket.set_curve_server(true)?;
-                socket.set_zap_domain(&AuthSocket::domain(key))?;
+                socket.set_zap_domain(&ZapSocket::domain(key))?;
                 socket.set_curve_secretkey(own.secret.expose())?;
             }
             Curve::Dialler(own, other) => {
@@ -306,14 +318,5 @@ pub(super) fn check_path(endpoint: &BindEndpoint) -> Result<(), IoError> {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error.into()),
             _ => Err(IoError::AddressInUse),
         },
-    }
-}
-
-/// Runs a call that can fail with any errno of the system. The binding panics on an errno that it has no name
-/// for, such as a read-only file system or a full file table. That panic must not take down the host.
-pub(super) fn catch_panic<T>(call: impl FnOnce() -> zmq::Result<T>) -> Result<T, IoError> {
-    match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(result) => Ok(result?),
-        Err(_) => Err(IoError::Unnamed),
     }
 }

@@ -15,7 +15,7 @@
 //!   input or other work is left, the caller uses [`Io::wake`] to make the file descriptor readable.
 //!   [`Io::poll`] checks the listed lanes before it sleeps.
 
-mod authentication;
+mod calls;
 mod contexts;
 mod curve;
 mod error;
@@ -25,6 +25,7 @@ mod monitor;
 mod records;
 #[cfg(test)]
 mod tests;
+mod zap;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,21 +37,24 @@ use mio::unix::SourceFd;
 use mio::{Interest, Token};
 use smallvec::SmallVec;
 
+use self::calls::{retry, send_whole};
 use self::contexts::Contexts;
 use self::lane::{Input, Lane, Plan};
+use self::zap::ZapSocket;
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::keys::PublicKey;
 use crate::logs::{self, About, Level};
 
-pub(crate) use self::authentication::Answered;
 pub(crate) use self::curve::{generate_keys, has_curve};
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest};
 pub use self::inbound::{Parts, PartsIter, Slices};
-pub(crate) use self::lane::{Curve, Dial, KEEP_ALIVE_PATIENCE, Linger, Listen, ORDERLY};
+pub(crate) use self::lane::{Curve, Dial, KEEP_ALIVE_PATIENCE, Limits, Linger, Listen, ORDERLY};
 pub(crate) use self::monitor::{Handshake, LaneEvent};
 pub(crate) use self::records::Records;
+pub(crate) use self::zap::Answered;
 
 /// File descriptors that a lane takes until it is connected: two each for its socket, its monitor and the
 /// monitor's reader, and one for the connection.
@@ -58,7 +62,7 @@ const DESCRIPTORS_PER_LANE: usize = 7;
 /// File descriptors that a new context takes in addition, for its two threads and their mailboxes.
 const DESCRIPTORS_PER_CONTEXT: usize = 8;
 /// File descriptors that a context's authentication socket takes.
-const DESCRIPTORS_PER_DOOR: usize = 2;
+const DESCRIPTORS_PER_ZAP_SOCKET: usize = 2;
 /// File descriptors that must stay free for the host when a lane is opened.
 const DESCRIPTORS_SPARED: usize = 2;
 /// The most events that one poll reads from one monitor. The next poll reads more.
@@ -75,16 +79,6 @@ const FIRST_AUTHENTICATION: usize = usize::MAX - 1;
 /// Identifies a lane, open or closed. The id of a closed lane never means another lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LaneId(Key);
-
-/// High-water marks: how many records each connection of a lane may queue in each direction. A pack counts as
-/// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
-    /// For a lane that carries published records.
-    pub(crate) published_hwm: u16,
-    /// For any other lane.
-    pub(crate) hwm: u16,
-}
 
 /// All sockets of one engine. Dropping this ends its contexts. The drop blocks until the last records of
 /// closed lanes have left, at most for the [`Linger`] of each lane.
@@ -238,7 +232,7 @@ impl Io {
     /// Returns whether there is anything that the caller has not taken: input on a lane, a monitor event, or
     /// an authentication request.
     pub(crate) fn has_work(&mut self) -> bool {
-        self.settle() || !self.heard.is_empty() || !self.unheard.is_empty() || self.contexts.has_knocks()
+        self.settle() || !self.heard.is_empty() || !self.unheard.is_empty() || self.contexts.has_requests()
     }
 
     /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
@@ -380,6 +374,44 @@ impl Io {
     }
 }
 
+impl Io {
+    /// Answers the next authentication request. `is_let_in` gets the owner of the lane and the client's
+    /// public key; the client has proved that it has the secret key. Returns `None` if there is no request.
+    pub(crate) fn answer_authentication(
+        &mut self,
+        is_let_in: impl FnOnce(u32, &PublicKey) -> bool,
+    ) -> Option<Answered> {
+        let authentication = self.contexts.next_request()?;
+        let client_key = authentication.client_key();
+        let let_in = client_key.filter(|(lane, key)| {
+            let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
+            lane.is_some_and(|lane| is_let_in(lane.owner, key))
+        });
+        authentication.answer(let_in.map(|(_, key)| key));
+        Some(match (let_in, client_key) {
+            (Some(_), _) => Answered::Allowed,
+            (None, Some((_, key))) => Answered::Refused(key),
+            (None, None) => Answered::Malformed,
+        })
+    }
+
+    /// Opens the authentication socket of a context, unless it has one.
+    fn open_authentication(&mut self, context: usize) -> Result<(), IoError> {
+        let registry = self.poller.registry();
+        self.contexts.open_authentication(context, |authentication| {
+            let token = Token(FIRST_AUTHENTICATION - context);
+            Ok(registry.register(&mut SourceFd(&authentication.get_fd()?), token, Interest::READABLE)?)
+        })
+    }
+
+    /// Returns whether a wake-up belongs to an authentication socket, and marks that socket to be read.
+    fn list_authentication(&mut self, token: usize) -> bool {
+        let authentication =
+            FIRST_AUTHENTICATION.checked_sub(token).and_then(|context| self.contexts.authentication(context));
+        authentication.map(ZapSocket::list).is_some()
+    }
+}
+
 /// Helpers of the functions above.
 impl Io {
     fn lane(&self, id: LaneId) -> Option<&Lane> {
@@ -396,13 +428,13 @@ impl Io {
         self.opened = self.opened.wrapping_add(1);
         // libzmq aborts the process if it starts a context and runs out of file descriptors. So check first.
         let context = if self.contexts.have_room() { 0 } else { DESCRIPTORS_PER_CONTEXT };
-        let authentication = if plan.has_door() { DESCRIPTORS_PER_DOOR } else { 0 };
+        let authentication = if plan.needs_zap() { DESCRIPTORS_PER_ZAP_SOCKET } else { 0 };
         if !self.has_descriptors(DESCRIPTORS_PER_LANE + context + authentication + DESCRIPTORS_SPARED) {
             return Err(IoError::TooManySockets);
         }
         let key = self.lanes.next_key();
         let lane = Lane::open(plan, key, self.limits, self.contexts.with_room())?;
-        if plan.has_door() {
+        if plan.needs_zap() {
             self.open_authentication(lane.context)?;
         }
         let index = key.index();
@@ -539,44 +571,5 @@ impl AsFd for Io {
 impl AsRawFd for Io {
     fn as_raw_fd(&self) -> RawFd {
         self.poller.as_raw_fd()
-    }
-}
-
-/// Sends the frames of one record: all of them, or none if ZeroMQ refuses the first.
-fn send_whole(
-    socket: &zmq::Socket,
-    to: Option<&[u8]>,
-    head: &[u8],
-    parts: &[&[u8]],
-) -> Result<(), SendRefused> {
-    let give = |frame: &[u8], more: bool| {
-        let more = if more { zmq::SNDMORE } else { 0 };
-        retry(|| socket.send(frame, zmq::DONTWAIT | more))
-    };
-    let more = !parts.is_empty();
-    let mut sent = match to {
-        None => Ok(give(head, more)?),
-        Some(to) => {
-            give(to, true)?;
-            give(head, more)
-        }
-    };
-    // If the pipe dies in the middle of a record, libzmq drops the record, but only after it got every frame.
-    // So the loop continues after an error.
-    for (at, part) in (1..).zip(parts) {
-        let taken = give(part, at < parts.len());
-        sent = sent.and(taken);
-    }
-    sent.map_err(|_| SendRefused::NoRoute)
-}
-
-/// Repeats a call while a signal interrupts it. Even a call that does not block can return `EINTR`.
-#[inline]
-fn retry<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<T> {
-    loop {
-        match call() {
-            Err(zmq::Error::EINTR) => {}
-            result => return result,
-        }
     }
 }

@@ -3,7 +3,7 @@
 
 use zmq::SocketEvent;
 
-use super::retry;
+use super::calls::retry;
 
 /// An event of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::ring::Links;
 use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
 
-/// A verdict needs this many probes without an answer (000 §2). `Liveness::next_lacking` sends an extra probe
+/// A verdict needs this many probes without an answer (contract §2). `Liveness::next_lacking` sends an extra probe
 /// for a skipped grid point. That probe counts, too. An extra probe of `Liveness::probe_now` does not count.
 pub(super) const PROBES_BEFORE_VERDICT: u8 = (PEER_DEADLINE.as_secs() / CHECK_INTERVAL.as_secs()) as u8;
 // A check fits one cache line.

@@ -1,4 +1,4 @@
-//! Decides when to probe a peer, when its silence counts, and when silence becomes a verdict (000 §2).
+//! Decides when to probe a peer, when its silence counts, and when silence becomes a verdict (contract §2).
 //! Clients and servers, mesh nodes, publishers and subscribers all use this module. It knows no socket, no
 //! record and no host. Its caller sends the probes and reports whether the transport took them. The caller
 //! also looks at the lanes and reports the results.
@@ -46,9 +46,9 @@ use check::{Check, Duty, PROBES_BEFORE_VERDICT, Probe};
 use ring::{Axis, CheckRing, Links};
 
 /// The interval of probes on every connection, and of beacons from every publisher: 5 s of clock time. No
-/// setting changes it (000 §2).
+/// setting changes it (contract §2).
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a connection is kept without evidence: 15 s of watched time. No setting changes it (000 §2).
+/// How long a connection is kept without evidence: 15 s of watched time. No setting changes it (contract §2).
 pub const PEER_DEADLINE: Duration = Duration::from_secs(15);
 /// The shortest clock time between the suspicion of a peer and the verdict: 50 ms. When a stopped process
 /// resumes, input may already wait in the kernel. libzmq's I/O thread reads that input in this time.
@@ -315,7 +315,7 @@ impl Liveness {
     }
 
     /// Handles an ACK on this connection. Returns whether the ACK counts as evidence. Only the first ACK with
-    /// the awaited id counts (000 §3). The transport must have taken a probe with that id, or
+    /// the awaited id counts (contract §3). The transport must have taken a probe with that id, or
     /// [`Liveness::probe_now`] must have returned the id.
     pub(crate) fn answer(&mut self, key: CheckKey, id: u64, moment: &Moment) -> bool {
         let Some(check) = self.find_mut(key) else { return false };

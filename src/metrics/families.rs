@@ -5,7 +5,7 @@ use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
 use crate::snapshot::{Degraded, FlowStatus, TopologyState, TopologyStatus};
 use crate::state::events::Pressure;
-use crate::state::totals::Totals;
+use crate::state::stats::totals::Totals;
 use crate::wire::HostState;
 
 /// A metric, and how it is read.

@@ -1,6 +1,6 @@
 //! Metrics for a collector: a fixed list of counters, gauges and histograms. Their labels are the kind of a
 //! topology, its end, its registered name, and words from fixed lists. No label is an endpoint, a RID or a
-//! connection id (000 §9). So the number of series does not grow with the number of peers.
+//! connection id (contract §9). So the number of series does not grow with the number of peers.
 
 mod families;
 mod take;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
 use crate::snapshot::{FlowStatus, Snapshot};
-use crate::state::totals::Totals;
+use crate::state::stats::totals::Totals;
 use families::{FAMILIES, Family, Read, Row};
 
 /// The values of all metrics at one moment. They borrow nothing, so another thread can serve them.

@@ -1,5 +1,5 @@
 //! Authentication: decides which public keys may connect, and which RID and security identity the owner of a
-//! key may claim (000 §5). A refused client takes no place in the table. The engine counts it, and logs its
+//! key may claim (contract §5). A refused client takes no place in the table. The engine counts it, and logs its
 //! key at `Debug`.
 
 use std::time::Duration;

@@ -7,11 +7,12 @@ use crate::config::Config;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level};
 use crate::requests::{ReplyToken, RequestId};
+use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
-use crate::state::routing::{Destination, Target};
-use crate::state::{Core, selection};
+use crate::state::topology::routing::{Destination, Target};
+use crate::state::topology::selection;
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`

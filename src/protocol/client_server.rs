@@ -1,12 +1,12 @@
-//! The ClientServer handshake: which clients a server admits, and which server a client accepts (000 §3,
+//! The ClientServer handshake: which clients a server admits, and which server a client accepts (contract §3,
 //! WIRE.md).
 
 use super::{authentication, credit, lifecycle, replacement};
 use crate::state::Core;
 use crate::state::connection::Side;
+use crate::state::connection::phase::End;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Failure;
-use crate::state::phase::End;
 use crate::wire::{Admission, HostState, PairLane, RejectReason, Sender, TopologyKind};
 
 /// Checks the hello of a client. If the peer already has a connection, returns that connection. The hello

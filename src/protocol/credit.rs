@@ -6,10 +6,10 @@ use super::egress;
 use crate::clock::ClockTime;
 use crate::flow::{Control, Overrun};
 use crate::state::Core;
+use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
-use crate::state::sending::Sending;
-use crate::state::topologies::{Topology, TopologyEnd};
+use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Admission, PairLane, RejectReason, pack};
 

@@ -7,14 +7,14 @@ use crate::io::{Dial, IoError, LaneId};
 use crate::logs::{About, Level};
 use crate::rng::random;
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
+use crate::state::dial::intents::IntentPhase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, IntentIx};
-use crate::state::intents::IntentPhase;
 use crate::state::peer::Failure;
-use crate::state::phase::{End, Phase};
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::state::topologies::TopologyEnd;
+use crate::state::topology::TopologyEnd;
 use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason};
 
 /// How an attempt ends if the peer has another connection to this node already.

@@ -5,12 +5,12 @@ use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
 use crate::io::SendRefused;
 use crate::state::Core;
+use crate::state::connection::phase::Phase;
+use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, PendingControl, Side};
 use crate::state::events::{HostEvent, Pressure};
 use crate::state::ids::{ConnectionIx, LaneIx};
-use crate::state::phase::Phase;
-use crate::state::sending::Sending;
-use crate::state::topologies::Topology;
+use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 

@@ -1,4 +1,4 @@
-//! Classic fanout: sends and receives beacons and published records (000 §4).
+//! Classic fanout: sends and receives beacons and published records (contract §4).
 //!
 //! A subscriber has one SUB lane, one connection and one deadline for each publisher. So one publisher's
 //! silence never counts against another publisher. The engine sends nothing to a publisher.
@@ -11,11 +11,11 @@ use crate::io::Received;
 use crate::logs::{About, Level};
 use crate::name::ChannelName;
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
-use crate::state::phase::{End, Phase};
-use crate::state::topologies::TopologyEnd;
+use crate::state::topology::TopologyEnd;
 use crate::wire::{BEACON_PAYLOAD, FanoutRecord, HostState, PARTS_MAX, RESERVED_TOPIC, classify};
 
 /// The most parts of a published record, without its topic.

@@ -10,9 +10,9 @@ use crate::io::{Inbound, SendRefused};
 use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::phase::{End, HalfClosed, Phase};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
-use crate::state::phase::{End, HalfClosed, Phase};
 use crate::wire::RejectReason;
 
 /// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread

@@ -9,13 +9,13 @@ use crate::flow::Control;
 use crate::io::ORDERLY;
 use crate::logs::{About, Level};
 use crate::state::connection::Connection;
+use crate::state::connection::phase::Phase;
+use crate::state::connection::sending::Sending;
+use crate::state::dial::intents::IntentPhase;
 use crate::state::events::{HostEvent, Unanswered, Unfinished};
 use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
-use crate::state::intents::IntentPhase;
 use crate::state::peer::LostReason;
-use crate::state::phase::Phase;
-use crate::state::sending::Sending;
-use crate::state::topologies::{Topology, TopologyEnd};
+use crate::state::topology::{Topology, TopologyEnd};
 use crate::state::{Core, Handlers, Leaving};
 use crate::wire::{HostState, PairLane};
 

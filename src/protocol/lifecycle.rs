@@ -14,11 +14,11 @@ use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
 use crate::logs::{About, Level};
 use crate::name::{Rid, TopologyName};
+use crate::state::connection::phase::{End, HalfClosed, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
-use crate::state::phase::{End, HalfClosed, Phase};
 use crate::state::{Core, Handlers};
 use crate::wire::pack;
 use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
@@ -391,7 +391,7 @@ fn local_end(connection: &Connection, reason: LostReason) -> End {
 
 /// Refuses an accepted connection: sends the reason if the queue to the peer has a free slot, then ends it.
 pub(crate) fn refuse(core: &mut Core, index: ConnectionIx, reason: RejectReason) {
-    // `NotRequired` is no failure (000 §3).
+    // `NotRequired` is no failure (contract §3).
     core.counters.refused += u64::from(reason != RejectReason::NotRequired);
     if let Some(connection) = core.table.get(index) {
         let now = core.watch.moment().now;

@@ -1,5 +1,5 @@
 //! The RouteMesh handshake: which nodes are admitted on the two lanes of a pair, and when the pair is ready
-//! (000 §3, §5, WIRE.md "Opening").
+//! (contract §3, §5, WIRE.md "Opening").
 //!
 //! Two nodes can dial each other. Then the node with the larger RID decides. It may receive the other node's
 //! hello before the pair that it dialled itself is complete. In that case it ends its own dial and admits the
@@ -12,13 +12,13 @@ use crate::endpoint::Endpoint;
 use crate::flow::Control;
 use crate::name::{ChannelName, Rid};
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
-use crate::state::descriptor::{NodeDescriptor, Serves};
+use crate::state::dial::descriptor::{NodeDescriptor, Serves};
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
-use crate::state::intents::{Intent, IntentPhase};
 use crate::state::peer::{Failure, LostReason};
-use crate::state::phase::{End, Phase};
-use crate::state::topologies::Topology;
+use crate::state::topology::Topology;
 use crate::wire::{
     Admission, AdmissionBody, AdmissionChange, HostState, PairLane, RejectReason, Sender, TopologyKind,
     UpdateFault,
@@ -44,7 +44,7 @@ pub(crate) fn judge_hello(
 }
 
 /// Checks that an admission comes from another node of this mesh, and that the node's key and descriptor
-/// allow it. A descriptor applies to every connection of its node, whichever side dialled (000 §5).
+/// allow it. A descriptor applies to every connection of its node, whichever side dialled (contract §5).
 fn judge_node(
     core: &Core,
     connection: &Connection,
@@ -129,7 +129,7 @@ pub(crate) fn judge_described(
 }
 
 /// Returns whether both nodes have the role `ObjectRole::Client` and serve no channel. Such nodes need no
-/// connection (000 §1).
+/// connection (contract §1).
 fn needs_no_connection(topology: &Topology, peer: &Admission<'_>) -> bool {
     peer.is_bare_client() && topology.body.as_ref().is_some_and(AdmissionBody::is_bare_client)
 }

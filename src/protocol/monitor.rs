@@ -1,5 +1,5 @@
 //! Monitor events of the lanes: passes each event to the connection that it concerns. For a dialled
-//! connection, only such an event shows the physical close (000 §5). The file descriptors in the events match
+//! connection, only such an event shows the physical close (contract §5). The file descriptors in the events match
 //! events to connections. They never identify a peer.
 
 use std::time::Duration;

@@ -6,9 +6,9 @@ use super::lifecycle::{self, REJECT_INTERVAL};
 use super::{egress, monitor};
 use crate::io::{Inbound, Received};
 use crate::state::Core;
+use crate::state::connection::phase::{HalfClosed, Phase};
 use crate::state::connection::{Connection, Route, Side};
 use crate::state::ids::{ConnectionIx, LaneIx};
-use crate::state::phase::{HalfClosed, Phase};
 use crate::state::table::Traffic;
 use crate::wire::{PairLane, Record, RejectReason};
 

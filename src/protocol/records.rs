@@ -1,4 +1,4 @@
-//! The effect of each service record in each phase of a connection (000 §3, WIRE.md). Service records are all
+//! The effect of each service record in each phase of a connection (contract §3, WIRE.md). Service records are all
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
@@ -9,11 +9,11 @@ use crate::logs::{About, Level};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::Core;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
-use crate::state::phase::Phase;
-use crate::state::totals::{DECLINED, REPLIED};
+use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{

@@ -1,4 +1,4 @@
-//! Replacement of a connection by a newer one of the same peer (000 §5).
+//! Replacement of a connection by a newer one of the same peer (contract §5).
 //!
 //! A hello can arrive while an older connection of the same RID still stands. The engine then holds the hello
 //! and probes the older connection at once. If the older connection answers with an ACK, the engine refuses
@@ -13,12 +13,12 @@ use super::lifecycle;
 use crate::flow::Control;
 use crate::name::Rid;
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
+use crate::state::dial::intents::CLOSE_PATIENCE;
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, TopologyIx};
-use crate::state::intents::CLOSE_PATIENCE;
-use crate::state::intents::{Intent, IntentPhase};
 use crate::state::peer::ConnectionId;
-use crate::state::phase::{End, Phase};
 use crate::wire::{Admission, KeptAdmission, RejectReason, RevisionOrder};
 
 /// The least clock time between two unanswered extra probes. An extra probe is one outside the regular

@@ -7,11 +7,11 @@ use super::{credit, dialling, egress, fanout, lifecycle, mesh, replacement};
 use crate::flow::Control;
 use crate::io::KEEP_ALIVE_PATIENCE;
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Failure, LostReason, Peer};
-use crate::state::phase::{End, Phase};
 use crate::state::timers::HANDSHAKE_PATIENCE;
 use crate::wire::{PairLane, RejectReason};
 

@@ -11,15 +11,15 @@ use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
 use crate::protocol::credit;
 use crate::rng::random;
 use crate::state::Core;
-use crate::state::allowed::AllowedKey;
-use crate::state::descriptor::{Expected, ServerDescriptor, Wanted};
+use crate::state::connection::listener::Listener;
+use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::TopologyIx;
-use crate::state::intents::{Intent, IntentPhase};
-use crate::state::listener::Listener;
-use crate::state::registry::{Descriptors, Registry};
-use crate::state::routing::Selector;
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::state::topologies::{Topology, TopologyEnd};
+use crate::state::topology::allowed::AllowedKey;
+use crate::state::topology::registry::{Descriptors, Registry};
+use crate::state::topology::routing::Selector;
+use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.

@@ -1,5 +1,5 @@
 //! Publishers and subscribers of fanout channels: their settings, their registration, and changes of them
-//! (000 §4).
+//! (contract §4).
 
 use super::keys::ClientKind;
 use super::{client_server, intents, keys, registry};
@@ -11,13 +11,13 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol;
 use crate::state::Core;
-use crate::state::allowed::AllowedKey;
-use crate::state::descriptor::{Expected, PublisherDescriptor, Wanted};
-use crate::state::filters::Filters;
+use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::TopologyIx;
-use crate::state::registry::{Descriptors, Registry};
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::state::topologies::{Topology, TopologyEnd};
+use crate::state::topology::allowed::AllowedKey;
+use crate::state::topology::filters::Filters;
+use crate::state::topology::registry::{Descriptors, Registry};
+use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::{HostState, RESERVED_TOPIC};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in

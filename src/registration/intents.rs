@@ -10,10 +10,10 @@ use crate::name::{Rid, TopologyName};
 use crate::protocol::lifecycle;
 use crate::protocol::parting;
 use crate::state::Core;
-use crate::state::descriptor::{Expected, Wanted};
+use crate::state::dial::descriptor::{Expected, Wanted};
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
 use crate::state::ids::{IntentIx, TopologyIx};
-use crate::state::intents::{Intent, IntentPhase};
 use crate::state::peer::LostReason;
 
 /// Retires an intent that the host no longer wants. Its connection ends, and the engine does not dial again.
@@ -32,7 +32,7 @@ fn let_finish(core: &mut Core, connection: ConnectionIx) {
 }
 
 /// Gives an intent another endpoint or peer. Its connection ends. The engine dials the new endpoint only
-/// after that connection is physically closed (000 §5).
+/// after that connection is physically closed (contract §5).
 fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Expected) {
     forget_peer(core, intent);
     let moment = core.watch.moment();

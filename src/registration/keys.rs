@@ -8,13 +8,13 @@ use crate::io;
 use crate::keys::{KeyPair, PublicKey};
 use crate::protocol::{authentication, lifecycle};
 use crate::state::Core;
-use crate::state::allowed::{Allowed, AllowedKey};
 use crate::state::connection::Connection;
-use crate::state::descriptor::Wanted;
+use crate::state::dial::descriptor::Wanted;
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::TopologyIx;
-use crate::state::intents::{Intent, IntentPhase};
 use crate::state::peer::LostReason;
-use crate::state::topologies::TopologyEnd;
+use crate::state::topology::TopologyEnd;
+use crate::state::topology::allowed::{Allowed, AllowedKey};
 
 /// Returns the keys of a topology that dials these endpoints. These are its own keys if it has some, or new
 /// ones if only its peers have keys. Without any key, returns `None`.

@@ -15,18 +15,18 @@ use crate::protocol::{self, dialling};
 use crate::rng::random;
 use crate::rotation::AccountKey;
 use crate::state::Core;
-use crate::state::allowed::AllowedKey;
+use crate::state::connection::listener::Listener;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
-use crate::state::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
+use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
+use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use crate::state::intents::{Intent, IntentPhase};
-use crate::state::listener::Listener;
-use crate::state::members::Members;
 use crate::state::peer::{Failure, LostReason, Peer};
-use crate::state::phase::{End, Phase};
-use crate::state::registry::Descriptors;
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::state::topologies::{Listening, Mesh, Topology, TopologyEnd};
+use crate::state::topology::allowed::AllowedKey;
+use crate::state::topology::members::Members;
+use crate::state::topology::registry::Descriptors;
+use crate::state::topology::{Listening, Mesh, Topology, TopologyEnd};
 use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
@@ -47,7 +47,7 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 /// A node of a RouteMesh. Register it with [`Engine::join`](crate::Engine::join).
 ///
 /// Each pair of nodes has two lanes. The application lane carries probes, messages and requests. The
-/// completion lane carries replies and updates. The peer deadline applies to the application lane (000 §3).
+/// completion lane carries replies and updates. The peer deadline applies to the application lane (contract §3).
 /// If only the completion lane goes silent and the system reports no error, no peer is judged. Requests then
 /// run into their time-outs.
 ///
@@ -124,7 +124,7 @@ impl MeshNode {
 
     /// Sets the object role. This crate does not implement objects, so keep [`ObjectRole::None`] unless you
     /// have objects of your own. Two Object Clients that serve no channel get no connection to each other
-    /// (000 §3).
+    /// (contract §3).
     pub fn role(mut self, role: ObjectRole) -> Self {
         self.role = role;
         self
@@ -380,12 +380,12 @@ pub enum Dialler {
     There,
     /// Neither node dials, because neither listens. They are not connected until one of them listens.
     Nobody,
-    /// Neither node dials, because both are Object Clients that serve no channel (000 §3).
+    /// Neither node dials, because both are Object Clients that serve no channel (contract §3).
     NotRequired,
 }
 
 /// Returns which node dials. If both listen, the node with the smaller RID dials. Otherwise the node that
-/// does not listen dials (000 §3).
+/// does not listen dials (contract §3).
 pub(crate) fn dialler(topology: &Topology, descriptor: &NodeDescriptor) -> Dialler {
     let Some(body) = &topology.body else { return Dialler::Nobody };
     if body.is_bare_client() && descriptor.is_bare_client() {

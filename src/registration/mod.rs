@@ -16,8 +16,8 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName};
 use crate::protocol::host_state;
 use crate::state::Core;
-use crate::state::allowed::AllowedKey;
 use crate::state::ids::TopologyIx;
+use crate::state::topology::allowed::AllowedKey;
 use crate::wire::HostState;
 
 /// A registered end of an engine. [`Engine::unregister`](crate::Engine::unregister) takes one to remove that

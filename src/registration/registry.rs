@@ -8,7 +8,7 @@ use crate::logs::{About, Level};
 use crate::name::TopologyName;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
-use crate::state::registry::{Descriptors, Outdated, Registry};
+use crate::state::topology::registry::{Descriptors, Outdated, Registry};
 use crate::wire::HostState;
 
 /// Checks that the topology takes snapshots, and that this one is not outdated.

@@ -3,10 +3,10 @@
 
 use crate::protocol::lifecycle;
 use crate::state::Core;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
-use crate::state::phase::Phase;
 use crate::wire::{Admission, RejectReason};
 
 /// Checks the admission of every connection of a topology with `judge`, and ends the connections that it

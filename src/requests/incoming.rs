@@ -13,7 +13,7 @@ use crate::error::SendError;
 /// If they fail, their error returns it. After `WouldBlock` the host can try again.
 ///
 /// The token ends with the connection of its request. A reply never goes to another connection or another
-/// process (000 §6).
+/// process (contract §6).
 ///
 /// If the host drops a claimed token unused, the caller gets no answer before its own time-out. The request
 /// also keeps its place until its connection ends. So give an unwanted token to

@@ -1,5 +1,5 @@
 //! The requests that this host sent. Each completes exactly once: by its reply, its time-out, its
-//! cancellation, the loss of its connection or shutdown, whichever is first (000 §6).
+//! cancellation, the loss of its connection or shutdown, whichever is first (contract §6).
 //!
 //! This module says which requests have ended. It sees only the number and the connection of a reply. It
 //! sends nothing. No request is ever sent again.

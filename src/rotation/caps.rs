@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::wire::pack::PACK_RECORDS_MAX;
 
-/// The most records that one rotation serves to one peer. Fixed by 000 §4; no setting changes it.
+/// The most records that one rotation serves to one peer. Fixed by contract §4; no setting changes it.
 pub(crate) const COUNT_CAP: u16 = 64;
 const _: () = assert!(PACK_RECORDS_MAX as u16 == COUNT_CAP);
 
@@ -29,7 +29,7 @@ const _: () = assert!(TURN_TIME_DEFAULT.as_nanos() >= 4 * TIME_DEFAULT.as_nanos(
 const _: () = assert!(TURN_TIME_MIN.as_nanos() >= 2 * TIME_MIN.as_nanos());
 const _: () = assert!(TURN_TIME_MAX.as_nanos() >= TIME_MAX.as_nanos());
 
-/// All caps except [`COUNT_CAP`]. They limit a peer's share of one rotation, and the rotation itself (000
+/// All caps except [`COUNT_CAP`]. They limit a peer's share of one rotation, and the rotation itself (contract
 /// §4).
 ///
 /// `config.rs` checks these values against their bounds.

@@ -1,4 +1,4 @@
-//! Decides which lane is read next, and how much each peer may bring in one turn (000 §4). This module owns
+//! Decides which lane is read next, and how much each peer may bring in one turn (contract §4). This module owns
 //! the ready set, the three caps and the holds. A hold is the queue of one peer's records that were read but
 //! must wait. This module knows no socket, no record and no clock. Its caller reads and handles the records,
 //! and passes the time as an argument.

@@ -77,7 +77,7 @@ fn a_flooder_registered_first_does_not_starve_later_peers() {
     assert_eq!(starts, [0, 1, 2, 0, 1, 2], "each rotation starts at the next lane");
 }
 
-// 000 §4: the count cap is fixed at 64 per rotation.
+// Contract §4: the count cap is fixed at 64 per rotation.
 #[test]
 fn a_dedicated_lane_stops_after_64_records() {
     let mut world = World::new(CAPS);

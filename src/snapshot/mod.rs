@@ -1,4 +1,4 @@
-//! A copy of the engine's state at one moment (000 §9), for operators and tests. The engine itself never
+//! A copy of the engine's state at one moment (contract §9), for operators and tests. The engine itself never
 //! reads a snapshot.
 
 mod display;
@@ -220,7 +220,7 @@ pub struct IntentStatus {
 }
 
 /// The way in which an attempt or a connection ended. An orderly end and a passed deadline are different
-/// reasons (000 §9).
+/// reasons (contract §9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LastFailure {
@@ -241,7 +241,7 @@ impl fmt::Display for LastFailure {
     }
 }
 
-/// The state of a wanted connection (000 §9). The last failure is shown beside it.
+/// The state of a wanted connection (contract §9). The last failure is shown beside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RouteState {
@@ -303,7 +303,7 @@ pub struct NodeStatus {
     /// Whether the node is ready.
     pub is_ready: bool,
     /// The end that must dial, according to the descriptors; `None` for a node without a descriptor. With
-    /// [`Dialler::NotRequired`], a node that is not ready is no failure (000 §3).
+    /// [`Dialler::NotRequired`], a node that is not ready is no failure (contract §3).
     pub dialler: Option<Dialler>,
 }
 

@@ -16,14 +16,14 @@ use crate::registration::Registration;
 use crate::registration::mesh::dialler;
 use crate::rotation;
 use crate::state::Core;
+use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
+use crate::state::dial::intents::{Intent, IntentPhase, Outage};
 use crate::state::events::Loss;
 use crate::state::ids::TopologyIx;
-use crate::state::intents::{Intent, IntentPhase, Outage};
 use crate::state::peer::{Peer, PublisherInfo};
-use crate::state::phase::{End, Phase};
-use crate::state::topologies::{Topology, TopologyEnd};
-use crate::state::traffic::Measured;
+use crate::state::stats::traffic::Measured;
+use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::{HostState, PairLane};
 
 impl Snapshot {

@@ -11,7 +11,7 @@ use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::RequestId;
 use crate::wire::HostState;
 
-/// Whether the host takes application records now (000 §9).
+/// Whether the host takes application records now (contract §9).
 ///
 /// A pause changes neither readiness nor any deadline. It does not apply to published records: they are still
 /// delivered.
@@ -93,7 +93,7 @@ pub enum Unanswered {
     TimedOut,
     /// The caller cancelled the request.
     Cancelled,
-    /// The connection of the request has ended. The request is not sent again to any peer (000 §6).
+    /// The connection of the request has ended. The request is not sent again to any peer (contract §6).
     RouteLost,
     /// This host stopped.
     Shutdown,

@@ -1,30 +1,16 @@
 //! The whole state of one engine, except the host and the buffers of the running turn. This module holds data
 //! and keeps its indexes consistent. It sends no record and decides nothing about a peer; `protocol` does.
 
-pub(crate) mod allowed;
-pub(crate) mod backoff;
 pub(crate) mod connection;
-pub(crate) mod descriptor;
+pub(crate) mod dial;
 pub(crate) mod events;
 pub(crate) mod file_descriptors;
-pub(crate) mod filters;
 pub(crate) mod ids;
-pub(crate) mod intents;
-pub(crate) mod listener;
-mod log_text;
-pub(crate) mod loopback;
-pub(crate) mod members;
 pub(crate) mod peer;
-pub(crate) mod phase;
-pub(crate) mod registry;
-pub(crate) mod routing;
-pub(crate) mod selection;
-pub(crate) mod sending;
+pub(crate) mod stats;
 pub(crate) mod table;
 pub(crate) mod timers;
-pub(crate) mod topologies;
-pub(crate) mod totals;
-pub(crate) mod traffic;
+pub(crate) mod topology;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -43,22 +29,22 @@ use crate::requests::outgoing::{RequestId, Requests};
 use crate::rng::{Draws, random};
 use crate::rotation::{AccountCounters, Rotation};
 use crate::wire::{AdmissionBody, HostState};
-use backoff::Backoff;
 use connection::Connection;
-use descriptor::Wanted;
+use connection::loopback::Loopback;
+use connection::phase::Phase;
+use connection::sending::Sending;
+use dial::backoff::Backoff;
+use dial::descriptor::Wanted;
+use dial::intents::{Intent, IntentPhase, Outage};
 use events::{Counters, HostEvent, LOSSES_KEPT, Loss, Pressure, Unanswered, Unfinished, Whom};
 use file_descriptors::FileDescriptors;
 use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use intents::{Intent, IntentPhase, Outage};
-use log_text::Carried;
-use loopback::Loopback;
 use peer::{ConnectionId, LostReason, Peer};
-use phase::Phase;
-use sending::Sending;
+use stats::log_text::{self, Carried};
+use stats::traffic::Sent;
 use table::{Attached, LaneEntry, Table, Traffic};
 use timers::Timers;
-use topologies::{Topologies, Topology};
-use traffic::Sent;
+use topology::{Topologies, Topology};
 
 /// A host that relocates or drains with a deadline.
 #[derive(Debug, Clone, Copy)]

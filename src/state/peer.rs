@@ -96,7 +96,7 @@ impl Peer {
 }
 
 /// Whether one run of a node can be reached, as far as the engine has seen. The host uses this evidence when
-/// it looks up the owner of an object. The engine decides nothing itself (000 §8).
+/// it looks up the owner of an object. The engine decides nothing itself (contract §8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Evidence {
     /// A connection to that run is ready, or that run is this node itself.
@@ -106,7 +106,7 @@ pub enum Evidence {
 }
 
 /// Why an admitted connection, or the connection to a ready publisher, ended. The host gets the reason once,
-/// in the last event of that connection (000 §9).
+/// in the last event of that connection (contract §9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LostReason {

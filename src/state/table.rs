@@ -6,10 +6,10 @@ use std::collections::HashMap;
 
 use slab::Slab;
 
+use super::connection::listener::{Listener, Transport};
 use super::connection::{Connection, Side};
+use super::dial::intents::{Intent, IntentPhase};
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use super::intents::{Intent, IntentPhase};
-use super::listener::{Listener, Transport};
 use super::peer::ConnectionId;
 use crate::collections::slots::{EngineNumber, Slots};
 use crate::io::LaneId;

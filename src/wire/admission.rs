@@ -154,7 +154,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Returns whether the node is an Object Client that serves no channel. Two such nodes need no connection
-    /// (000 §3).
+    /// (contract §3).
     pub(crate) fn is_bare_client(&self) -> bool {
         self.role == ObjectRole::Client && self.channels.is_empty()
     }

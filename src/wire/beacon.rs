@@ -1,4 +1,4 @@
-//! Fanout from publishers to subscribers ("Classic fanout" in 000 §4 and WIRE.md): the reserved topic, the
+//! Fanout from publishers to subscribers ("Classic fanout" in contract §4 and WIRE.md): the reserved topic, the
 //! liveness beacon, and how to tell the records of a publisher apart.
 
 /// The only topic that an application cannot use. Longer topics that begin with these bytes are allowed.

@@ -124,7 +124,7 @@ impl AdmissionBody {
     }
 
     /// Returns whether this node is an Object Client that serves no channel. Two such nodes need no
-    /// connection (000 §3).
+    /// connection (contract §3).
     pub(crate) fn is_bare_client(&self) -> bool {
         self.identity.service.role() == ObjectRole::Client && self.channels.is_empty()
     }

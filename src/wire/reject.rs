@@ -33,7 +33,7 @@ pub enum RejectReason {
     /// A table is full.
     ResourceLimit,
     /// Both nodes have the role [`ObjectRole::Client`](crate::ObjectRole::Client) and serve no channel, so
-    /// they need no connection (000 §3).
+    /// they need no connection (contract §3).
     NotRequired,
     /// The connection was never admitted, or the acceptor has ended it.
     NotAdmitted,
@@ -97,7 +97,7 @@ impl RejectReason {
     }
 
     /// Returns whether another attempt could succeed. Only `NotRequired` ends an intent, and only between two
-    /// Object Clients of a mesh (000 §3).
+    /// Object Clients of a mesh (contract §3).
     pub fn may_be_retried(self) -> bool {
         self != Self::NotRequired
     }

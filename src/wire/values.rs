@@ -62,7 +62,7 @@ numbered! {
 }
 
 numbered! {
-    /// The two topologies that exchange service records (000 §1).
+    /// The two topologies that exchange service records (contract §1).
     pub(crate) TopologyKind {
         RouteMesh = 1,
         ClientServer = 2,
@@ -90,7 +90,7 @@ impl PairLane {
 
 numbered! {
     /// The object role of a mesh node. The protocol reserves this role for objects, which this engine does
-    /// not implement (000 §1). A node only declares its role. A ClientServer peer uses the same field to say
+    /// not implement (contract §1). A node only declares its role. A ClientServer peer uses the same field to say
     /// which end it is, so its role is never `None`.
     pub ObjectRole {
         /// The node has no part in objects.
@@ -187,7 +187,7 @@ macro_rules! non_zero {
 }
 
 non_zero! {
-    /// Matches a reply to its request (000 §6).
+    /// Matches a reply to its request (contract §6).
     Correlation:
 }
 non_zero! {
@@ -216,7 +216,7 @@ impl Revision {
     }
 }
 
-/// Matches an ACK to its probe within one connection: 1 to 2^63 - 1 (000 §3).
+/// Matches an ACK to its probe within one connection: 1 to 2^63 - 1 (contract §3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ProbeId(NonZeroU64);
 

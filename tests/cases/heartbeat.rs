@@ -11,7 +11,7 @@ use crate::steps::*;
 use crate::support::*;
 
 /// A transfer without credit outlasts the deadline. In each second of virtual time, the cable passes a twentieth
-/// of 1 MB. This stands for 200 MB at 10 MB/s. 000 §3 requires a verdict here, because traffic never
+/// of 1 MB. This stands for 200 MB at 10 MB/s. Contract §3 requires a verdict here, because traffic never
 /// refreshes a deadline. A host avoids such transfers with `message_bytes_max`, as the documentation of that
 /// setting says.
 #[test]

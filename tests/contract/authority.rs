@@ -1,4 +1,4 @@
-//! 000 §10, "Failure isolation and authority": the Store, leases and authority (000 §7 and §8).
+//! Contract §10, "Failure isolation and authority": the Store, leases and authority (contract §7 and §8).
 
 use wakeful::{
     Authority, AuthorityError, Client, Evidence, Lease, Lookup, LostReason, NodeDescriptor, ObjectRole,

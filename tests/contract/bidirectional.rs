@@ -1,4 +1,4 @@
-//! 000 §10, "Bidirectional check", for ClientServer. Most tests run twice: with the engine as the server, and
+//! Contract §10, "Bidirectional check", for ClientServer. Most tests run twice: with the engine as the server, and
 //! as the client.
 
 use std::time::Duration;

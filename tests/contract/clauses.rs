@@ -1,4 +1,4 @@
-//! Lists every clause of 000 §10 with the test that shows it, or with the reason why there is none. The tests
+//! Lists every clause of contract §10 with the test that shows it, or with the reason why there is none. The tests
 //! below check that this list and the tests of the contract agree.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 use Chapter::{Bidirectional, Fanout, Isolation, Reconnect};
 use Shown::{By, Exempt};
 
-/// A heading of 000 §10. `Isolation` is "Failure isolation and authority", `Reconnect` is "Reconnect and
+/// A heading of contract §10. `Isolation` is "Failure isolation and authority", `Reconnect` is "Reconnect and
 /// termination".
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Chapter {
@@ -18,7 +18,7 @@ enum Chapter {
 }
 
 impl Chapter {
-    /// Returns the number of lines below the heading in 000 §10.
+    /// Returns the number of lines below the heading in contract §10.
     const fn lines(self) -> u8 {
         match self {
             Bidirectional | Reconnect => 5,
@@ -70,7 +70,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         1,
-        "no setting for the fixed times (000 §2)",
+        "no setting for the fixed times (contract §2)",
         By("no_setting_changes_the_check_interval_or_the_peer_deadline"),
     ),
     (Bidirectional, 1, "the same in RouteMesh", By("a_pair_is_probed_every_5_s_without_any_traffic")),
@@ -107,7 +107,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         3,
-        "and its transport is closed (000 §3)",
+        "and its transport is closed (contract §3)",
         By("a_half_open_connection_is_closed_when_it_is_lost"),
     ),
     (Bidirectional, 3, "an orderly close acts at once", By("an_orderly_close_takes_effect_at_once")),
@@ -115,7 +115,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         3,
-        "each end has its own reason (000 §9)",
+        "each end has its own reason (contract §9)",
         By("the_snapshot_shows_why_a_connection_ended"),
     ),
     (Bidirectional, 3, "calls fail without a ready peer", By("a_call_without_a_ready_peer_fails_at_once")),
@@ -123,7 +123,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         3,
-        "and both its lanes are closed (000 §3)",
+        "and both its lanes are closed (contract §3)",
         By("a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost"),
     ),
     (
@@ -141,7 +141,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         3,
-        "earlier records are delivered (000 §6)",
+        "earlier records are delivered (contract §6)",
         By("records_sent_before_a_nodes_orderly_close_are_delivered_first"),
     ),
     (
@@ -153,7 +153,7 @@ const CLAUSES: &[Clause] = &[
     (
         Bidirectional,
         3,
-        "each end of a pair has its own reason (000 §9)",
+        "each end of a pair has its own reason (contract §9)",
         By("the_snapshot_shows_why_a_pair_ended"),
     ),
     (Bidirectional, 3, "calls to a lost node fail", By("a_call_to_a_lost_node_fails_at_once")),
@@ -213,7 +213,7 @@ const CLAUSES: &[Clause] = &[
     (
         Fanout,
         1,
-        "by descriptor or by endpoint, never mixed (000 §4)",
+        "by descriptor or by endpoint, never mixed (contract §4)",
         By("fixed_endpoints_and_descriptors_do_not_mix"),
     ),
     (
@@ -225,10 +225,15 @@ const CLAUSES: &[Clause] = &[
     (
         Fanout,
         1,
-        "the old socket is closed before a new one dials (000 §5)",
+        "the old socket is closed before a new one dials (contract §5)",
         By("a_new_socket_waits_for_the_physical_close_of_the_old_one"),
     ),
-    (Fanout, 1, "another generation is another run (000 §6)", By("another_generation_is_another_publisher")),
+    (
+        Fanout,
+        1,
+        "another generation is another run (contract §6)",
+        By("another_generation_is_another_publisher"),
+    ),
     (
         Fanout,
         1,
@@ -239,7 +244,7 @@ const CLAUSES: &[Clause] = &[
     (
         Fanout,
         1,
-        "a connection alone is not enough (000 §5)",
+        "a connection alone is not enough (contract §5)",
         By("a_connection_alone_makes_no_publisher_ready"),
     ),
     (
@@ -254,12 +259,22 @@ const CLAUSES: &[Clause] = &[
         "after ready, records arrive whole and in order",
         By("records_arrive_whole_and_in_order_after_ready"),
     ),
-    (Fanout, 1, "each valid record moves the deadline (000 §4)", By("each_valid_record_moves_the_deadline")),
-    (Fanout, 1, "a disconnect acts at once (000 §5)", By("a_publisher_that_disconnects_is_lost_at_once")),
     (
         Fanout,
         1,
-        "a new socket needs its own first record (000 §6)",
+        "each valid record moves the deadline (contract §4)",
+        By("each_valid_record_moves_the_deadline"),
+    ),
+    (
+        Fanout,
+        1,
+        "a disconnect acts at once (contract §5)",
+        By("a_publisher_that_disconnects_is_lost_at_once"),
+    ),
+    (
+        Fanout,
+        1,
+        "a new socket needs its own first record (contract §6)",
         By("a_lost_publisher_is_ready_again_only_on_the_first_record_of_a_new_socket"),
     ),
     (
@@ -269,12 +284,12 @@ const CLAUSES: &[Clause] = &[
         By("a_beacon_of_exactly_two_frames_goes_out_every_5_s_during_traffic"),
     ),
     (Fanout, 2, "its bytes are fixed", By("the_beacon_has_two_frames_of_fixed_bytes_every_5_s")),
-    (Fanout, 2, "also without traffic (000 §4)", By("a_beacon_goes_out_every_5_s_without_any_traffic")),
-    (Fanout, 2, "missed grid points are skipped (000 §2)", By("missed_beacons_are_not_sent_later")),
+    (Fanout, 2, "also without traffic (contract §4)", By("a_beacon_goes_out_every_5_s_without_any_traffic")),
+    (Fanout, 2, "missed grid points are skipped (contract §2)", By("missed_beacons_are_not_sent_later")),
     (
         Fanout,
         2,
-        "a full subscriber does not block the publisher (000 §4)",
+        "a full subscriber does not block the publisher (contract §4)",
         By("a_full_or_absent_subscriber_never_blocks_a_publish"),
     ),
     (
@@ -293,11 +308,11 @@ const CLAUSES: &[Clause] = &[
     (
         Fanout,
         3,
-        "calls refuse the reserved topic (000 §4)",
+        "calls refuse the reserved topic (contract §4)",
         By("calls_refuse_the_reserved_topic_as_an_argument"),
     ),
-    (Fanout, 3, "it cannot be published (000 §4)", By("no_application_can_publish_the_reserved_topic")),
-    (Fanout, 3, "every other topic is free (000 §4)", By("every_other_topic_can_be_published")),
+    (Fanout, 3, "it cannot be published (contract §4)", By("no_application_can_publish_the_reserved_topic")),
+    (Fanout, 3, "every other topic is free (contract §4)", By("every_other_topic_can_be_published")),
     (Fanout, 3, "any number of parts up to the bound", By("a_record_carries_0_to_254_parts")),
     (
         Fanout,
@@ -309,13 +324,13 @@ const CLAUSES: &[Clause] = &[
     (
         Fanout,
         3,
-        "a malformed record does not count as received (000 §4)",
+        "a malformed record does not count as received (contract §4)",
         By("a_malformed_record_makes_no_publisher_ready"),
     ),
     (
         Fanout,
         3,
-        "a longer topic is no format error (000 §4)",
+        "a longer topic is no format error (contract §4)",
         By("a_longer_topic_that_begins_with_the_reserved_bytes_is_not_reserved"),
     ),
     (Fanout, 4, "other peers are served during a flood", By("other_peers_are_served_during_a_flood")),
@@ -347,7 +362,7 @@ const CLAUSES: &[Clause] = &[
     (
         Isolation,
         1,
-        "each end of a publisher has its own reason (000 §9)",
+        "each end of a publisher has its own reason (contract §9)",
         By("the_snapshot_shows_each_publishers_state_and_last_failure"),
     ),
     (
@@ -360,13 +375,13 @@ const CLAUSES: &[Clause] = &[
     (
         Isolation,
         1,
-        "the other peers are served (000 §5)",
+        "the other peers are served (contract §5)",
         By("the_other_peers_are_served_after_one_has_failed"),
     ),
     (
         Isolation,
         1,
-        "calls fail as NotFound or Unavailable (000 §5)",
+        "calls fail as NotFound or Unavailable (contract §5)",
         By("a_failed_call_says_whether_a_peer_is_known"),
     ),
     (
@@ -378,68 +393,73 @@ const CLAUSES: &[Clause] = &[
     (
         Isolation,
         1,
-        "the same for calls in a mesh (000 §5)",
+        "the same for calls in a mesh (contract §5)",
         By("a_failed_channel_call_in_a_mesh_says_whether_a_member_is_known"),
     ),
     (
         Isolation,
         1,
-        "a new listening lane has the present pressure (000 §9)",
+        "a new listening lane has the present pressure (contract §9)",
         By("a_new_listening_lane_has_the_hosts_present_pressure"),
     ),
-    (Isolation, 1, "so has a dialled lane (000 §9)", By("a_new_dialled_lane_has_the_hosts_present_pressure")),
     (
         Isolation,
         1,
-        "the same rule for a running host (000 §9)",
+        "so has a dialled lane (contract §9)",
+        By("a_new_dialled_lane_has_the_hosts_present_pressure"),
+    ),
+    (
+        Isolation,
+        1,
+        "the same rule for a running host (contract §9)",
         By("a_new_lane_of_a_running_host_is_not_paused"),
     ),
     (
         Isolation,
         1,
-        "a pause keeps no RID occupied (000 §9)",
+        "a pause keeps no RID occupied (contract §9)",
         By("a_lost_peer_can_connect_again_during_a_pause"),
     ),
     (
         Isolation,
         1,
-        "many short pauses keep no RID occupied (000 §9)",
+        "many short pauses keep no RID occupied (contract §9)",
         By("a_lost_peer_can_connect_again_during_short_pauses"),
     ),
     (
         Isolation,
         1,
-        "short pauses lose no message (000 §9)",
+        "short pauses lose no message (contract §9)",
         By("a_host_that_pauses_in_each_turn_gets_all_messages_of_a_lost_peer"),
     ),
     (
         Isolation,
         1,
-        "the same for a new connection (000 §9)",
+        "the same for a new connection (contract §9)",
         By("a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message"),
     ),
     (
         Isolation,
         1,
-        "held messages do not block other peers (000 §9)",
+        "held messages do not block other peers (contract §9)",
         By("after_a_pause_one_peers_held_messages_delay_no_ack_to_another"),
     ),
     (
         Isolation,
         1,
-        "in a mesh a pause applies to application lanes only (000 §9)",
+        "in a mesh a pause applies to application lanes only (contract §9)",
         By("a_pause_holds_back_only_the_application_lanes_of_a_mesh"),
     ),
     (
         Isolation,
         1,
-        "a pause never applies to fanout (000 §9)",
+        "a pause never applies to fanout (contract §9)",
         By("a_pause_never_holds_back_published_records"),
     ),
     (
         Isolation,
         1,
-        "a pause changes no readiness (000 §9)",
+        "a pause changes no readiness (contract §9)",
         By("a_pause_changes_no_readiness_host_state_or_deadline"),
     ),
     (
@@ -451,7 +471,7 @@ const CLAUSES: &[Clause] = &[
     (Isolation, 2, "the same for publishers", By("publishers_stay_ready_while_the_store_cannot_be_read")),
     (Isolation, 2, "ready renews no lease", By("a_ready_transport_renews_no_lease")),
     (Isolation, 3, "a verdict releases no authority", By("a_verdict_releases_no_authority")),
-    (Isolation, 3, "evidence is for one run (000 §8)", By("evidence_is_for_one_run_of_a_node")),
+    (Isolation, 3, "evidence is for one run (contract §8)", By("evidence_is_for_one_run_of_a_node")),
     (
         Reconnect,
         1,
@@ -489,7 +509,7 @@ const CLAUSES: &[Clause] = &[
     (
         Reconnect,
         1,
-        "a newer connection waits (000 §5)",
+        "a newer connection waits (contract §5)",
         By("a_newer_connection_waits_for_the_end_of_the_older_one"),
     ),
     (Reconnect, 1, "and is refused if the older one answers", By("an_older_connection_that_answers_stays")),
@@ -516,7 +536,7 @@ const CLAUSES: &[Clause] = &[
         "late records of a pair change nothing",
         By("records_of_an_ended_pair_do_not_affect_its_successor"),
     ),
-    (Reconnect, 1, "a newer pair waits (000 §5)", By("a_newer_pair_waits_for_the_end_of_the_older_one")),
+    (Reconnect, 1, "a newer pair waits (contract §5)", By("a_newer_pair_waits_for_the_end_of_the_older_one")),
     (Reconnect, 1, "and is refused if the older one answers", By("an_older_pair_that_answers_stays")),
     (Reconnect, 1, "session bindings", Exempt("STREAM sessions are not built here")),
     (
@@ -534,13 +554,13 @@ const CLAUSES: &[Clause] = &[
     (
         Reconnect,
         2,
-        "except for a changed intent (000 §3)",
+        "except for a changed intent (contract §3)",
         By("only_a_changed_intent_retries_a_pair_that_was_not_required"),
     ),
     (
         Reconnect,
         2,
-        "and for a node that a descriptor names as needed (000 §3)",
+        "and for a node that a descriptor names as needed (contract §3)",
         By("a_needed_node_is_dialled_again_after_another_process_said_not_required"),
     ),
     (Reconnect, 3, "each request ends once", By("each_request_ends_exactly_once_whatever_races")),
@@ -559,14 +579,14 @@ const CLAUSES: &[Clause] = &[
     (
         Reconnect,
         4,
-        "requests end before connections (000 §7)",
+        "requests end before connections (contract §7)",
         By("pending_requests_end_before_their_connections"),
     ),
     (Reconnect, 4, "peers are notified", By("a_host_that_stops_notifies_its_peers_and_closes")),
     (
         Reconnect,
         4,
-        "accepted work goes on (000 §7)",
+        "accepted work goes on (contract §7)",
         By("a_draining_host_keeps_its_connections_for_accepted_work"),
     ),
     (Reconnect, 4, "a node leaves no timer", By("a_node_that_stops_leaves_no_timer_behind")),
@@ -585,13 +605,13 @@ const CLAUSES: &[Clause] = &[
     (
         Reconnect,
         4,
-        "its requests end before its pairs (000 §7)",
+        "its requests end before its pairs (contract §7)",
         By("pending_requests_of_a_node_end_before_its_pairs"),
     ),
     (
         Reconnect,
         4,
-        "its accepted work goes on (000 §7)",
+        "its accepted work goes on (contract §7)",
         By("a_draining_node_keeps_its_pairs_for_accepted_work"),
     ),
     (Reconnect, 4, "nothing remains after Relocate", By("a_host_that_relocates_leaves_no_timer_behind")),
@@ -635,7 +655,7 @@ fn tests_of(module: &str, text: &str, tests: &mut Vec<Test>) {
     }
 }
 
-/// Every line of 000 §10 has a clause.
+/// Every line of contract §10 has a clause.
 #[test]
 fn every_line_of_the_contract_is_listed() {
     for chapter in [Bidirectional, Fanout, Isolation, Reconnect] {

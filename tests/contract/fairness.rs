@@ -1,4 +1,4 @@
-//! 000 §10, "Fanout", line 4. By 000 §4 the same rule applies to every path that serves several connections.
+//! Contract §10, "Fanout", line 4. By contract §4 the same rule applies to every path that serves several connections.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! 000 §10, "Fanout", lines 1 to 3, and the clause of "Failure isolation" about a publisher's silence.
+//! Contract §10, "Fanout", lines 1 to 3, and the clause of "Failure isolation" about a publisher's silence.
 
 use wakeful::{
     Counters, Endpoint, HostState, LostReason, OwnedEvent, Publisher, RouteState, SendError, Silence,

@@ -1,4 +1,4 @@
-//! 000 §10, "Failure isolation and authority", for ClientServer.
+//! Contract §10, "Failure isolation and authority", for ClientServer.
 
 use wakeful::{HostState, LostReason, NoRoute, OwnedEvent, RejectReason, SendError, Silence};
 

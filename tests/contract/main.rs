@@ -1,4 +1,4 @@
-//! Tests of the contract, on real sockets in virtual time. Each heading of 000 §10 has its modules, and each
+//! Tests of the contract, on real sockets in virtual time. Each heading of contract §10 has its modules, and each
 //! clause has one test. [`clauses`] lists the clauses and checks that the list and the tests agree.
 
 #[path = "../support/mod.rs"]

@@ -1,4 +1,4 @@
-//! 000 §10, "Bidirectional check" and "Failure isolation", for RouteMesh. Most tests run twice: with the
+//! Contract §10, "Bidirectional check" and "Failure isolation", for RouteMesh. Most tests run twice: with the
 //! engine's node as the listener, and as the dialler. The peers are raw ROUTER lanes.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! 000 §10, "Reconnect and termination", for RouteMesh: a new pair repeats the whole opening and takes over
+//! Contract §10, "Reconnect and termination", for RouteMesh: a new pair repeats the whole opening and takes over
 //! nothing from the old one. Some pairs are not required at all. The tests of termination are in
 //! [`crate::mesh_termination`].
 

@@ -1,4 +1,4 @@
-//! 000 §10, "Reconnect and termination", for RouteMesh: each request ends once, nothing is sent again, and a
+//! Contract §10, "Reconnect and termination", for RouteMesh: each request ends once, nothing is sent again, and a
 //! node that stops leaves nothing behind.
 
 use std::collections::HashMap;

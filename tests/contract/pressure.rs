@@ -1,5 +1,5 @@
-//! 000 §9, pressure: a pause of the host changes no readiness and no deadline, and a new lane has the present
-//! pressure from its first record. 000 §10 lists these clauses under "Failure isolation".
+//! Contract §9, pressure: a pause of the host changes no readiness and no deadline, and a new lane has the present
+//! pressure from its first record. Contract §10 lists these clauses under "Failure isolation".
 
 use std::iter::repeat_n;
 

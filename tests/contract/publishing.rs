@@ -1,4 +1,4 @@
-//! 000 §4 and 000 §10, "Fanout": the bytes that a publisher sends, as a plain SUB socket receives them.
+//! Contract §4 and contract §10, "Fanout": the bytes that a publisher sends, as a plain SUB socket receives them.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ fn a_beacon_goes_out_every_5_s_without_any_traffic() {
     assert_eq!(sent(&mut node, &subscriber), vec![beacon(); 12]);
 }
 
-/// A grid point that passed without a turn is skipped. The grid does not move (000 §2).
+/// A grid point that passed without a turn is skipped. The grid does not move (contract §2).
 #[test]
 fn missed_beacons_are_not_sent_later() {
     let (mut node, _, subscriber) = publisher();

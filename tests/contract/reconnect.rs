@@ -1,4 +1,4 @@
-//! 000 §10, "Reconnect and termination", for ClientServer: a new connection repeats the whole opening and
+//! Contract §10, "Reconnect and termination", for ClientServer: a new connection repeats the whole opening and
 //! takes over nothing from the old one. The tests of termination are in [`crate::termination`].
 
 use wakeful::{

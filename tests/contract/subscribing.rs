@@ -1,4 +1,4 @@
-//! 000 §4 and 000 §10, "Fanout", and line 1 of "Failure isolation": how a subscriber treats each of its
+//! Contract §4 and contract §10, "Fanout", and line 1 of "Failure isolation": how a subscriber treats each of its
 //! publishers. The publishers are plain XPUB sockets that send hand-written bytes.
 
 use std::io::Read;
@@ -347,7 +347,7 @@ enum First<'a> {
 }
 
 /// A new socket for the same endpoint or the same publisher waits until the old socket is physically closed
-/// (000 §5). The cases: the publisher has another generation or another endpoint; the host removes the
+/// (contract §5). The cases: the publisher has another generation or another endpoint; the host removes the
 /// publisher, or its whole subscriber, and names it again at once; a publisher moves to or from another one's
 /// endpoint.
 #[test]

@@ -1,4 +1,4 @@
-//! 000 §10, "Reconnect and termination", for ClientServer: each request ends once, and a host that stops
+//! Contract §10, "Reconnect and termination", for ClientServer: each request ends once, and a host that stops
 //! leaves nothing behind.
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Classic fanout with engines on both ends, over real loopback sockets in virtual time (000 §4).
+//! Classic fanout with engines on both ends, over real loopback sockets in virtual time (contract §4).
 
 use wakeful::*;
 

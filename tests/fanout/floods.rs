@@ -1,4 +1,4 @@
-//! A flooding publisher, a slow handler, and both together: how long they delay a quiet publisher (000 §4).
+//! A flooding publisher, a slow handler, and both together: how long they delay a quiet publisher (contract §4).
 #![allow(clippy::disallowed_methods, reason = "shares are real time")]
 
 use std::io::Write;

@@ -1,5 +1,5 @@
 //! The host of a subscriber sleeps for minutes. On waking it loses only the publishers that are really gone
-//! (000 §2, §4).
+//! (contract §2, §4).
 
 use std::time::Duration;
 

@@ -202,7 +202,7 @@ fn a_preparing_host_still_gets_published_records() {
     assert!(stage.is_ready(0));
 }
 
-/// A pause applies to service records only (000 §9 excludes PUB/SUB). Published records are still delivered,
+/// A pause applies to service records only (contract §9 excludes PUB/SUB). Published records are still delivered,
 /// on present and on new lanes. They still count for liveness.
 #[test]
 fn a_paused_host_still_gets_published_records() {

@@ -337,7 +337,7 @@ fn a_secret_key_given_as_a_public_key_is_refused() {
     assert!(engine.snapshot().topologies.is_empty());
 }
 
-/// A complete descriptor also applies to a node that dials this one (000 §5). The descriptor's endpoint has
+/// A complete descriptor also applies to a node that dials this one (contract §5). The descriptor's endpoint has
 /// the node's key.
 #[test]
 fn a_described_node_is_accepted_only_with_the_key_in_its_descriptor() {

@@ -1,5 +1,5 @@
 //! A host that relocates or drains gets no new work and finishes its accepted work. Then the engine stops
-//! (000 §5, §7).
+//! (contract §5, §7).
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 use std::time::Instant;

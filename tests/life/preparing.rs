@@ -1,4 +1,4 @@
-//! 000 §5: a connection is ready once the handshake is complete and the host has prepared its handlers.
+//! Contract §5: a connection is ready once the handshake is complete and the host has prepared its handlers.
 
 use wakeful::{
     Client, HostState, LostReason, NoRoute, OwnedEvent, Registration, RouteState, SendError, StateError,

@@ -1,5 +1,5 @@
 //! A client follows its service registry, as meshes and subscribers do. A registry that fails changes nothing
-//! (000 §5, §7).
+//! (contract §5, §7).
 
 use std::slice::from_ref;
 
@@ -76,7 +76,7 @@ fn a_client_follows_a_restarted_server_to_its_new_run_and_address() {
     assert_eq!((snapshot.connections.len(), snapshot.intents.len()), (1, 1), "only one connection is left");
 }
 
-/// 000 §5: a call fails as `NotFound` if all members have weight 0. The weight of a new server is unknown
+/// Contract §5: a call fails as `NotFound` if all members have weight 0. The weight of a new server is unknown
 /// until its handshake. That also holds for a new run of the same server.
 #[test]
 fn a_new_server_does_not_inherit_the_weight_of_the_server_that_it_replaces() {
@@ -106,7 +106,7 @@ fn a_new_server_does_not_inherit_the_weight_of_the_server_that_it_replaces() {
     }
 }
 
-/// 000 §5: a server must match the RID, generation and security identity of its descriptor.
+/// Contract §5: a server must match the RID, generation and security identity of its descriptor.
 #[test]
 fn a_server_that_contradicts_its_descriptor_is_refused_with_the_reason() {
     let (mut node, right) = server("a", 1);
@@ -152,7 +152,7 @@ fn an_older_or_conflicting_registry_revision_is_refused() {
     node.engine.set_descriptors(&mesh(), Descriptors::at(1, &[])).unwrap();
 }
 
-/// 000 §7: a registry that fails changes no connection and stops no check. The engine still dials the servers
+/// Contract §7: a registry that fails changes no connection and stops no check. The engine still dials the servers
 /// of the last list.
 #[test]
 fn a_registry_that_cannot_be_read_changes_no_connection_and_shows_its_age() {

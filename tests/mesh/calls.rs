@@ -56,7 +56,7 @@ fn a_node_can_answer_its_own_channel_call() {
     );
 }
 
-/// 000 §5: no host calls a node that does not serve. This rule covers a node's calls to itself, too.
+/// Contract §5: no host calls a node that does not serve. This rule covers a node's calls to itself, too.
 #[test]
 fn a_nodes_call_to_itself_fails_at_once_while_its_host_does_not_serve() {
     let unavailable = Err(SendError::RouteNotConnected(NoRoute::Unavailable));
@@ -90,7 +90,7 @@ fn all_channel_calls_of_a_preparing_node_go_to_the_nodes_that_serve() {
     });
 }
 
-/// 000 §9: a pause holds back the application lanes. Replies come on the completion lane, so they still
+/// Contract §9: a pause holds back the application lanes. Replies come on the completion lane, so they still
 /// arrive.
 #[test]
 fn a_paused_host_gets_replies_at_once_and_messages_after_the_pause() {

@@ -1,4 +1,4 @@
-//! Tests of a mesh with descriptors (000 §1, §5): which node dials, which pairs end when the descriptors
+//! Tests of a mesh with descriptors (contract §1, §5): which node dials, which pairs end when the descriptors
 //! change, and which node gets a channel call.
 
 use wakeful::{
@@ -89,7 +89,7 @@ fn two_object_clients_connect_only_after_one_serves_a_channel() {
 }
 
 /// The host names an endpoint without a RID, and a descriptor names the node there. The node must still show
-/// what its descriptor says (000 §5).
+/// what its descriptor says (contract §5).
 #[test]
 fn a_node_dialled_by_endpoint_alone_must_match_its_descriptor() {
     type Change = fn(&mut Admission);

@@ -1,4 +1,4 @@
-//! Tests of mutual dials (000 §5, CASES 37). Two nodes that dial each other keep one connection, the same at
+//! Tests of mutual dials (contract §5, CASES 37). Two nodes that dial each other keep one connection, the same at
 //! both ends, in whatever order they act.
 
 use std::net::TcpListener;

@@ -268,7 +268,7 @@ fn a_lost_peer_that_the_endpoint_list_names_stays_known() {
     assert_eq!(a.outbox().send((&mesh(), &named("work")), &[b"?"]), not_found);
 }
 
-/// 000 §5: an endpoint is dialled again only after its earlier connection is physically closed, even if
+/// Contract §5: an endpoint is dialled again only after its earlier connection is physically closed, even if
 /// another list names it.
 #[test]
 fn an_endpoint_that_moves_from_the_list_to_a_descriptor_never_has_two_connections() {

@@ -1,4 +1,4 @@
-//! Tests of a second connection with the RID of a connected peer (000 §5). A descriptor decides which run is
+//! Tests of a second connection with the RID of a connected peer (contract §5). A descriptor decides which run is
 //! admitted. Without one, the new connection waits for the end of the first.
 
 use wakeful::{

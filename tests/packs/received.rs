@@ -85,7 +85,7 @@ fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
 
 // ---- Caps ----
 
-/// The record cap of 000 §4 counts each record in a pack.
+/// The record cap of contract §4 counts each record in a pack.
 #[test]
 fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
     let (mut node, at) = Node::server_with(unhurried(), "server");
@@ -303,7 +303,7 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
     drop(raw);
 }
 
-/// A paused host gets no record of a pack. When it runs again, it gets all of them in order (000 §9). The
+/// A paused host gets no record of a pack. When it runs again, it gets all of them in order (contract §9). The
 /// bound of a pause counts records, not packs.
 #[test]
 fn a_pause_holds_packs_back_and_counts_their_records() {

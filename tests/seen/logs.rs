@@ -154,7 +154,7 @@ fn failures_are_logged_as_warnings_with_their_reason() {
     assert_eq!(texts("wakeful::host"), [], "a stall soon after another is not logged");
 }
 
-/// Log lines of `Info` and above name no peer (000 §9).
+/// Log lines of `Info` and above name no peer (contract §9).
 #[test]
 fn only_debug_lines_name_a_peer_or_an_endpoint() {
     read(LevelFilter::Debug);

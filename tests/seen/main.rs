@@ -1,4 +1,4 @@
-//! Tests what an operator sees (000 §9): snapshots, metrics and log lines. Real events cause each state and
+//! Tests what an operator sees (contract §9): snapshots, metrics and log lines. Real events cause each state and
 //! each reason.
 
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]

@@ -81,7 +81,7 @@ fn for_each_yields_the_same_samples_as_the_text() {
     assert!(samples > 60, "{samples}");
 }
 
-/// No label is an endpoint, a RID or a connection id (000 §9). So the number of series does not grow with the
+/// No label is an endpoint, a RID or a connection id (contract §9). So the number of series does not grow with the
 /// number of peers (CASES 64).
 #[test]
 fn case_64_peers_that_come_and_go_add_no_series_and_appear_in_no_label() {

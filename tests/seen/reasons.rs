@@ -1,4 +1,4 @@
-//! Tests each reason for the loss of a connection, and each failure of an attempt to connect (000 §9). Real
+//! Tests each reason for the loss of a connection, and each failure of an attempt to connect (contract §9). Real
 //! events cause each case. The tests check the host's event and the snapshot, and that only the matching
 //! count of the metrics changes.
 

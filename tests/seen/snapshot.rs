@@ -122,7 +122,7 @@ fn a_snapshot_lists_the_last_16_stalls_of_the_host_newest_first() {
     assert_eq!(snapshot.last_stalls[15].ago, s(30));
 }
 
-/// The bound is `snapshot_entries_max` (000 §9).
+/// The bound is `snapshot_entries_max` (contract §9).
 #[test]
 fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     let config = Config { snapshot_entries_max: 2, seed: Some(7), ..Config::default() };

@@ -344,7 +344,7 @@ proptest! {
         }
     }
 
-    /// Tests 000 §2 at any pace of turns: steady, slow, spinning, stopped for hours, or following `wanted`
+    /// Tests contract §2 at any pace of turns: steady, slow, spinning, stopped for hours, or following `wanted`
     /// with lapses.
     #[test]
     fn a_peer_that_answers_before_the_next_turn_is_never_judged_at_any_pace_of_turns(

@@ -5,7 +5,7 @@ use super::*;
 use crate::io::{Curve, Io, Limits, Listen};
 use crate::rotation::{AccountKey, Caps, Rotation};
 use crate::state::connection::Route;
-use crate::state::phase::Phase;
+use crate::state::connection::phase::Phase;
 
 /// Makes a table with one listening lane and two accepted connections. Neither is bound to a file descriptor.
 fn with_listener() -> (Io, Table, LaneIx, [ConnectionIx; 2]) {

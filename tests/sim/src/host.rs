@@ -158,7 +158,7 @@ impl Seen {
         }
     }
 
-    /// Notes a verdict, and checks it against the evidence that really passed (000 §2). The check of the
+    /// Notes a verdict, and checks it against the evidence that really passed (contract §2). The check of the
     /// 15 s tolerates 0.1 s less.
     pub fn lost(&mut self, known: &Known, reason: LostReason) {
         let LostReason::Silence(silence) = reason else {
@@ -170,7 +170,7 @@ impl Seen {
             (evidence, world.has_unread(&evidence))
         });
         self.verdicts.push((known.node, reason.name(), evidence.was_full));
-        // A pause or the peer's own backlog can hold back an ACK that has arrived (000 §3). Then only the
+        // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
             && !has_credit(self.number, known.node);

@@ -236,7 +236,7 @@ impl Node {
         self.says_at = if self.style.every == 0 { u64::MAX } else { now + self.style.every };
     }
 
-    /// Returns the most records and bytes that one connection may bring in one turn (000 §4). The engine can
+    /// Returns the most records and bytes that one connection may bring in one turn (contract §4). The engine can
     /// read the clock once for 16 records, and divides the time among all connections that had a share in it.
     fn share(&self) -> (u64, u64) {
         let in_time = (self.config.share_time_max.as_nanos() as u64).checked_div(self.style.cost);

@@ -133,7 +133,7 @@ pub fn play(name: &str, seed: u64, seeds: u64, threads: usize) -> io::Result<Exi
     );
     fs::write(&file, text.replace(plant.text, plant.by))?;
     let status = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--profile", "plant", "--locked", "--manifest-path"])
+        .args(["run", "--quiet", "--example", "sim", "--profile", "plant", "--locked", "--manifest-path"])
         .arg(copy.join("tests/sim/Cargo.toml"))
         .arg("--target-dir")
         .arg(sim.join("target/plants/target"))

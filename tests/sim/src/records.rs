@@ -45,7 +45,7 @@ pub fn sent(from: usize, number: u64, at: u64, ways: Vec<Way>, counted_on: Optio
     });
 }
 
-/// Notes that a node may drop the records that are on their way to it. Its host declines new work (000 §5),
+/// Notes that a node may drop the records that are on their way to it. Its host declines new work (contract §5),
 /// or has ended its registration.
 pub fn may_drop(node: usize) {
     RECORDS.with_borrow_mut(|records| {

@@ -131,7 +131,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
             }
         }
     }
-    // In a quarter of the fanout runs, the publishers send more than a subscriber can read (000 §4).
+    // In a quarter of the fanout runs, the publishers send more than a subscriber can read (contract §4).
     let is_flooded = matches!(roles[0], Role::Publisher) && one_in(4);
     let number = |(number, role): (usize, Role)| {
         let mut style = draw_style(&role);

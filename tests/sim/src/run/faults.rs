@@ -10,7 +10,7 @@ use crate::node::{MILLI, Node, SECOND};
 use crate::plain_server::PLAIN_SERVER;
 
 /// The shortest time between two stops of I/O threads. Together, stops of some seconds can delay an ACK past
-/// the deadline, and the verdict is then correct (000 §3).
+/// the deadline, and the verdict is then correct (contract §3).
 const LAG_PAUSE: u64 = 20 * SECOND;
 
 /// A fault. It ends after `lasts` nanoseconds.

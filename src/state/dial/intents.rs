@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 
 use super::backoff::Backoff;
 use super::descriptor::{Expected, Wanted};
-use super::ids::{ConnectionIx, TopologyIx};
-use super::peer::{ConnectionId, Failure};
-use super::phase::End;
 use crate::clock::{ClockTime, Moment, WatchTime};
 use crate::endpoint::Endpoint;
+use crate::state::connection::phase::End;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::peer::{ConnectionId, Failure};
 
 /// An endpoint to dial, and the state of its connection.
 #[derive(Debug)]

@@ -1,15 +1,15 @@
 //! Chooses the connection for a call: finds the suitable members in the table, and picks the next one by
 //! weight.
 
-use super::connection::Connection;
-use super::ids::{ConnectionIx, IntentIx};
-use super::intents::IntentPhase;
-use super::peer::Evidence;
 use super::routing::{Destination, Fitness, Selection, Target};
-use super::table::Table;
-use super::topologies::{Topologies, TopologyEnd};
+use super::{Topologies, TopologyEnd};
 use crate::error::SendError;
 use crate::name::{ChannelName, Generation, MeshName, Rid};
+use crate::state::connection::Connection;
+use crate::state::dial::intents::IntentPhase;
+use crate::state::ids::{ConnectionIx, IntentIx};
+use crate::state::peer::Evidence;
+use crate::state::table::Table;
 
 /// Returns where a call goes, or an error if this engine has no such client or node. A call by channel passes
 /// over the ready members for which `has_room` is false.

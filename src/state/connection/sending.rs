@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use super::ids::{ConnectionIx, TopologyIx};
-use super::peer::ConnectionId;
 use crate::clock::{ClockTime, RealTime};
 use crate::flow::Buffers;
 use crate::name::ChannelName;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::peer::ConnectionId;
 
 #[derive(Debug)]
 pub(crate) struct Sending {

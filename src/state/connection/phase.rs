@@ -1,9 +1,9 @@
 //! The phases of a connection, the data of the half-closed phase, and which phase may follow which. Only
 //! `protocol::lifecycle` changes a phase.
 
-use super::peer::{Failure, LostReason};
 use crate::clock::{RealTime, WatchTime};
 use crate::rotation::LookMark;
+use crate::state::peer::{Failure, LostReason};
 
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(crate) enum End {
 
 /// The phases without their data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PhaseKind {
+pub(in crate::state) enum PhaseKind {
     Dialling,
     HelloSent,
     AwaitingHello,
@@ -102,7 +102,7 @@ impl HalfClosed {
 }
 
 impl Phase {
-    pub(super) const fn kind(&self) -> PhaseKind {
+    pub(in crate::state) const fn kind(&self) -> PhaseKind {
         match self {
             Self::Dialling => PhaseKind::Dialling,
             Self::HelloSent => PhaseKind::HelloSent,
@@ -143,7 +143,7 @@ impl PhaseKind {
         }
     }
 
-    pub(super) fn may_become(self, next: Self) -> bool {
+    pub(in crate::state) fn may_become(self, next: Self) -> bool {
         self == next || self.next().contains(&next)
     }
 }

@@ -37,7 +37,7 @@ impl Hash for NodeDescriptor {
 
 impl NodeDescriptor {
     /// Returns whether this node has the role [`ObjectRole::Client`] and serves no channel. Two such nodes
-    /// need no connection (000 §3).
+    /// need no connection (contract §3).
     pub(crate) fn is_bare_client(&self) -> bool {
         self.role == ObjectRole::Client && self.serves.is_empty()
     }
@@ -96,7 +96,7 @@ impl Expected {
 
 /// Returns a hash of the entries that does not depend on their order. It is long enough that two lists of one
 /// registry do not get the same hash by chance.
-pub(super) fn digest<T: Hash>(entries: &[T]) -> u64 {
+pub(in crate::state) fn digest<T: Hash>(entries: &[T]) -> u64 {
     let one = |entry: &T| {
         let mut hasher = DefaultHasher::new();
         entry.hash(&mut hasher);

@@ -1,15 +1,20 @@
 //! A physical connection: our end of it, its phase, and the records that wait for a slot. A connection is
 //! never reused after its end. This module knows no socket and no other connection.
 
+pub(crate) mod listener;
+pub(crate) mod loopback;
+pub(crate) mod phase;
+pub(crate) mod sending;
+
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use self::phase::{End, HalfClosed, Phase};
+use self::sending::Listed;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::peer::{ConnectionId, Failure, LostReason, Peer, PublisherInfo};
-use super::phase::{End, HalfClosed, Phase};
-use super::sending::Listed;
-use super::traffic::{RoundTrips, Sent};
+use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
 use crate::endpoint::Endpoint;
 use crate::flow::{Assembly, Ledger, SendQueue, Window};
@@ -155,7 +160,7 @@ pub(crate) struct Connection {
     pub(crate) handlers: PeerHandlers,
     /// How often the time limit of the handshake began again, because this host or the peer still prepared.
     pub(crate) extended: u32,
-    /// When the last record arrived. For diagnostics only: it extends no deadline (000 §2).
+    /// When the last record arrived. For diagnostics only: it extends no deadline (contract §2).
     pub(crate) last_received: Option<ClockTime>,
     pub(crate) rejected: Option<ClockTime>,
     /// When the connection was last probed outside the grid. An ACK clears this.
@@ -232,7 +237,7 @@ impl Connection {
     pub(crate) fn enter(&mut self, phase: Phase) {
         debug_assert!(self.phase.kind().may_become(phase.kind()), "{:?} cannot become {phase:?}", self.phase);
         self.phase = phase;
-        // Records that have not left by the end of a connection are never sent (000 §6).
+        // Records that have not left by the end of a connection are never sent (contract §6).
         if self.has_ended() {
             self.queue.clear();
         }

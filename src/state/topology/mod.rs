@@ -1,14 +1,21 @@
 //! The registered topologies, and the names that lead to them.
 
+pub(crate) mod allowed;
+pub(crate) mod filters;
+pub(crate) mod members;
+pub(crate) mod registry;
+pub(crate) mod routing;
+pub(crate) mod selection;
+
 use std::collections::BTreeMap;
 
-use super::allowed::Allowed;
-use super::filters::Filters;
+use self::allowed::Allowed;
+use self::filters::Filters;
+use self::members::Members;
+use self::registry::Registry;
+use self::routing::Selector;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use super::members::Members;
-use super::registry::Registry;
-use super::routing::Selector;
-use super::totals::Totals;
+use super::stats::totals::Totals;
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::Curve;

@@ -3,20 +3,20 @@
 
 use std::collections::HashMap;
 
-use super::connection::Route;
-use super::ids::{ConnectionIx, TopologyIx};
+use super::Route;
 use crate::collections::route_hash::RouteHashes;
+use crate::state::ids::{ConnectionIx, TopologyIx};
 
 /// The connections of one listening lane.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) topology: TopologyIx,
-    pub(super) routes: HashMap<Route, ConnectionIx, RouteHashes>,
+    pub(in crate::state) routes: HashMap<Route, ConnectionIx, RouteHashes>,
     /// The last route that was looked up, and its connection. Several records in a row often have the same
     /// route, and comparing routes costs less than hashing one.
-    pub(super) last_found: Option<(Route, ConnectionIx)>,
+    pub(in crate::state) last_found: Option<(Route, ConnectionIx)>,
     /// The transport behind each file descriptor that the monitor has named.
-    pub(super) transports: HashMap<i32, Transport>,
+    pub(in crate::state) transports: HashMap<i32, Transport>,
 }
 
 /// The state of the transport behind a file descriptor.

@@ -1,11 +1,11 @@
 //! The last snapshot of the host's service registry for a topology, and since when the registry cannot be
-//! read (000 §7, which calls the registry the Store). A registry that cannot be read changes no connection.
+//! read (contract §7, which calls the registry the Store). A registry that cannot be read changes no connection.
 //! Its last snapshot holds until a newer one arrives.
 
 use std::hash::Hash;
 
-use super::descriptor::digest;
 use crate::clock::ClockTime;
+use crate::state::dial::descriptor::digest;
 
 /// A snapshot of a service registry: all its entries for one mesh or channel at one moment.
 ///

@@ -1,4 +1,4 @@
-//! Records that a mesh node sends to itself, because a channel call may pick the calling node (000 §3). Such
+//! Records that a mesh node sends to itself, because a channel call may pick the calling node (contract §3). Such
 //! records never leave the engine.
 //!
 //! The caps and the pause apply to these records, too. The number of waiting messages and requests is
@@ -7,9 +7,9 @@
 
 use std::collections::VecDeque;
 
-use super::events::Pressure;
-use super::ids::ConnectionIx;
 use crate::io::Inbound;
+use crate::state::events::Pressure;
+use crate::state::ids::ConnectionIx;
 
 /// Records from nodes of this engine to themselves, each with the node's connection to itself. As on the
 /// wire, replies never wait behind data.

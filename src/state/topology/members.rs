@@ -5,10 +5,10 @@ use std::collections::HashMap;
 
 use slab::Slab;
 
-use super::descriptor::{NodeDescriptor, Serves};
-use super::ids::{ConnectionIx, IntentIx, MemberIx};
 use super::routing::{Destination, Fitness, Selection, Selector};
 use crate::name::{ChannelName, Rid};
+use crate::state::dial::descriptor::{NodeDescriptor, Serves};
+use crate::state::ids::{ConnectionIx, IntentIx, MemberIx};
 
 /// A known node.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 //! Totals of each topology, for metrics. The engine itself never reads them.
 
-use super::events::Unanswered;
-use super::peer::{Failure, LostReason};
 use super::traffic::Sent;
 use crate::collections::histogram::Histogram;
 use crate::rotation::AccountCounters;
+use crate::state::events::Unanswered;
+use crate::state::peer::{Failure, LostReason};
 use crate::wire::RejectReason;
 
 /// The totals of one topology since it was registered. A connection counts its own traffic while it exists.

@@ -5,11 +5,9 @@
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
 //! its first lane listens under keys, and never closes the socket.
 
-use mio::unix::SourceFd;
-use mio::{Interest, Token};
-
-use super::lane::catch_panic;
-use super::{FIRST_AUTHENTICATION, Inbound, Io, IoError, Reading, send_whole};
+use super::calls::{catch_panic, send_whole};
+use super::error::IoError;
+use super::inbound::{Inbound, Reading};
 use crate::collections::slots::Key;
 use crate::keys::{KEY_CHARS, PublicKey};
 
@@ -34,45 +32,7 @@ pub(crate) enum Answered {
     Malformed,
 }
 
-impl Io {
-    /// Answers the next authentication request. `is_let_in` gets the owner of the lane and the client's
-    /// public key; the client has proved that it has the secret key. Returns `None` if there is no request.
-    pub(crate) fn answer_authentication(
-        &mut self,
-        is_let_in: impl FnOnce(u32, &PublicKey) -> bool,
-    ) -> Option<Answered> {
-        let authentication = self.contexts.next_door()?;
-        let client_key = authentication.client_key();
-        let let_in = client_key.filter(|(lane, key)| {
-            let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
-            lane.is_some_and(|lane| is_let_in(lane.owner, key))
-        });
-        authentication.answer(let_in.map(|(_, key)| key));
-        Some(match (let_in, client_key) {
-            (Some(_), _) => Answered::Allowed,
-            (None, Some((_, key))) => Answered::Refused(key),
-            (None, None) => Answered::Malformed,
-        })
-    }
-
-    /// Opens the authentication socket of a context, unless it has one.
-    pub(super) fn open_authentication(&mut self, context: usize) -> Result<(), IoError> {
-        let registry = self.poller.registry();
-        self.contexts.open_authentication(context, |authentication| {
-            let token = Token(FIRST_AUTHENTICATION - context);
-            Ok(registry.register(&mut SourceFd(&authentication.get_fd()?), token, Interest::READABLE)?)
-        })
-    }
-
-    /// Returns whether a wake-up belongs to an authentication socket, and marks that socket to be read.
-    pub(super) fn list_authentication(&mut self, token: usize) -> bool {
-        let authentication =
-            FIRST_AUTHENTICATION.checked_sub(token).and_then(|context| self.contexts.authentication(context));
-        authentication.map(AuthSocket::list).is_some()
-    }
-}
-
-pub(super) struct AuthSocket {
+pub(super) struct ZapSocket {
     pub(super) socket: zmq::Socket,
     /// A request may be waiting. Any call on the socket may consume the edge, so this stays true until a read
     /// finds nothing.
@@ -80,7 +40,7 @@ pub(super) struct AuthSocket {
     question: Inbound,
 }
 
-impl AuthSocket {
+impl ZapSocket {
     pub(super) fn open(context: &zmq::Context) -> Result<Self, IoError> {
         let socket = catch_panic(|| context.socket(zmq::ROUTER))?;
         socket.set_linger(0)?;

@@ -3,18 +3,18 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::events::HostEvent;
-use super::peer::{Failure, LostReason, Peer};
 use super::traffic::Measured;
 use crate::clock::Watch;
 use crate::endpoint::Endpoint;
 use crate::logs::{About, Level, Logs};
+use crate::state::events::HostEvent;
+use crate::state::peer::{Failure, LostReason, Peer};
 
 /// A stall is not logged if less than this time has passed since the previous stall.
 const STALLS_APART: Duration = Duration::from_secs(60);
 
 /// Logs an event. For the end of a connection, `carried` is what the connection carried.
-pub(super) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, carried: Option<Carried>) {
+pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, carried: Option<Carried>) {
     let Some((about, level)) = place(event) else { return };
     if is_one_of_many(watch, event) {
         return;
@@ -154,9 +154,9 @@ impl LogText<'_> {
 }
 
 /// The traffic of an ended connection, and how long it was ready.
-pub(super) struct Carried {
-    pub(super) ready_for: Duration,
-    pub(super) received: u64,
-    pub(super) sent: u64,
-    pub(super) round_trip: Option<Measured>,
+pub(in crate::state) struct Carried {
+    pub(in crate::state) ready_for: Duration,
+    pub(in crate::state) received: u64,
+    pub(in crate::state) sent: u64,
+    pub(in crate::state) round_trip: Option<Measured>,
 }

@@ -17,9 +17,9 @@
 //! processor. Each pick of a member is a job with a time window. The rule "earliest deadline first" finishes
 //! every job within its window.
 
-use super::connection::Connection;
-use super::ids::ConnectionIx;
 use crate::name::{ChannelName, MeshName, Rid, Weight};
+use crate::state::connection::Connection;
+use crate::state::ids::ConnectionIx;
 use crate::wire::HostState;
 
 /// The target of a message or request.
@@ -103,7 +103,7 @@ impl Fitness {
     }
 }
 
-/// The result of picking a member for a channel call (000 §5).
+/// The result of picking a member for a channel call (contract §5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Selection<K> {
     /// This member takes the call.

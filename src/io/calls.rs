@@ -1,0 +1,53 @@
+//! Calls into ZeroMQ that need care: they can be interrupted, can panic, or must not stop halfway.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::error::{IoError, SendRefused};
+
+/// Sends the frames of one record: all of them, or none if ZeroMQ refuses the first.
+pub(super) fn send_whole(
+    socket: &zmq::Socket,
+    to: Option<&[u8]>,
+    head: &[u8],
+    parts: &[&[u8]],
+) -> Result<(), SendRefused> {
+    let give = |frame: &[u8], more: bool| {
+        let more = if more { zmq::SNDMORE } else { 0 };
+        retry(|| socket.send(frame, zmq::DONTWAIT | more))
+    };
+    let more = !parts.is_empty();
+    let mut sent = match to {
+        None => Ok(give(head, more)?),
+        Some(to) => {
+            give(to, true)?;
+            give(head, more)
+        }
+    };
+    // If the pipe dies in the middle of a record, libzmq drops the record, but only after it got every frame.
+    // So the loop continues after an error.
+    for (at, part) in (1..).zip(parts) {
+        let taken = give(part, at < parts.len());
+        sent = sent.and(taken);
+    }
+    sent.map_err(|_| SendRefused::NoRoute)
+}
+
+/// Repeats a call while a signal interrupts it. Even a call that does not block can return `EINTR`.
+#[inline]
+pub(super) fn retry<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<T> {
+    loop {
+        match call() {
+            Err(zmq::Error::EINTR) => {}
+            result => return result,
+        }
+    }
+}
+
+/// Runs a call that can fail with any errno of the system. The binding panics on an errno that it has no name
+/// for, such as a read-only file system or a full file table. That panic must not take down the host.
+pub(super) fn catch_panic<T>(call: impl FnOnce() -> zmq::Result<T>) -> Result<T, IoError> {
+    match catch_unwind(AssertUnwindSafe(call)) {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(IoError::Unnamed),
+    }
+}
