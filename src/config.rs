@@ -214,17 +214,28 @@ pub(crate) struct Tuning {
     pub(crate) flow_control: bool,
     pub(crate) window_bytes_max: u32,
     pub(crate) window_budget_bytes: u64,
+    pub(crate) spin_time_max: Duration,
 }
 
 impl Default for Tuning {
     fn default() -> Self {
-        Self { flow_control: true, window_bytes_max: 4 << 20, window_budget_bytes: 256 << 20 }
+        Self {
+            flow_control: true,
+            window_bytes_max: 4 << 20,
+            window_budget_bytes: 256 << 20,
+            spin_time_max: Duration::ZERO,
+        }
     }
 }
 
 impl Tuning {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         bound("window_bytes_max", self.window_bytes_max.into(), WINDOW_MIN.into()..=1 << 30)?;
+        bound(
+            "spin_time_max",
+            self.spin_time_max.as_nanos().try_into().unwrap_or(u64::MAX),
+            0..=100_000_000,
+        )?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
 }

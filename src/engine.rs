@@ -25,7 +25,7 @@ use crate::snapshot::Snapshot;
 use crate::state::Core;
 use crate::state::peer::Evidence;
 use crate::state::topology::selection;
-use crate::turn::{self, Buffers, NextDue, Report};
+use crate::turn::{self, Buffers, DueReason, NextDue, Report};
 
 pub use builder::EngineBuilder;
 
@@ -45,11 +45,16 @@ pub struct Engine {
     process: u32,
     /// Whether the last poll failed.
     is_blind: bool,
+    /// When the last poll returned, and whether it was a wait that no turn has followed.
+    polled: (RealTime, bool),
 }
 
 /// The longest time for which dropping an engine waits for its last records to leave and for ZeroMQ to close.
 /// It is measured by the monotonic clock, because libzmq's own timers may follow another clock.
 const DROP_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// A turn does not poll again within this time, if it has work from the last poll.
+const POLL_INTERVAL: Duration = Duration::from_micros(20);
 
 impl Engine {
     /// Makes an engine with nothing registered.
@@ -69,7 +74,13 @@ impl Engine {
         let io = Io::new(limits)?;
         let clock = Clock::start();
         let core = Core::new(config, tuning, clock, Watch::start(clock.now().as_clock()), io);
-        Ok(Self { core, buffers: Buffers::default(), process: process::id(), is_blind: false })
+        Ok(Self {
+            core,
+            buffers: Buffers::default(),
+            process: process::id(),
+            is_blind: false,
+            polled: (RealTime::START, false),
+        })
     }
 
     /// Registers a server and starts to listen. Returns the endpoint. If the given port or path is a
@@ -239,13 +250,31 @@ impl Engine {
         end: Option<RealTime>,
         host: &mut H,
     ) -> Report {
-        let polled = self.poll(Some(Duration::ZERO));
+        let polled = if self.has_just_polled(now, begun) {
+            Ok(())
+        } else {
+            self.polled.0 = begun;
+            self.poll(Some(Duration::ZERO))
+        };
+        self.polled.1 = false;
         let report = turn::run(&mut self.core, &mut self.buffers, now, begun, end, host);
         self.core.turns.add(self.core.clock.now().since(begun));
         if report.work_left {
             self.core.io.wake();
         }
         Report { poll_error: polled.err(), ..report }
+    }
+
+    /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
+    /// A poller of the host needs every poll, because only a poll lets the descriptor fall silent and rise again.
+    fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
+        let (at, was_wait) = self.polled;
+        now == begun.as_clock()
+            && begun.since(at) < POLL_INTERVAL
+            && !self.is_blind
+            && !self.core.io.is_watched()
+            && (was_wait || self.core.rotation.work_left())
+            && self.process == process::id()
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, or `timeout` is over. Returns
@@ -257,9 +286,23 @@ impl Engine {
     /// Turns go on without the poller. They do the work that is due, but find new input on a socket only
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let due = turn::next_due_between_turns(self.core())
-            .map(|(at, _)| at.since(self.core.clock.now().as_clock()));
-        self.poll(due.into_iter().chain(timeout).min())
+        let due = turn::next_due_between_turns(self.core());
+        if matches!(due, Some((_, DueReason::WorkLeft))) && !self.is_blind && !self.core.io.is_watched() {
+            return Ok(());
+        }
+        let begun = self.core.clock.now();
+        let limit = due.map(|(at, _)| at.since(begun.as_clock())).into_iter().chain(timeout).min();
+        let spin = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
+        let mut spun = Duration::ZERO;
+        while spun < spin && !self.core.io.has_work() {
+            self.poll_own(Some(Duration::ZERO))?;
+            // ZeroMQ's I/O thread may need this processor to bring the input.
+            std::thread::yield_now();
+            spun = self.core.clock.now().since(begun);
+        }
+        let polled = self.poll_own(limit.map(|limit| limit.saturating_sub(spun)));
+        self.polled = (self.core.clock.now(), true);
+        polled
     }
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a
@@ -362,7 +405,13 @@ impl Engine {
 
     /// Polls, and logs the first of several failures in a row.
     fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let polled = self.core().io.poll(timeout);
+        self.core();
+        self.poll_own(timeout)
+    }
+
+    /// Polls in a call that has checked for a fork already.
+    fn poll_own(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+        let polled = self.core.io.poll(timeout);
         match polled {
             Err(error) if !self.is_blind => {
                 self.core.log(
@@ -417,14 +466,14 @@ impl AsFd for Engine {
     /// The descriptor may also be readable although no turn is due. It stays readable until the next turn or
     /// wait. It works level-triggered and edge-triggered, and stays the same for the life of the engine.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.core.io.as_fd()
+        self.core.io.watched().as_fd()
     }
 }
 
 impl AsRawFd for Engine {
     /// Returns the number of the descriptor that [`Engine::as_fd`] returns.
     fn as_raw_fd(&self) -> RawFd {
-        self.core.io.as_raw_fd()
+        self.core.io.watched().as_raw_fd()
     }
 }
 

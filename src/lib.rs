@@ -154,6 +154,7 @@
 //! * `docs/architecture.md` shows how the code is built.
 #![forbid(unsafe_code)]
 #![deny(missing_docs, unreachable_pub)]
+#![allow(clippy::inline_always, reason = "on the path of a record, a call costs as much as the body")]
 
 mod authority;
 mod clock;

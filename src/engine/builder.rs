@@ -1,5 +1,7 @@
 //! The builder of an engine, for the settings that [`Config`] does not have.
 
+use std::time::Duration;
+
 use super::Engine;
 use crate::config::{Config, Tuning};
 use crate::error::StartError;
@@ -43,6 +45,13 @@ impl EngineBuilder {
     /// flow control. Each lane can also have one large record whose pieces are arriving.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;
+        self
+    }
+
+    /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
+    /// time is seen without the delay of a wake-up. The price is a busy processor.
+    pub fn spin_time_max(mut self, time: Duration) -> Self {
+        self.tuning.spin_time_max = time;
         self
     }
 

@@ -1,5 +1,6 @@
 //! The sender's side of credit: how much it may still send.
 
+use super::buffers::{BULK_WINDOW, raise_trim_threshold};
 use crate::wire::credit::{CLOSING_ALLOWANCE, Grant};
 
 /// The credit of one lane. All numbers are costs since the start of the connection.
@@ -22,6 +23,9 @@ impl Credit {
         let is_valid = grant.limit >= self.limit && (self.consumed..=self.sent).contains(&grant.consumed);
         if is_valid {
             (self.limit, self.consumed) = (grant.limit, grant.consumed);
+        }
+        if self.window() >= BULK_WINDOW {
+            raise_trim_threshold();
         }
         is_valid
     }

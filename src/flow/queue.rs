@@ -217,9 +217,15 @@ impl SendQueue {
             let (bytes, is_pack) = (buffers.take(), self.packs(packed));
             self.entries.push_back(Entry { bytes, at: FIRST_AT, records: 0, load: Load::default(), is_pack });
         }
+        self.append(packed, |pack| pack::put(pack, head, parts));
+    }
+
+    /// Lets `write` add a record of this packed size to the last pack, which it [joins](Self::joins).
+    #[inline(always)]
+    pub(crate) fn append(&mut self, packed: usize, write: impl FnOnce(&mut Vec<u8>)) {
         let is_small = self.is_small(packed);
         let Some(last) = self.entries.back_mut() else { return };
-        pack::put(&mut last.bytes, head, parts);
+        write(&mut last.bytes);
         last.records += 1;
         last.load.add(packed, is_small);
         self.load.add(packed, is_small);

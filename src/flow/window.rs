@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::buffers::{BULK_WINDOW, raise_trim_threshold};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, WINDOW_MIN};
 
@@ -132,6 +133,9 @@ impl Window {
             self.size = budget.window_max.min(self.size + self.size.min(budget.free / BUDGET_PARTS));
         }
         self.epoch = (moment.now, self.consumed);
+        if self.size >= BULK_WINDOW {
+            raise_trim_threshold();
+        }
     }
 
     /// Returns the window's part of the budget, at the end of the connection.

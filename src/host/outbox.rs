@@ -513,15 +513,25 @@ impl Drop for Outbox<'_> {
     /// call can also queue an event, or make the next turn due earlier than the host knows.
     #[inline]
     fn drop(&mut self) {
-        if !self.between_turns {
-            return;
+        if self.between_turns {
+            self.finish();
         }
+    }
+}
+
+impl Outbox<'_> {
+    fn finish(&mut self) {
         flushing::flush_open(self.core);
         if self.core.sending.is_starved {
             intake::catch_up(self.core);
         }
         calls::emit_writable_channels(self.core);
-        if self.core.io.has_work() || self.core.has_pending_work() || is_due_sooner(self.core) {
+        // A wake-up that nobody watches is free, and the check for input is a system call.
+        if !self.core.io.is_watched()
+            || self.core.io.has_work()
+            || self.core.has_pending_work()
+            || is_due_sooner(self.core)
+        {
             self.core.io.wake();
         }
     }

@@ -131,6 +131,7 @@ impl<'a> Received<'a> {
 
     /// Returns whether the record is larger than `bytes_max` (0: no limit), or has more frames than any
     /// record may have.
+    #[inline]
     pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
         self.is_truncated || (bytes_max != 0 && self.bytes > bytes_max)
     }
@@ -373,6 +374,7 @@ enum Frames<'a> {
 
 impl<'a> Parts<'a> {
     /// Returns the number of parts, 0 to 255.
+    #[inline]
     pub fn len(&self) -> usize {
         match self.frames {
             Frames::Own(messages) => messages.len(),
@@ -381,6 +383,7 @@ impl<'a> Parts<'a> {
     }
 
     /// Returns whether there are no parts.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         match self.frames {
             Frames::Own(messages) => messages.is_empty(),

@@ -27,6 +27,7 @@ mod records;
 mod tests;
 mod zap;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::mem;
@@ -49,7 +50,7 @@ use crate::logs::{self, About, Level};
 pub(crate) use self::curve::{generate_keys, has_curve};
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
-pub(crate) use self::inbound::{Inbound, Reading, Received, Rest};
+pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 pub use self::inbound::{Parts, PartsIter, Slices};
 pub(crate) use self::lane::{Curve, Dial, KEEP_ALIVE_PATIENCE, Limits, Linger, Listen, ORDERLY};
 pub(crate) use self::monitor::{Handshake, LaneEvent};
@@ -88,6 +89,10 @@ pub(crate) struct Io {
     waker: mio::Waker,
     /// The waker was used, and the poller has not reported it yet.
     awake: bool,
+    /// Whether the host has asked for the file descriptor. Until then nobody can see a wake-up, so it is only noted.
+    is_watched: Cell<bool>,
+    /// The lane whose events were queried last, if no poll and no read has happened since.
+    fresh: Option<u32>,
     /// The last use of the waker failed, and the log says so.
     is_mute: bool,
     limits: Limits,
@@ -114,6 +119,8 @@ impl Io {
             wakeups: mio::Events::with_capacity(EVENTS_PER_LOOK),
             waker,
             awake: false,
+            is_watched: Cell::new(false),
+            fresh: None,
             is_mute: false,
             limits,
             lanes: Slots::new(),
@@ -172,6 +179,7 @@ impl Io {
         if self.is_abandoned {
             return Ok(());
         }
+        (self.awake, self.fresh) = (self.awake && self.is_watched(), None);
         // Reading a monitor may free a lane, so `woken` needs all of `self`. The buffer is moved out
         // meanwhile.
         let mut wakeups = mem::replace(&mut self.wakeups, mio::Events::with_capacity(0));
@@ -210,6 +218,7 @@ impl Io {
         let index = self.listed.pop_front()?;
         let lane = self.lanes.at_mut(index)?;
         lane.input = Input::Unread;
+        self.fresh = Some(index);
         Some(LaneId(self.lanes.key_at(index)?))
     }
 
@@ -237,7 +246,9 @@ impl Io {
 
     /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
     pub(crate) fn wake(&mut self) {
-        if !self.awake && !self.is_abandoned {
+        if !self.is_watched() {
+            self.awake = true;
+        } else if !self.awake && !self.is_abandoned {
             match self.waker.wake() {
                 Ok(()) => (self.awake, self.is_mute) = (true, false),
                 Err(error) if !self.is_mute => {
@@ -253,10 +264,31 @@ impl Io {
         }
     }
 
+    /// Returns whether a poller of the host may watch the file descriptor.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.get()
+    }
+
+    /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.
+    pub(crate) fn watched(&self) -> &Self {
+        if !self.is_watched.replace(true) && self.awake && !self.is_abandoned {
+            let _ = self.waker.wake();
+        }
+        self
+    }
+
+    /// Does the same as [`Io::refresh`] before a read, unless the lane has just been found readable in this way.
+    pub(crate) fn refresh_once(&mut self, lane: LaneId) {
+        if self.fresh.take() != Some(lane.0.index()) {
+            self.refresh(lane);
+        }
+    }
+
     /// Receives one record. Leaves `into` empty if there is none. Once nothing is left to read, the lane no
     /// longer belongs to the caller.
     #[inline]
     pub(crate) fn receive(&mut self, lane: LaneId, into: &mut Inbound) -> Reading {
+        self.fresh = None;
         let Some(Lane { socket: Some(socket), routed, input, .. }) = self.lane_mut(lane) else {
             into.clear();
             return Reading::Nothing;

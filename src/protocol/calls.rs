@@ -120,7 +120,7 @@ pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correla
 }
 
 /// Selects the connection for a call.
-#[inline]
+#[inline(always)]
 fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Result<ConnectionIx, SendError> {
     check_parts(parts, 1)?;
     // A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
@@ -134,6 +134,11 @@ fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Resul
         return Err(SendError::ShuttingDown);
     }
     let Core { topologies, table, loopback, config, .. } = core;
+    if let Some(only) = selection::only_server(topologies, table, to) {
+        if only.queue.has_room(pack::packed_bytes(bytes, parts.len())) {
+            return Ok(only.id.index());
+        }
+    }
     let mut full = None;
     let picked = selection::select(topologies, table, to, |member| {
         let has_room = has_room(member, pack::packed_bytes(bytes, parts.len()), loopback.calls(), config);
@@ -208,7 +213,7 @@ fn has_room(connection: &Connection, packed: usize, own_calls: usize, config: &C
 }
 
 /// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
-#[inline]
+#[inline(always)]
 fn send_payload(
     core: &mut Core,
     index: ConnectionIx,
@@ -216,7 +221,7 @@ fn send_payload(
     parts: &[&[u8]],
     bytes: usize,
 ) -> Result<(), SendError> {
-    let connection = core.table.get_mut(index).ok_or(LOST)?;
+    let mut connection = core.table.get_mut(index).ok_or(LOST)?;
     check_size(connection, bytes)?;
     let packed = pack::packed_bytes(bytes, parts.len());
     // A node's reply to itself always has room, because the number of open requests is bounded.
@@ -226,11 +231,19 @@ fn send_payload(
         connection.wants_room = true;
         return Err(SendError::WouldBlock);
     }
-    if egress::accept(core, index, record, parts, packed).is_err() {
+    if connection.queue.joins(packed) {
+        connection.queue.append(
+            packed,
+            #[inline(always)]
+            |open| pack::put_record(open, record, parts),
+        );
+        egress::flush_soon(&mut core.sending, connection);
+    } else if egress::accept(core, index, record, parts, packed).is_ok() {
+        connection = core.table.get_mut(index).ok_or(LOST)?;
+    } else {
         lifecycle::transport_lost(core, index);
         return Err(LOST);
     }
-    let connection = core.table.get_mut(index).ok_or(LOST)?;
     connection.sent.count(bytes);
     connection.ledger.accept(record);
     Ok(())
@@ -252,6 +265,7 @@ fn reply_lane(core: &Core, index: ConnectionIx) -> ConnectionIx {
     core.table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }
 
+#[inline]
 fn check_parts(parts: &[&[u8]], least: usize) -> Result<(), SendError> {
     match parts.len() {
         count if count < least => Err(SendError::NoParts),

@@ -14,8 +14,7 @@ use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
-/// Accepts an application record of this packed size. The caller has checked that there is room.
-#[inline]
+/// Accepts an application record that joins no open pack. The caller has checked that there is room.
 pub(super) fn accept(
     core: &mut Core,
     index: ConnectionIx,
@@ -23,13 +22,11 @@ pub(super) fn accept(
     parts: &[&[u8]],
     packed: usize,
 ) -> Result<(), TransportLost> {
-    let queue = &core.table.get(index).ok_or(TransportLost)?.queue;
-    let joins = queue.joins(packed);
-    if !joins && queue.has_payload() {
+    if core.table.get(index).ok_or(TransportLost)?.queue.has_payload() {
         flush(core, index)?;
     }
     write_head(core, record);
-    if !joins && pass(core, index, record, parts, packed)? {
+    if pass(core, index, record, parts, packed)? {
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;

@@ -55,13 +55,18 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
         _ => (entry.id, None),
     };
     if dialled.is_none() && core.rotation.may_read() {
-        core.io.refresh(lane);
+        core.io.refresh_once(lane);
     }
+    let mut is_first = true;
     while core.rotation.may_read() {
         match core.io.receive(lane, &mut records.inbound) {
             Reading::Record => {
                 let from = dialled.or_else(|| sender(core, index, &mut records.inbound));
                 offer(core, index, from, records, handler);
+                // A lone request is answered before the read that finds the lane empty.
+                if std::mem::take(&mut is_first) {
+                    flushing::flush_open(core);
+                }
             }
             Reading::PassedOver => core.rotation.passed_over(),
             Reading::Nothing => core.rotation.emptied(),

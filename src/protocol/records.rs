@@ -44,23 +44,38 @@ type Taken<'a> = Result<Step<'a>, Violation>;
 /// Handles one record that arrived on a connection.
 #[inline]
 pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
-    let now = core.watch.moment().now;
+    if take_usual(core, index, received) {
+        return Step::Message(Record::channel_of(received.head));
+    }
     let Some(connection) = core.table.get_mut(index) else { return Step::Done };
-    connection.note_record(now);
+    connection.note_record(core.watch.moment().now);
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
-    let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
-    // While the connection is ready and the host takes work, a repeated head always has the same meaning. So
-    // do not parse it again.
-    let is_usual =
-        core.host_state.takes_work() && connection.is_in_use() && connection.is_usual_head(received.head);
-    if is_usual && !received.parts.is_empty() && !received.exceeds(bytes_max) {
-        connection.ledger.taken += 1;
-        credit::count_message(&mut core.sending, connection, true, now);
-        return Step::Message(Record::channel_of(received.head));
-    }
     dispatch(core, index, received)
+}
+
+/// Counts a message that has the head of the last one, and returns true. While the connection is in use and the
+/// host takes work, a repeated head always has the same meaning. Changes nothing for any other record.
+#[inline(always)]
+
+pub(crate) fn take_usual(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> bool {
+    let Some(connection) = core.table.get_mut(index) else { return false };
+    let is_usual = core.host_state.takes_work()
+        && connection.is_in_use()
+        && connection.is_usual_head(received.head)
+        && !received.parts.is_empty()
+        && !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
+    if is_usual {
+        let now = core.watch.moment().now;
+        connection.last_received = Some(now);
+        connection.ledger.taken += 1;
+        if connection.has_credit() {
+            credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
+        }
+        credit::count_message(&mut core.sending, connection, true, now);
+    }
+    is_usual
 }
 
 /// Parses a record and handles it as the connection's phase demands.

@@ -99,6 +99,21 @@ impl Meter {
         self.add(payer) || self.handled >= self.stride
     }
 
+    /// Returns how many records of a peer with this stride may come before the next reading, and their bytes.
+    #[inline]
+    pub(super) fn room(&self, stride: u8) -> (u8, u64) {
+        (self.stride.min(stride).saturating_sub(self.handled).min(STRIDE_MAX - self.steps), self.large)
+    }
+
+    /// Counts records that had [room](Self::room). Returns whether the clock must be read now.
+    #[inline]
+    pub(super) fn step_run(&mut self, payer: AccountKey, records: u8, stride: u8) -> bool {
+        self.payers[usize::from(self.steps)..][..usize::from(records)].fill(payer);
+        (self.steps, self.handled, self.stride) =
+            (self.steps + records, self.handled + records, self.stride.min(stride));
+        self.steps >= STRIDE_MAX || self.handled >= self.stride
+    }
+
     fn add(&mut self, payer: AccountKey) -> bool {
         self.payers[usize::from(self.steps)] = payer;
         self.steps += 1;

@@ -41,6 +41,14 @@ impl Share {
         self.spent.filter(|_| self.rotation == rotation)
     }
 
+    /// Returns what is left of a share that has begun.
+    pub(super) fn left(&self, caps: &Caps) -> Load {
+        Load {
+            records: COUNT_CAP.saturating_sub(self.records).into(),
+            bytes: caps.bytes.saturating_sub(self.bytes),
+        }
+    }
+
     /// Charges the share of `rotation`. If this charge is the first in that rotation to reach a cap, returns
     /// that cap.
     fn charge(&mut self, rotation: u64, caps: &Caps, cost: Cost) -> Option<Cap> {
@@ -48,8 +56,8 @@ impl Share {
             *self = Self { rotation, ..Self::UNTOUCHED };
         }
         let reached = match cost {
-            Cost::Record { bytes } => {
-                self.records = self.records.saturating_add(1);
+            Cost::Records(Load { records, bytes }) => {
+                self.records = self.records.saturating_add(records as u16);
                 self.bytes = self.bytes.saturating_add(bytes);
                 if self.records >= COUNT_CAP {
                     Some(Cap::Records)
@@ -73,9 +81,7 @@ impl Share {
 /// A charge to a share.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cost {
-    Record {
-        bytes: u64,
-    },
+    Records(Load),
     /// Nanoseconds.
     Time(u64),
 }

@@ -229,14 +229,34 @@ impl<R> Rotation<R> {
     /// Returns whether the next record of the held piece may be handled now. If it may, charges the record.
     /// `bytes` is the record's size. Call [`step`](Self::step) before this.
     pub(crate) fn may_go_on(&mut self, bytes: u64) -> bool {
-        let (Some(key), Some(serving)) = (self.lent, &self.serving) else { return false };
-        let Some(peer) = self.peers.get(key.0) else { return false };
-        let is_over = self.meter.now() >= serving.holds_end;
-        if is_over || self.lanes[serving.lane].is_paused() || peer.share.spent(self.number).is_some() {
-            return false;
-        }
+        let Some((key, _)) = self.going_on() else { return false };
         self.charge_record(key, bytes);
         true
+    }
+
+    /// Returns how much of the held piece may be handled in one run, before the caps need another look. The caller
+    /// then [charges](Self::charge_run) what it has handled.
+    #[inline]
+    pub(crate) fn run_max(&self) -> Load {
+        let Some((_, peer)) = self.going_on() else { return Load::default() };
+        let ((records, bytes), left) = (self.meter.room(peer.stride), peer.share.left(&self.caps));
+        Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
+    }
+
+    pub(crate) fn charge_run(&mut self, run: Load) {
+        let Some((key, peer)) = self.lent.and_then(|key| Some((key, self.peer(key)?))) else { return };
+        self.metered = Some(self.meter.step_run(key, run.records as u8, peer.stride));
+        self.charge_load(key, run);
+    }
+
+    /// Returns the peer of the held piece, if more of its records may be handled now.
+    #[inline]
+    fn going_on(&self) -> Option<(AccountKey, &PeerAccount<R>)> {
+        let (key, serving) = (self.lent?, self.serving.as_ref()?);
+        let is_over = self.meter.now() >= serving.holds_end || self.lanes[serving.lane].is_paused();
+        self.peer(key)
+            .filter(|peer| !is_over && peer.share.spent(self.number).is_none())
+            .map(|peer| (key, peer))
     }
 
     /// Puts the rest of a held piece back into its hold. `left` is the size of the rest, and `bytes` the size
@@ -297,7 +317,7 @@ impl<R> Rotation<R> {
     /// Charges a record that was put together from pieces, so that the byte cap bounds what the host gets.
     pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
         let spent = peer_mut(&mut self.peers, key)
-            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Record { bytes }));
+            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));
         if let Some(cap) = spent {
             self.stop_spent(key.index(), cap);
         }
@@ -382,7 +402,7 @@ impl<R> Rotation<R> {
         } else if lane.is_dedicated() {
             // Charge the held record, too. On a paused lane, this charge limits how much one rotation reads
             // into the hold. Without it, the rotation could fill the hold up to the pause's limits.
-            peer.charge(self.number, &self.caps, Cost::Record { bytes })
+            peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes)))
         } else {
             // If the peer has had its share and no other peer has input, the lane's service ends below. More
             // reading would only fill this peer's hold.
@@ -482,14 +502,20 @@ impl<R> Rotation<R> {
     }
 
     /// Charges a record that is about to be handled.
+    #[inline]
     fn charge_record(&mut self, key: AccountKey, bytes: u64) {
-        self.report.records += 1;
-        self.report.bytes += bytes;
+        self.metered = Some(self.meter.step_handled(key, bytes, self.peers[key.index()].stride));
+        self.charge_load(key, Load::of_one(bytes));
+    }
+
+    #[inline]
+    fn charge_load(&mut self, key: AccountKey, load: Load) {
+        self.report.records += load.records;
+        self.report.bytes += load.bytes;
         let peer = &mut self.peers[key.index()];
-        peer.counters.served += 1;
-        peer.counters.bytes += bytes;
-        self.metered = Some(self.meter.step_handled(key, bytes, peer.stride));
-        if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Record { bytes }) {
+        peer.counters.served += u64::from(load.records);
+        peer.counters.bytes += load.bytes;
+        if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Records(load)) {
             self.stop_spent(key.index(), cap);
         }
     }

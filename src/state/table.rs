@@ -103,10 +103,12 @@ impl Table {
         [Some(index), self.get(index).and_then(|connection| connection.partner)].into_iter().flatten()
     }
 
+    #[inline]
     pub(crate) fn get(&self, index: ConnectionIx) -> Option<&Connection> {
         self.connections.at(index.number())
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, index: ConnectionIx) -> Option<&mut Connection> {
         self.connections.at_mut(index.number())
     }
@@ -359,6 +361,7 @@ impl Table {
     }
 
     /// Returns an intent. Intents are never removed, but a new intent can take the place of a retired one.
+    #[inline]
     pub(crate) fn intent(&self, intent: IntentIx) -> &Intent {
         &self.intents[intent.place()]
     }

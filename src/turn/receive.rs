@@ -3,17 +3,18 @@
 use crate::clock::RealTime;
 use crate::flow::Assembly;
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
-use crate::io::{Inbound, LaneId, Reading, Received, Records};
+use crate::io::{Inbound, LaneId, Reading, Received, Records, Walk};
 use crate::name::TopologyName;
 use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
 use crate::protocol::records::{self, Step};
 use crate::protocol::{calls, fanout, flushing, half_close};
-use crate::rotation::{COUNT_CAP, Held, RotationEnd, RotationReport, ServedLane};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::peer::Peer;
 use crate::state::table::{Attached, Traffic};
-use crate::wire::{Name, Outcome, pack};
+use crate::wire::{Name, Outcome, Record, pack};
 
 /// Reading ahead may add this part of the time that the rotation took.
 const AHEAD_PARTS: u32 = 8;
@@ -153,6 +154,9 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
             return records.give_back(piece);
         }
         pack_step_done(core);
+        if !serve_like_messages(core, index, &mut walk, host) {
+            return records.give_back(piece);
+        }
         if !core.rotation.may_go_on(walk.record().bytes as u64) {
             break;
         }
@@ -160,6 +164,56 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
     let (bytes, rest) = (walk.record().bytes as u64, walk.rest());
     piece.keep(rest);
     drop(core.rotation.give_back(piece, bytes, load_of(rest)));
+}
+
+/// Delivers the next records of a held pack while they are messages like the last one. They are charged in runs,
+/// which costs less. Returns whether the pack has records left.
+fn serve_like_messages<H: Host + ?Sized>(
+    core: &mut Core,
+    index: ConnectionIx,
+    walk: &mut Walk<'_>,
+    host: &mut H,
+) -> bool {
+    let head = walk.record().head;
+    let is_usual = core.table.get(index).is_some_and(|connection| connection.is_usual_head(head));
+    let Some(peer) = is_usual.then(|| core.peer_of(index)).flatten() else { return true };
+    let channel = channel_name(&peer, Record::channel_of(head));
+    let mut has_more = true;
+    loop {
+        let (most, mut run) = (core.rotation.run_max(), Load::default());
+        while has_more && run.records < most.records && run.bytes < most.bytes {
+            let received = walk.record();
+            if !core.events.is_empty()
+                || core.pressure == Pressure::Paused
+                || !records::take_usual(core, index, &received)
+            {
+                break;
+            }
+            host.on_event(
+                Event::Message { peer: &peer, channel, parts: received.parts },
+                &mut Outbox::in_turn(core),
+            );
+            run = Load { records: run.records + 1, bytes: run.bytes + received.bytes as u64 };
+            has_more = walk.go_on();
+        }
+        if run.records > 0 {
+            core.rotation.charge_run(run);
+        }
+        if run.records == 0 || !has_more {
+            core.last_peer = Some(peer);
+            return has_more;
+        }
+        pack_step_done(core);
+    }
+}
+
+fn channel_name<'a>(peer: &'a Peer, channel: Option<Name<'a>>) -> Option<&'a str> {
+    match peer.topology() {
+        // The channel is the server's own, so use its name. The record's bytes would need another UTF-8
+        // check.
+        TopologyName::ClientServer(name) => channel.map(|_| name.as_str()),
+        _ => channel.map(Name::as_str),
+    }
 }
 
 /// Handles one record of a publisher. Such a record is never held. Each publisher has its own socket here, so
@@ -235,12 +289,7 @@ fn deliver<H: Host + ?Sized>(
         Step::Request(channel, token) => (channel, Some(token)),
     };
     let Some(peer) = core.peer_of(index) else { return };
-    let channel = match peer.topology() {
-        // The channel is the server's own, so use its name. The record's bytes would need another UTF-8
-        // check.
-        TopologyName::ClientServer(name) => channel.map(|_| name.as_str()),
-        _ => channel.map(Name::as_str),
-    };
+    let channel = channel_name(&peer, channel);
     match token {
         None => host.on_event(Event::Message { peer: &peer, channel, parts }, &mut Outbox::in_turn(core)),
         Some(token) => {

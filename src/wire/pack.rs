@@ -2,7 +2,7 @@
 //! and reads its records in place.
 
 use super::bytes::{DecodeError, Fault};
-use super::record::{BODY_AT, PARTS_MAX};
+use super::record::{BODY_AT, PARTS_MAX, Record};
 
 /// Returns the largest pack that this node takes, in bytes. `record_bytes_max` is the topology's limit on
 /// records (0: no limit).
@@ -113,7 +113,7 @@ pub(crate) fn check(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<
 }
 
 /// Returns the record that begins at `at`, or `None` if the frame ends before the record does.
-#[inline]
+#[inline(always)]
 pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
     let (&[head_high, head_low, parts], rest) = frame.get(at..)?.split_first_chunk::<PREFIX>()?;
     let head_length = usize::from(u16::from_be_bytes([head_high, head_low]));
@@ -154,24 +154,38 @@ pub(crate) fn put(pack: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     if pack.is_empty() {
         pack.extend_from_slice(&BEGINNING);
     }
-    put_preamble(pack, head, parts.iter().map(|part| part.len()));
+    put_lengths(pack, head.len(), parts);
+    pack.extend_from_slice(head);
     for part in parts {
         pack.extend_from_slice(part);
     }
 }
 
-/// Appends the preamble of a packed record: all that comes before its parts.
-#[inline]
-fn put_preamble(out: &mut Vec<u8>, head: &[u8], lengths: impl ExactSizeIterator<Item = usize>) {
-    let [high, low] = (head.len() as u16).to_be_bytes();
-    out.extend_from_slice(&[high, low, lengths.len() as u8]);
-    for length in lengths {
-        out.extend_from_slice(&(length as u32).to_be_bytes());
+/// Does the same as [`put`] for a pack that has begun, and writes the head in place.
+#[inline(always)]
+pub(crate) fn put_record(pack: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {
+    put_lengths(pack, record.head_bytes(), parts);
+    record.emit(pack);
+    for part in parts {
+        pack.extend_from_slice(part);
     }
-    out.extend_from_slice(head);
 }
 
-/// Reads bytes that are exactly one preamble. Returns the head, the number of parts, and their size together.
+#[inline(always)]
+fn put_lengths(pack: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
+    let [high, low] = (head as u16).to_be_bytes();
+    if let [part] = parts {
+        let [a, b, c, d] = (part.len() as u32).to_be_bytes();
+        return pack.extend_from_slice(&[high, low, 1, a, b, c, d]);
+    }
+    pack.extend_from_slice(&[high, low, parts.len() as u8]);
+    for part in parts {
+        pack.extend_from_slice(&(part.len() as u32).to_be_bytes());
+    }
+}
+
+/// Reads the preamble of a packed record: exactly the bytes before its parts. Returns the head,
+/// the number of parts, and their size together.
 pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
     let (&[high, low, parts], rest) = bytes.split_first_chunk::<PREFIX>()?;
     let (lengths, head) = rest.split_at_checked(PART_LENGTH * usize::from(parts))?;

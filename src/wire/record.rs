@@ -132,7 +132,7 @@ impl<'a> Record<'a> {
 
     /// Appends the head to `out`. Keeps the earlier content of `out`, so the caller clears a buffer that it
     /// reuses.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn emit(&self, out: &mut Vec<u8>) {
         put_head(self.command(), out);
         match *self {
@@ -203,11 +203,13 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
+    #[inline]
     pub(crate) const fn carries_payload(&self) -> bool {
         self.command().number() >= Command::NodeSend.number()
     }
 
     /// Returns whether this is new work for the host: a message or a request, but not a reply.
+    #[inline]
     pub(crate) const fn carries_new_work(&self) -> bool {
         self.carries_payload() && !matches!(self, Self::Reply { .. })
     }

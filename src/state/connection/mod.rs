@@ -322,6 +322,7 @@ impl Connection {
     }
 
     /// Returns whether the peer accepts new work on this connection.
+    #[inline]
     pub(crate) fn takes_work(&self) -> bool {
         self.is_in_use() && self.peer_state.takes_work()
     }

@@ -325,10 +325,12 @@ impl Topologies {
     }
 
     /// Returns a topology. A topology keeps its index while anything is left of it.
+    #[inline]
     pub(crate) fn get(&self, index: TopologyIx) -> &Topology {
         &self.list[index.place()]
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, index: TopologyIx) -> &mut Topology {
         &mut self.list[index.place()]
     }
@@ -346,6 +348,7 @@ impl Topologies {
     }
 
     /// Returns the selector of a client.
+    #[inline]
     pub(crate) fn selector_mut(&mut self, index: TopologyIx) -> Option<&mut Selector<IntentIx>> {
         match &mut self.get_mut(index).end {
             TopologyEnd::Client { selector } => Some(selector),

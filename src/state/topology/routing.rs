@@ -161,6 +161,14 @@ impl<K: Copy + Ord> Selector<K> {
         self.members.iter().filter(|member| member.weight.get() > 0).map(|member| member.number)
     }
 
+    #[inline]
+    pub(crate) fn only(&self) -> Option<K> {
+        match self.members[..] {
+            [only] if only.weight.get() > 0 => Some(only.number),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

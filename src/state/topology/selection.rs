@@ -37,6 +37,20 @@ pub(crate) fn select(
     }
 }
 
+/// Returns the connection for a call of a client with one server, if that server takes calls. This costs much
+/// less than [`select`].
+#[inline(always)]
+pub(crate) fn only_server<'t>(
+    topologies: &mut Topologies,
+    table: &'t Table,
+    to: Target<'_>,
+) -> Option<&'t Connection> {
+    let Target::Channel(channel) = to else { return None };
+    table
+        .get(connected(table, topologies.called(channel)?.only()?)?)
+        .filter(|connection| connection.takes_work())
+}
+
 /// Returns the server for the next call on a channel; `None` if no client of the channel is registered here.
 fn server(
     topologies: &mut Topologies,
@@ -92,6 +106,7 @@ pub(crate) fn are_all(
     }
 }
 
+#[inline]
 fn connected(table: &Table, intent: IntentIx) -> Option<ConnectionIx> {
     match table.intent(intent).phase {
         IntentPhase::Connected { connection } => Some(connection),
