@@ -240,7 +240,11 @@ impl Tuning {
     }
 }
 
-fn bound(setting: &'static str, value: u64, range: RangeInclusive<u64>) -> Result<(), ConfigError> {
+pub(crate) fn bound(
+    setting: &'static str,
+    value: u64,
+    range: RangeInclusive<u64>,
+) -> Result<(), ConfigError> {
     if range.contains(&value) {
         return Ok(());
     }

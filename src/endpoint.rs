@@ -174,6 +174,10 @@ impl Endpoint {
     pub(crate) fn is_ipc(&self) -> bool {
         self.text.starts_with("ipc://")
     }
+
+    pub(crate) fn socket_addr(&self) -> Option<SocketAddr> {
+        self.text.strip_prefix("tcp://").and_then(|address| read_tcp(address).ok())
+    }
 }
 
 impl BindEndpoint {

@@ -15,11 +15,13 @@ use crate::host::{Host, Outbox, host_fn};
 use crate::io::{Io, IoError, Limits, ORDERLY};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
-use crate::name::{Generation, MeshName, Rid};
+use crate::name::{ChannelName, Generation, MeshName, Rid};
+use crate::protocol::session::closing;
 use crate::protocol::{host_state, parting};
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
+use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::Snapshot;
 use crate::state::Core;
@@ -91,9 +93,7 @@ impl Engine {
     /// `SecondServer`, `ChannelElsewhere`, `MessageLimit`, `Io` (the address is in use, for instance) and
     /// `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn serve(&mut self, server: Server) -> Result<BindEndpoint, RegisterError> {
-        let registered = client_server::serve(self.core(), server);
-        self.core.io.wake();
-        registered
+        self.register(|core| client_server::serve(core, server))
     }
 
     /// Registers a client. It begins to connect in the next turn.
@@ -103,9 +103,7 @@ impl Engine {
     /// `SecondClient`, `ChannelElsewhere`, `MessageLimit`, `MixedSources`, `NoEndpoint`, `EndpointTwice`,
     /// `NodeTwice`, `OwnRid` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn connect(&mut self, client: Client) -> Result<(), RegisterError> {
-        let registered = client_server::connect(self.core(), client);
-        self.core.io.wake();
-        registered
+        self.register(|core| client_server::connect(core, client))
     }
 
     /// Registers a node of a RouteMesh. It begins to connect in the next turn. Returns the endpoints if the
@@ -117,9 +115,7 @@ impl Engine {
     /// `SecondMesh`, `ChannelTwice`, `ChannelElsewhere`, `TooManyChannels`, `EndpointTwice`, `OwnRid`,
     /// `NotDialable`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn join(&mut self, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {
-        let registered = mesh::join(self.core(), node);
-        self.core.io.wake();
-        registered
+        self.register(|core| mesh::join(core, node))
     }
 
     /// Registers a publisher and starts to listen. Returns the endpoint. If the given port or path is a
@@ -130,9 +126,7 @@ impl Engine {
     /// `SecondPublisher`, `ChannelElsewhere`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors
     /// about keys.
     pub fn broadcast(&mut self, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-        let registered = fanout::broadcast(self.core(), publisher);
-        self.core.io.wake();
-        registered
+        self.register(|core| fanout::broadcast(core, publisher))
     }
 
     /// Registers a subscriber. It begins to connect in the next turn.
@@ -142,9 +136,41 @@ impl Engine {
     /// `SecondSubscriber`, `ChannelElsewhere`, `MessageLimit`, `MixedSources`, `EndpointTwice`, `NodeTwice`,
     /// `ReservedTopic`, `FilterTooLong` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn subscribe(&mut self, subscriber: Subscriber) -> Result<(), RegisterError> {
-        let registered = fanout::subscribe(self.core(), subscriber);
+        self.register(|core| fanout::subscribe(core, subscriber))
+    }
+
+    /// Registers a listener of STREAM sessions. Returns its endpoint, with the actual port.
+    ///
+    /// # Errors
+    ///
+    /// `SecondServer`, `Setting`, `NotPlainTcp`, `Io` and `ShuttingDown` of [`RegisterError`].
+    pub fn listen_sessions(&mut self, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
+        self.register(|core| session::listen(core, listener))
+    }
+
+    /// Registers a dialler of one STREAM session. It begins to connect in the next turn.
+    ///
+    /// # Errors
+    ///
+    /// `SecondClient`, `Setting`, `NotPlainTcp` and `ShuttingDown` of [`RegisterError`].
+    pub fn dial_session(&mut self, dialler: SessionDialler) -> Result<(), RegisterError> {
+        self.register(|core| session::dial(core, dialler))
+    }
+
+    /// Removes the session listener and the session dialler of this name, and closes their sessions in order.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel` and `ShuttingDown` of [`RegisterError`].
+    pub fn unregister_sessions(&mut self, channel: &ChannelName) -> Result<(), RegisterError> {
+        self.register(|core| session::unregister(core, channel))
+    }
+
+    /// Changes the registrations, and makes a turn due.
+    fn register<T>(&mut self, change: impl FnOnce(&mut Core) -> T) -> T {
+        let result = change(self.core());
         self.core.io.wake();
-        registered
+        result
     }
 
     /// Unregisters one server, client, mesh node, publisher or subscriber. The rest of the engine goes on.
@@ -162,9 +188,7 @@ impl Engine {
     ///
     /// `UnknownChannel`, `UnknownMesh` and `ShuttingDown` of [`RegisterError`].
     pub fn unregister(&mut self, end: &Registration) -> Result<(), RegisterError> {
-        let unregistered = registration::unregister(self.core(), end);
-        self.core.io.wake();
-        unregistered
+        self.register(|core| registration::unregister(core, end))
     }
 
     /// Does the same as [`Outbox::evidence`](crate::Outbox::evidence): returns whether a mesh node can be
@@ -292,9 +316,9 @@ impl Engine {
         }
         let begun = self.core.clock.now();
         let limit = due.map(|(at, _)| at.since(begun.as_clock())).into_iter().chain(timeout).min();
-        let spin = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
+        let spin_max = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
         let mut spun = Duration::ZERO;
-        while spun < spin && !self.core.io.has_work() {
+        while spun < spin_max && !self.core.io.has_work() {
             self.poll_own(Some(Duration::ZERO))?;
             // ZeroMQ's I/O thread may need this processor to bring the input.
             std::thread::yield_now();
@@ -342,7 +366,7 @@ impl Engine {
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        while !self.core.parting.is_empty() && !std::thread::panicking() {
+        while !(self.core.parting.is_empty() && self.core.sessions.is_unused()) && !std::thread::panicking() {
             let begun = self.core.clock.now();
             let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
@@ -351,6 +375,7 @@ impl Engine {
             let _ = turn::run(&mut self.core, &mut self.buffers, now, begun, Some(end), host);
         }
         parting::advance(&mut self.core, until);
+        closing::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core);
         turn::tell_all(&mut self.core, host);
     }

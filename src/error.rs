@@ -8,6 +8,7 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::IoError;
 use crate::keys::PublicKey;
 use crate::name::{ChannelName, MeshName, Rid, TopologyName};
+use crate::wire::session::PacketError;
 use crate::wire::{HostState, PARTS_MAX};
 
 /// The reason why an engine could not be created. No resource is left behind.
@@ -222,6 +223,12 @@ pub enum RegisterError {
         /// The system's reason.
         error: IoError,
     },
+    /// A setting of the registration lies outside its bounds.
+    #[error(transparent)]
+    Setting(#[from] ConfigError),
+    /// Sessions use plain TCP. Their endpoint can have neither an `ipc://` path nor a key.
+    #[error("sessions need a tcp:// endpoint without a key")]
+    NotPlainTcp,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.
@@ -296,6 +303,13 @@ pub enum SendError {
     /// still call mesh nodes by RID.
     #[error("the host starts no new calls: it relocates, drains, has stopped or is in error")]
     ShuttingDown,
+    /// The packet for a session is not valid.
+    #[error(transparent)]
+    Packet(#[from] PacketError),
+    /// The other end cannot take this kind of call. No client takes a request, and a client of ClientServer takes
+    /// a message only if it has announced that.
+    #[error("the other end does not take this kind of call")]
+    Unsupported,
 }
 
 /// The reason why no connection leads to the target.

@@ -190,6 +190,7 @@ pub use engine::{Engine, EngineBuilder};
 pub use error::{NoRoute, RegisterError, SendError, StartError, StateError};
 pub use flow::Delivery;
 pub use host::{Answerable, Completion, Event, Host, Inbox, Outbox, OwnedEvent, Unclaimed, host_fn};
+pub use host::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 pub use io::{IoError, Parts, PartsIter, Slices};
 pub use keys::{KEY_BYTES, KEY_CHARS, KeyError, KeyPair, PublicKey, SecretKey};
 pub use liveness::{CHECK_INTERVAL, PEER_DEADLINE, SECOND_LOOK, Silence};
@@ -202,6 +203,7 @@ pub use registration::Registration;
 pub use registration::client_server::{Client, Server};
 pub use registration::fanout::{Publisher, Subscriber};
 pub use registration::mesh::{Dialler, MeshNode, NodeEndpoint};
+pub use registration::session::{SessionDialler, SessionListener};
 pub use requests::{ReplyError, ReplyToken, RequestId};
 pub use resolve::{ADDRESSES_MAX, HOST_BYTES_MAX, ResolveError, check_name, resolve};
 pub use snapshot::{
@@ -209,13 +211,16 @@ pub use snapshot::{
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
     StallStatus, TopologyState, TopologyStatus, Volume,
 };
+pub use snapshot::{SessionGroupStatus, SessionStatus};
 pub use state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 pub use state::events::{Counters, Pressure, Unanswered, Unfinished, Whom};
 pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo};
+pub use state::session_view::{Session, SessionEnd, SessionId};
 pub use state::topology::allowed::AllowedKey;
 pub use state::topology::registry::Descriptors;
 pub use state::topology::routing::Target;
 pub use turn::{DueReason, NextDue, Report, StopReason};
+pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 
 #[cfg(doctest)]

@@ -28,9 +28,12 @@ pub(crate) enum About {
     Host,
     /// Records that break the protocol.
     Record,
+    /// STREAM sessions.
+    Session,
 }
 
-const ALL: [About; 5] = [About::Connection, About::Intent, About::Topology, About::Host, About::Record];
+const ALL: [About; 6] =
+    [About::Connection, About::Intent, About::Topology, About::Host, About::Record, About::Session];
 
 impl About {
     const fn target(self) -> &'static str {
@@ -40,6 +43,7 @@ impl About {
             Self::Topology => "wakeful::topology",
             Self::Host => "wakeful::host",
             Self::Record => "wakeful::record",
+            Self::Session => "wakeful::session",
         }
     }
 }

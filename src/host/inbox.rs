@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::outbox::Outbox;
-use super::{Completion, Event, Host};
+use super::{Completion, Event, Host, OwnedSessionEvent};
 use crate::endpoint::Endpoint;
 use crate::io::Parts;
 use crate::name::{ChannelName, TopologyName};
@@ -114,6 +114,7 @@ pub enum OwnedEvent {
         channel: Option<ChannelName>,
         peer: Option<Peer>,
     },
+    Session(OwnedSessionEvent),
 }
 
 impl Inbox {
@@ -173,6 +174,7 @@ impl From<Event<'_>> for OwnedEvent {
             Event::Writable { topology, channel, peer } => {
                 Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
             }
+            Event::Session(event) => Self::Session(event.into()),
             Event::Stalled { unwatched } => Self::Stalled { unwatched },
             Event::Stopped { unfinished } => Self::Stopped { unfinished },
             Event::DescriptorsExhausted => Self::DescriptorsExhausted,

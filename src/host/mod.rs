@@ -3,6 +3,8 @@
 
 mod inbox;
 mod outbox;
+mod session_calls;
+mod session_events;
 
 use std::cell::Cell;
 use std::fmt;
@@ -20,6 +22,7 @@ use crate::wire::{DeclineReason, HostState};
 
 pub use inbox::{Inbox, OwnedEvent};
 pub use outbox::Outbox;
+pub use session_events::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 
 /// The program that embeds the engine. The engine calls it with one event at a time, and only within a turn
 /// or [`Engine::stop`](crate::Engine::stop). During the call the host may use the [`Outbox`].
@@ -215,6 +218,8 @@ pub enum Event<'a> {
         /// The peer, if a reply or a call to this one peer was refused.
         peer: Option<&'a Peer>,
     },
+    /// An event of a STREAM session.
+    Session(SessionEvent<'a>),
 }
 
 /// The right to answer the request in the current [`Event::Request`]. Pass it to [`Outbox::reply`] or

@@ -10,7 +10,7 @@ use crate::flow::Delivery;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, TopologyName, Weight};
 use crate::protocol::half_close;
-use crate::protocol::{self, calls, credit, flushing, host_state, intake, lifecycle, parting};
+use crate::protocol::{self, calls, credit, flushing, host_state, intake, lifecycle, parting, session};
 use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
 use crate::requests::incoming::{ReplyError, ReplyToken};
@@ -18,7 +18,7 @@ use crate::requests::outgoing::RequestId;
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
-use crate::state::events::{Pressure, Unanswered};
+use crate::state::events::{HostEvent, Pressure, SessionNews, Unanswered};
 use crate::state::peer::{ConnectionId, Evidence};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::Descriptors;
@@ -31,7 +31,7 @@ use crate::wire::{DeclineReason, HostState, Outcome};
 /// [`Engine::outbox`](crate::Engine::outbox) lends one.
 #[derive(Debug)]
 pub struct Outbox<'a> {
-    core: &'a mut Core,
+    pub(super) core: &'a mut Core,
     /// Whether the outbox was lent between turns.
     between_turns: bool,
 }
@@ -120,7 +120,13 @@ impl<'a> Outbox<'a> {
         outcome: Outcome,
         parts: &[&[u8]],
     ) -> Result<(), ReplyError<T>> {
-        let answered = token.answer(|token| calls::send_reply(self.core, token, outcome, parts));
+        let answered = token.answer(|token| {
+            if self.core.sessions.replies.has_issued(token) {
+                session::calls::answer(self.core, token, outcome, parts)
+            } else {
+                calls::send_reply(self.core, token, outcome, parts)
+            }
+        });
         answered.inspect_err(|error| self.note_refusal(*error)).map_err(|error| ReplyError { error, token })
     }
 
@@ -134,12 +140,17 @@ impl<'a> Outbox<'a> {
     /// caller waits for its own time-out. Call this method if the queue to the caller stays full and the host
     /// will not wait. Returns whether the token was still valid.
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
-        self.core.replies.take(&token.into()).is_some()
+        let token = token.into();
+        self.core.replies.take(&token).is_some() || session::calls::forget(self.core, &token)
     }
 
     /// Cancels a request. The request ends now, and a late reply is dropped. Returns whether the request was
     /// still pending.
     pub fn cancel(&mut self, request: RequestId) -> bool {
+        if self.core.sessions.requests.cancel(request).is_some() {
+            self.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
+            return true;
+        }
         let Some(owner) = self.core.requests.cancel(request) else { return false };
         self.core.end_unanswered(request, owner, Unanswered::Cancelled);
         true
@@ -546,6 +557,7 @@ fn is_due_sooner(core: &Core) -> bool {
         flushing::retry_at(core),
         host_state::leaves_at(core),
         parting::due_at(core),
+        session::timers::due_at(core),
     ];
     let due = due.into_iter().flatten().min();
     due.is_some_and(|due| core.reported_due.is_none_or(|told| due < told))

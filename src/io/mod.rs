@@ -23,6 +23,7 @@ mod inbound;
 mod lane;
 mod monitor;
 mod records;
+pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
 mod zap;
@@ -106,6 +107,8 @@ pub(crate) struct Io {
     heard: VecDeque<(LaneId, LaneEvent)>,
     /// Lanes whose monitors have more events than one poll reads.
     unheard: VecDeque<u32>,
+    /// Wake-ups of TCP sockets that the caller has not taken yet.
+    tcp_wakeups: VecDeque<tcp::Wakeup>,
     is_abandoned: bool,
 }
 
@@ -129,6 +132,7 @@ impl Io {
             listed: VecDeque::new(),
             heard: VecDeque::new(),
             unheard: VecDeque::new(),
+            tcp_wakeups: VecDeque::new(),
             is_abandoned: false,
         })
     }
@@ -191,7 +195,10 @@ impl Io {
             }
             let mut woke = 0;
             for wakeup in &wakeups {
-                self.woken(wakeup.token());
+                match tcp::Wakeup::of(wakeup) {
+                    Some(wakeup) => self.tcp_wakeups.push_back(wakeup),
+                    None => self.woken(wakeup.token()),
+                }
                 woke += 1;
             }
             if woke < EVENTS_PER_LOOK {
@@ -241,7 +248,11 @@ impl Io {
     /// Returns whether there is anything that the caller has not taken: input on a lane, a monitor event, or
     /// an authentication request.
     pub(crate) fn has_work(&mut self) -> bool {
-        self.settle() || !self.heard.is_empty() || !self.unheard.is_empty() || self.contexts.has_requests()
+        self.settle()
+            || !self.tcp_wakeups.is_empty()
+            || !self.heard.is_empty()
+            || !self.unheard.is_empty()
+            || self.contexts.has_requests()
     }
 
     /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
@@ -346,6 +357,14 @@ impl Io {
         self.heard.pop_front()
     }
 
+    pub(crate) fn tcp(&self) -> tcp::Tcp<'_> {
+        tcp::Tcp(self.poller.registry())
+    }
+
+    pub(crate) fn next_tcp_wakeup(&mut self) -> Option<tcp::Wakeup> {
+        self.tcp_wakeups.pop_front()
+    }
+
     /// Reads a lane's monitor now. [`Io::next_event`] then returns the events. Returns whether the monitor
     /// was read until empty.
     pub(crate) fn drain_monitor(&mut self, lane: LaneId) -> bool {
@@ -387,6 +406,7 @@ impl Io {
         self.is_abandoned = true;
         self.listed.clear();
         self.heard.clear();
+        self.tcp_wakeups.clear();
         self.unheard.clear();
     }
 

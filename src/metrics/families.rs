@@ -3,7 +3,7 @@
 use super::{Metric, MetricKind, MetricValue, Metrics};
 use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
-use crate::snapshot::{Degraded, FlowStatus, TopologyState, TopologyStatus};
+use crate::snapshot::{Degraded, FlowStatus, SessionGroupStatus, TopologyState, TopologyStatus};
 use crate::state::events::Pressure;
 use crate::state::stats::totals::Totals;
 use crate::wire::HostState;
@@ -18,6 +18,8 @@ pub(super) struct Family {
 pub(super) type Emit<'e> = dyn FnMut(Option<(&'static str, &'static str)>, MetricValue<'_>) + 'e;
 
 pub(super) enum Read {
+    /// One sample for each listener and dialler of sessions.
+    Sessions(fn(&SessionGroupStatus, &mut Emit<'_>)),
     /// A metric of the whole engine.
     Engine(fn(&Metrics, &mut Emit<'_>)),
     /// A metric of each topology for which `of` returns true.
@@ -43,6 +45,10 @@ const fn topology(
     read: fn(&Row<'_>, &mut Emit<'_>),
 ) -> Family {
     Family { metric, read: Read::Topology { of, read } }
+}
+
+const fn sessions(metric: Metric, read: fn(&SessionGroupStatus, &mut Emit<'_>)) -> Family {
+    Family { metric, read: Read::Sessions(read) }
 }
 
 const fn counter(name: &'static str, help: &'static str) -> Metric {
@@ -147,7 +153,7 @@ const TOPOLOGY_STATES: [(TopologyState, &str); 8] = [
 // ---- The list ----
 
 /// Every metric: first those of the engine, then those of topologies.
-pub(super) static FAMILIES: [Family; 46] = [
+pub(super) static FAMILIES: &[Family] = &[
     engine(state_set(HOST_STATE, "The state of the host"), |all, emit| {
         states(emit, HOST_STATE, &HOST_STATES, &all.snapshot.host);
     }),
@@ -415,4 +421,34 @@ pub(super) static FAMILIES: [Family; 46] = [
         asks,
         |row, emit| count(emit, row.totals.unconfirmed),
     ),
+    sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
+    sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
+        count(emit, group.opened)
+    }),
+    sessions(
+        counter("wakeful_sessions_failed", "Connections that were refused, or attempts that failed"),
+        |group, emit| count(emit, group.failed),
+    ),
+    sessions(counter("wakeful_sessions_closed", "Sessions that ended, by reason"), |group, emit| {
+        kinds(emit, "reason", group.closed.iter())
+    }),
+    sessions(
+        counter("wakeful_session_received_packets", "Packets of sessions that were handled"),
+        |group, emit| count(emit, group.received.records),
+    ),
+    sessions(
+        in_unit(counter("wakeful_session_received_bytes", "Payload bytes of handled packets"), "bytes"),
+        |group, emit| count(emit, group.received.bytes),
+    ),
+    sessions(
+        counter("wakeful_session_sent_packets", "Packets that were accepted for sending"),
+        |group, emit| count(emit, group.sent.records),
+    ),
+    sessions(
+        in_unit(counter("wakeful_session_sent_bytes", "Payload bytes of accepted packets"), "bytes"),
+        |group, emit| count(emit, group.sent.bytes),
+    ),
+    sessions(counter("wakeful_session_queue_full", "Packets that met a full queue"), |group, emit| {
+        count(emit, group.queue_full)
+    }),
 ];

@@ -130,11 +130,29 @@ impl Metrics {
     /// Calls `visit` with every sample. Metrics come in the order of [`Metric::all`]. Within a metric,
     /// topologies come in the order of [`Snapshot::topologies`].
     pub fn for_each(&self, mut visit: impl FnMut(&Sample<'_>)) {
-        for Family { metric, read } in &FAMILIES {
+        for Family { metric, read } in FAMILIES {
             match read {
                 Read::Engine(read) => read(self, &mut |label, value| {
                     visit(&Sample { metric, labels: label.as_slice(), value });
                 }),
+                Read::Sessions(read) => {
+                    for group in &self.snapshot.session_groups {
+                        read(group, &mut |label, value| {
+                            let end = if group.is_listener { "listener" } else { "dialler" };
+                            let labels = [
+                                ("topology", "Stream"),
+                                ("name", group.channel.as_str()),
+                                ("end", end),
+                                label.unwrap_or_default(),
+                            ];
+                            visit(&Sample {
+                                metric,
+                                labels: &labels[..labels.len() - usize::from(label.is_none())],
+                                value,
+                            });
+                        });
+                    }
+                }
                 Read::Topology { of, read } => {
                     for ((status, totals), flow) in
                         self.snapshot.topologies.iter().zip(&self.totals).zip(&self.flows)

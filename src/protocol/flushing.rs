@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::lifecycle;
+use super::session::output;
 use crate::clock::{ClockTime, RealTime};
 use crate::state::Core;
 
@@ -24,6 +25,7 @@ pub(crate) fn flush_open(core: &mut Core) {
         lifecycle::flush(core, index);
     }
     core.sending.open.clear();
+    output::flush_all(core);
 }
 
 /// Flushes the open queues if the last flush was at least `share_time_max` before `now`. The engine calls this
@@ -31,7 +33,9 @@ pub(crate) fn flush_open(core: &mut Core) {
 /// the lane is done.
 #[inline]
 pub(crate) fn flush_in_time(core: &mut Core, now: RealTime) {
-    if !core.sending.open.is_empty() && now.since(core.sending.flushed_at) >= core.config.share_time_max {
+    if !(core.sending.open.is_empty() && core.sessions.unflushed.is_empty())
+        && now.since(core.sending.flushed_at) >= core.config.share_time_max
+    {
         flush_open(core);
         core.sending.flushed_at = now;
     }

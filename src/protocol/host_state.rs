@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::session::closing;
 use super::{flushing, lifecycle, mesh, notice, parting, teardown};
 use crate::clock::ClockTime;
 use crate::error::StateError;
@@ -15,6 +16,7 @@ use crate::state::dial::intents::IntentPhase;
 use crate::state::events::{HostEvent, Unanswered, Unfinished};
 use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
 use crate::state::peer::LostReason;
+use crate::state::sessions::Sessions;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::state::{Core, Handlers, Leaving};
 use crate::wire::{HostState, PairLane};
@@ -28,6 +30,10 @@ const LEAVING_QUIET: Duration = Duration::from_millis(200);
 /// touches no socket.
 pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
+    // Dropping closes only this process's copies of the descriptors.
+    for (_, link) in std::mem::replace(&mut core.sessions, Sessions::new(&core.config)).links.iter() {
+        core.rotation.remove_lane(link.lane);
+    }
     let lanes: Vec<_> = core.table.lanes().map(|(_, entry)| entry.key).collect();
     for lane in lanes {
         core.rotation.remove_lane(lane);
@@ -71,6 +77,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         }
     }
     part(core, |_| true, LostReason::Stopped, until);
+    closing::stop(core, until);
 }
 
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
@@ -119,7 +126,10 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
             close_listening(core, lane);
         }
     }
-    let Some(unfinished) = core.undone.take_if(|_| core.stopping.is_empty()) else { return false };
+    let Some(unfinished) = core.undone.take_if(|_| core.stopping.is_empty() && core.sessions.is_unused())
+    else {
+        return false;
+    };
     // Clear the timers only now, because the sweep adds reminders and retries.
     core.timers.clear();
     core.sending = Sending::default();
@@ -181,6 +191,9 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     }
     if before != state {
         set_state(core, state);
+        if state.is_leaving() {
+            closing::begin_drain(core);
+        }
         if !state.is_leaving() {
             notice::withdraw_all(core);
         } else if before.takes_work() {

@@ -22,4 +22,5 @@ pub(crate) mod monitor;
 pub(crate) mod newcomers;
 pub(crate) mod records;
 pub(crate) mod replacement;
+pub(crate) mod session;
 pub(crate) mod teardown;

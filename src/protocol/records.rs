@@ -58,7 +58,6 @@ pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received
 /// Counts a message that has the head of the last one, and returns true. While the connection is in use and the
 /// host takes work, a repeated head always has the same meaning. Changes nothing for any other record.
 #[inline(always)]
-
 pub(crate) fn take_usual(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return false };
     let is_usual = core.host_state.takes_work()

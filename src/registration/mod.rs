@@ -7,6 +7,7 @@ pub(crate) mod intents;
 mod keys;
 pub(crate) mod mesh;
 pub(crate) mod registry;
+pub(crate) mod session;
 mod verify;
 
 use std::fmt;

@@ -73,6 +73,11 @@ impl Replies {
         self.pending.get(key).map(|(owner, &correlation)| (owner, correlation))
     }
 
+    /// Returns whether a token was made here.
+    pub(crate) fn has_issued(&self, token: &ReplyToken) -> bool {
+        self.own(token).is_some()
+    }
+
     /// Returns the connection and the correlation, as `peek` does, and frees the request's place. For a
     /// reply, call this after the transport has accepted it.
     pub(crate) fn take(&mut self, token: &ReplyToken) -> Option<(u32, u64)> {

@@ -39,6 +39,7 @@ impl fmt::Display for Snapshot {
         all(f, self.left_out.connections, "connections")?;
         self.sources.iter().try_for_each(|source| writeln!(f, "{source}"))?;
         all(f, self.left_out.sources, "publishers")?;
+        self.session_groups.iter().try_for_each(|group| writeln!(f, "{group}"))?;
         self.losses.iter().try_for_each(|loss| writeln!(f, "{loss}"))
     }
 }

@@ -2,7 +2,10 @@
 //! reads a snapshot.
 
 mod display;
+mod sessions;
 mod take;
+
+pub use sessions::{SessionGroupStatus, SessionStatus};
 
 use std::fmt;
 use std::sync::Arc;
@@ -80,6 +83,10 @@ pub struct Snapshot {
     pub counters: Counters,
     /// The number of entries that each list leaves out.
     pub left_out: LeftOut,
+    /// The listeners and diallers of STREAM sessions.
+    pub session_groups: Vec<SessionGroupStatus>,
+    /// The open sessions.
+    pub sessions: Vec<SessionStatus>,
     /// A tally for each entry of `topologies`, in the same order.
     tallies: Vec<Tally>,
 }
@@ -105,6 +112,8 @@ pub struct LeftOut {
     pub connections: usize,
     /// Missing entries of [`Snapshot::sources`].
     pub sources: usize,
+    /// Open sessions.
+    pub sessions: usize,
 }
 
 /// A late turn. The gap before it was longer than 1 s, the most watched time that one turn can add.
@@ -470,6 +479,8 @@ impl Default for Snapshot {
             contexts: 0,
             counters: Counters::default(),
             left_out: LeftOut::default(),
+            session_groups: Vec::new(),
+            sessions: Vec::new(),
             tallies: Vec::new(),
         }
     }

@@ -41,7 +41,7 @@ impl Snapshot {
         self.descriptors_exhausted_for =
             core.file_descriptors.exhausted_since().map(|since| now.since(since));
         (self.requests, self.replies, self.contexts) =
-            (core.requests.len(), core.replies.len(), core.io.contexts());
+            (core.unfinished().requests, core.unfinished().replies, core.io.contexts());
         self.counters = core.counters;
         self.left_out = LeftOut::default();
         refill(&mut self.last_stalls, watch.recent_stalls().map(|stall| stall_status(stall, now)));
@@ -55,6 +55,7 @@ impl Snapshot {
         self.take_intents(core, limit);
         self.take_connections(core, limit);
         self.finish_topologies(core);
+        self.take_sessions(core, limit);
     }
 
     fn take_meshes(&mut self, core: &Core, limit: usize) {

@@ -1,10 +1,12 @@
 //! Events that wait for the host, and the counters of the engine.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::peer::{Failure, LostReason, Peer, PublisherInfo};
+use super::session_view::{Session, SessionEnd};
 use crate::clock::ClockTime;
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, TopologyName};
@@ -64,6 +66,7 @@ pub(crate) enum HostEvent {
     StateChanged { peer: Arc<Peer>, state: HostState },
     Missed { peer: Arc<Peer>, asks: u8 },
     Lost { peer: Arc<Peer>, reason: LostReason },
+    Session(SessionNews),
     PeerWritable(Arc<Peer>),
     ChannelWritable(TopologyName, ChannelName),
     DescriptorsExhausted,
@@ -74,6 +77,16 @@ pub(crate) enum HostEvent {
     Stopped(Unfinished),
     PublisherReady(Arc<PublisherInfo>),
     PublisherLost { source: Arc<PublisherInfo>, reason: LostReason },
+}
+
+/// An event of a session that waits for the host.
+#[derive(Debug)]
+pub(crate) enum SessionNews {
+    Opened(Arc<Session>),
+    Writable(Arc<Session>),
+    Closed(Arc<Session>, SessionEnd, Cow<'static, str>),
+    Ended(RequestId, Unanswered),
+    Failed(ChannelName, Failure),
 }
 
 /// The requests that a host has not finished.

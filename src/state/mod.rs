@@ -7,6 +7,8 @@ pub(crate) mod events;
 pub(crate) mod file_descriptors;
 pub(crate) mod ids;
 pub(crate) mod peer;
+pub(crate) mod session_view;
+pub(crate) mod sessions;
 pub(crate) mod stats;
 pub(crate) mod table;
 pub(crate) mod timers;
@@ -40,6 +42,7 @@ use events::{Counters, HostEvent, LOSSES_KEPT, Loss, Pressure, Unanswered, Unfin
 use file_descriptors::FileDescriptors;
 use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use peer::{ConnectionId, LostReason, Peer};
+use sessions::Sessions;
 use stats::log_text::{self, Carried};
 use stats::traffic::Sent;
 use table::{Attached, LaneEntry, Table, Traffic};
@@ -95,6 +98,7 @@ pub(crate) struct Core {
     pub(crate) file_descriptors: FileDescriptors,
     pub(crate) sending: Sending,
     pub(crate) budget: Budget,
+    pub(crate) sessions: Sessions,
     /// The record being read, and spare buffers. The reader takes them out meanwhile.
     pub(crate) records: Records,
     /// Connections that this host ends in order, by their application lanes.
@@ -158,6 +162,7 @@ impl Core {
             sending: Sending::default(),
             budget: Budget::new(tuning.window_bytes_max, tuning.window_budget_bytes),
             records: Records::default(),
+            sessions: Sessions::new(&config),
             parting: Vec::new(),
             noticed: Vec::new(),
             stopping: Vec::new(),
@@ -199,7 +204,10 @@ impl Core {
 
     /// Counts the requests that this host has accepted or sent and that are not finished.
     pub(crate) fn unfinished(&self) -> Unfinished {
-        Unfinished { replies: self.replies.len(), requests: self.requests.len() }
+        Unfinished {
+            replies: self.replies.len() + self.sessions.replies.len(),
+            requests: self.requests.len() + self.sessions.requests.len(),
+        }
     }
 
     /// Returns what is known of the messages on all connections whose end the host has not got.
@@ -417,6 +425,7 @@ impl Core {
     pub(crate) fn has_pending_work(&self) -> bool {
         self.rotation.work_left()
             || self.verdicts_left
+            || !self.sessions.draining.is_empty()
             || self.handlers == Handlers::JustPrepared
             || !self.events.is_empty()
             || !self.closing.is_empty()

@@ -2,23 +2,26 @@
 //! received records, timed work and ended connections, in this order. The host gets waiting events before
 //! each received record, and after the monitor events, the timed work and the ended connections.
 
+mod events;
 mod receive;
+mod sessions;
 mod timers;
 
 use std::time::Instant;
 
 use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP};
-use crate::host::{Completion, Event, Host, Outbox};
+use crate::host::Host;
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
-use crate::protocol::{authentication, calls, credit, flushing, notice, parting};
+use crate::protocol::{authentication, calls, credit, flushing, notice, parting, session};
 use crate::protocol::{host_state, monitor, teardown};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::wire::HostState;
+pub(crate) use events::tell_all;
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +113,8 @@ pub enum DueReason {
     Confirmation,
     /// A connection that this host ends in order has run out of time, or is done.
     Closing,
+    /// A ping, a dial or a time limit of a STREAM session is due.
+    Session,
 }
 
 /// Buffers that every turn reuses.
@@ -136,10 +141,11 @@ pub(crate) fn run<H: Host + ?Sized>(
         core.tell(HostEvent::Stalled { unwatched });
     }
     monitor::drain_events(core);
+    session::timers::take_wakeups(core);
     authentication::answer_requests(core);
     timers::check_file_descriptors(core, &moment);
     host_state::open_prepared(core);
-    deliver_events(core, host);
+    events::deliver(core, host);
 
     flushing::flush_stuck(core);
     let received = receive::run(core, begun, end, host);
@@ -147,15 +153,16 @@ pub(crate) fn run<H: Host + ?Sized>(
     timers::probes(core, &moment);
     timers::verdicts(core, &moment, &mut buffers.verdicts);
     timers::time_outs(core, &moment);
+    session::timers::run(core);
     credit::confirm(core, moment.now);
     flushing::flush_open(core);
     notice::expire(core);
     parting::advance(core, moment.now);
-    deliver_events(core, host);
+    events::deliver(core, host);
 
     teardown::sweep(core);
     calls::emit_writable_channels(core);
-    deliver_events(core, host);
+    events::deliver(core, host);
     if host_state::stop_if_done(core) {
         tell_all(core, host);
     }
@@ -166,74 +173,6 @@ pub(crate) fn run<H: Host + ?Sized>(
         core.table.verify();
     }
     report(core, received)
-}
-
-/// Passes the pending events to the host. If the host's own calls cause further events, the next call of this
-/// function passes them on.
-#[inline]
-fn deliver_events<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    if !core.events.is_empty() {
-        deliver_all(core, host);
-    }
-}
-
-#[cold]
-fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    for _ in 0..core.events.len() {
-        let Some(news) = core.events.pop_front() else { return };
-        let outbox = &mut Outbox::in_turn(core);
-        match &news {
-            HostEvent::Admitted(peer) => host.on_event(Event::Admitted { peer }, outbox),
-            HostEvent::Ready(peer) => host.on_event(Event::Ready { peer }, outbox),
-            HostEvent::StateChanged { peer, state } => {
-                host.on_event(Event::StateChanged { peer, state: *state }, outbox);
-            }
-            HostEvent::Missed { peer, asks } => host.on_event(Event::Missed { peer, asks: *asks }, outbox),
-            HostEvent::Lost { peer, reason } => host.on_event(Event::Lost { peer, reason: *reason }, outbox),
-            HostEvent::Failed { topology, endpoint, failure, attempt } => {
-                let (failure, attempt) = (*failure, *attempt);
-                host.on_event(Event::Failed { topology, endpoint, failure, attempt }, outbox);
-            }
-            HostEvent::Ended { request, why } => {
-                let outcome = Completion::Unanswered(*why);
-                host.on_event(Event::Completed { request: *request, outcome }, outbox);
-            }
-            HostEvent::PeerWritable(peer) => {
-                host.on_event(
-                    Event::Writable { topology: peer.topology(), channel: None, peer: Some(peer) },
-                    outbox,
-                );
-            }
-            HostEvent::ChannelWritable(topology, channel) => {
-                host.on_event(Event::Writable { topology, channel: Some(channel), peer: None }, outbox);
-            }
-            HostEvent::DescriptorsExhausted => host.on_event(Event::DescriptorsExhausted, outbox),
-            HostEvent::DescriptorsFree { lasted } => {
-                host.on_event(Event::DescriptorsFree { lasted: *lasted }, outbox);
-            }
-            HostEvent::PublisherReady(publisher) => {
-                host.on_event(Event::PublisherReady { publisher }, outbox);
-            }
-            HostEvent::PublisherLost { source: publisher, reason } => {
-                host.on_event(Event::PublisherLost { publisher, reason: *reason }, outbox);
-            }
-            HostEvent::Stopped(unfinished) => {
-                host.on_event(Event::Stopped { unfinished: *unfinished }, outbox);
-            }
-            HostEvent::Stalled { unwatched } => {
-                host.on_event(Event::Stalled { unwatched: *unwatched }, outbox);
-            }
-        }
-    }
-    flushing::flush_open(core);
-}
-
-/// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
-/// because no other turn follows.
-pub(crate) fn tell_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    while !core.events.is_empty() {
-        deliver_events(core, host);
-    }
 }
 
 fn report(core: &mut Core, received: RotationReport) -> Report {
@@ -297,6 +236,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
             .filter(|_| core.host_state != HostState::Stopped)
             .map(|at| (at, DueReason::Descriptors)),
         core.sending.confirmations.front().map(|&(at, _)| (at, DueReason::Confirmation)),
+        session::timers::due_at(core).map(|at| (at, DueReason::Session)),
         parting::due_at(core).map(|at| (at, DueReason::Closing)),
         host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
     ]

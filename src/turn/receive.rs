@@ -13,6 +13,7 @@ use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::Peer;
+use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, Traffic};
 use crate::wire::{Name, Outcome, Record, pack};
 
@@ -113,6 +114,7 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
     }
     let index = LaneIx::of_number(service.owner);
     match core.table.lane(index) {
+        _ if service.owner >= FIRST_OWNER => super::sessions::serve(core, service.owner - FIRST_OWNER, host),
         Some(entry) if entry.traffic == Traffic::Published => {
             let from = match entry.attached {
                 Attached::Dialled { connection } => Some(connection),
@@ -231,7 +233,7 @@ fn handle_published<H: Host + ?Sized>(
     let is_application = fanout::take(core, index, &received);
     // The host gets the waiting events before this record. During these events it may close this publisher,
     // or remove the filter that matches the record.
-    super::deliver_events(core, host);
+    super::events::deliver(core, host);
     if !is_application {
         return;
     }
@@ -246,7 +248,7 @@ fn handle_published<H: Host + ?Sized>(
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut H) {
     // The host gets the waiting events before this record. If it closes this peer during these events, the
     // record is not delivered.
-    super::deliver_events(core, host);
+    super::events::deliver(core, host);
     match records::take(core, index, received) {
         Step::Assembled => handle_assembled(core, index, host),
         step => deliver(core, index, step, received, host),
@@ -277,7 +279,7 @@ fn deliver<H: Host + ?Sized>(
 ) {
     let parts = received.parts;
     let (channel, token) = match step {
-        Step::Done | Step::Assembled => return super::deliver_events(core, host),
+        Step::Done | Step::Assembled => return super::events::deliver(core, host),
         Step::Answer(request, outcome) => {
             let outcome = match outcome {
                 Outcome::Reply => Completion::Reply(parts),

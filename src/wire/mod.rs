@@ -15,6 +15,7 @@ mod outcome;
 pub(crate) mod pack;
 mod record;
 mod reject;
+pub(crate) mod session;
 #[cfg(test)]
 mod tests;
 mod values;

@@ -39,6 +39,27 @@ numbered! {
     }
 }
 
+impl DeclineReason {
+    /// Returns the name of the variant.
+    pub(crate) const fn name(self) -> &'static str {
+        [
+            "NotFound",
+            "AlreadyExists",
+            "TypeMismatch",
+            "NotConfigured",
+            "Rejected",
+            "Unavailable",
+            "CapacityExceeded",
+            "DeadlineExceeded",
+            "ShuttingDown",
+            "ProtocolError",
+            "InvalidOperation",
+            "DataLost",
+            "InternalFailure",
+        ][self.number() as usize]
+    }
+}
+
 impl std::error::Error for DeclineReason {}
 
 impl fmt::Display for DeclineReason {

@@ -7,6 +7,9 @@ use std::time::Duration;
 use crate::config::RETRY_FLOOR;
 use crate::rng::Draws;
 
+/// A connection that its acceptor closes within this time counts as a failed attempt, so the waits keep growing.
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(5);
+
 /// The waits of one retrying connection.
 ///
 /// The first wait is drawn from 100 to 200 ms, the second from 200 to 400 ms, the third from 400 to 800 ms,

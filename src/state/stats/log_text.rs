@@ -7,7 +7,7 @@ use super::traffic::Measured;
 use crate::clock::Watch;
 use crate::endpoint::Endpoint;
 use crate::logs::{About, Level, Logs};
-use crate::state::events::HostEvent;
+use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::{Failure, LostReason, Peer};
 
 /// A stall is not logged if less than this time has passed since the previous stall.
@@ -43,12 +43,15 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         }
         HostEvent::Failed { failure: Failure::NoSocket, .. }
         | HostEvent::Ended { .. }
+        | HostEvent::Session(SessionNews::Writable(_) | SessionNews::Ended(..))
         | HostEvent::PeerWritable(_)
         | HostEvent::ChannelWritable(..) => return None,
         HostEvent::Failed { .. } => (About::Intent, Level::Warn),
         HostEvent::DescriptorsExhausted | HostEvent::DescriptorsFree { .. } | HostEvent::Stalled { .. } => {
             (About::Host, Level::Warn)
         }
+        HostEvent::Session(SessionNews::Failed(..)) => (About::Session, Level::Warn),
+        HostEvent::Session(_) => (About::Session, Level::Debug),
         HostEvent::Stopped(_) => (About::Host, Level::Info),
     })
 }
@@ -137,8 +140,17 @@ impl fmt::Display for LogText<'_> {
             HostEvent::Stopped(left) => {
                 write!(f, "stopped; {} replies and {} requests were left undone", left.replies, left.requests)
             }
-            HostEvent::PeerWritable(_) | HostEvent::ChannelWritable(..) => f.write_str("a queue has room"),
-            HostEvent::Ended { why, .. } => write!(f, "a request ended: {why}"),
+            HostEvent::PeerWritable(_)
+            | HostEvent::Session(SessionNews::Writable(_))
+            | HostEvent::ChannelWritable(..) => f.write_str("a queue has room"),
+            HostEvent::Session(SessionNews::Opened(session)) => write!(f, "{session}: open"),
+            HostEvent::Session(SessionNews::Closed(session, end, _)) => write!(f, "{session}: {end}"),
+            HostEvent::Session(SessionNews::Failed(channel, failure)) => {
+                write!(f, "sessions {channel}: {failure}")
+            }
+            HostEvent::Session(SessionNews::Ended(_, why)) | HostEvent::Ended { why, .. } => {
+                write!(f, "a request ended: {why}")
+            }
         }
     }
 }

@@ -65,7 +65,7 @@ impl Totals {
 }
 
 impl<const KINDS: usize> Tally<KINDS> {
-    fn of(names: [&'static str; KINDS]) -> Self {
+    pub(crate) fn of(names: [&'static str; KINDS]) -> Self {
         Self(names.map(|name| (name, 0)))
     }
 

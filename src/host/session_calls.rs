@@ -1,0 +1,95 @@
+//! The calls of a host on STREAM sessions. Each only delegates.
+
+use std::time::Duration;
+
+use super::Answerable;
+use super::outbox::Outbox;
+use crate::error::SendError;
+use crate::protocol::session::{calls, closing};
+use crate::requests::{ReplyError, RequestId};
+use crate::state::session_view::{SessionEnd, SessionId};
+use crate::wire::session::{CloseReason, Packet};
+
+/// Calls on STREAM sessions. [`reply`](Self::reply), [`decline`](Self::decline), [`forget`](Self::forget) and
+/// [`cancel`](Self::cancel) work for their requests, too.
+impl Outbox<'_> {
+    /// Sends a one-way packet: a push to a client, or a message of a dialled session.
+    ///
+    /// # Errors
+    ///
+    /// `RouteNotConnected` after the end of the session, `WouldBlock`, `TooLarge` and `Packet` of [`SendError`].
+    pub fn push(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
+        calls::push(self.core, session, &packet)
+    }
+
+    /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
+    /// passed over, and its [`Writable`](crate::SessionEvent::Writable) tells the host that it has missed a packet.
+    ///
+    /// # Errors
+    ///
+    /// `Packet` of [`SendError`], and `TooLarge` if no session takes the size. Nothing was sent then.
+    pub fn push_many(
+        &mut self,
+        sessions: impl IntoIterator<Item = SessionId>,
+        packet: Packet<'_>,
+    ) -> Result<usize, SendError> {
+        calls::push_many(self.core, sessions.into_iter(), &packet)
+    }
+
+    /// Sends a request on a dialled session. It ends exactly once, with
+    /// [`Completed`](crate::SessionEvent::Completed), and is never sent again.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::push`], `TooManyRequests`, `ShuttingDown`, and `Unsupported` for an accepted session.
+    pub fn session_request(
+        &mut self,
+        session: SessionId,
+        packet: Packet<'_>,
+        timeout: Duration,
+    ) -> Result<RequestId, SendError> {
+        calls::request(self.core, session, &packet, timeout)
+    }
+
+    /// Answers the request of a session. The name of the packet is not sent.
+    ///
+    /// # Errors
+    ///
+    /// `RequestGone`, `WouldBlock`, `TooLarge` and `Packet` of [`SendError`], with the right to answer.
+    pub fn session_reply<T: Answerable>(
+        &mut self,
+        token: T,
+        packet: Packet<'_>,
+    ) -> Result<(), ReplyError<T>> {
+        token
+            .answer(|token| calls::reply(self.core, token, &packet))
+            .map_err(|error| ReplyError { error, token })
+    }
+
+    /// Fails the request of a session. The client gets the first 512 bytes of the code and of the message.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::session_reply`].
+    pub fn session_fail<T: Answerable>(
+        &mut self,
+        token: T,
+        code: &str,
+        message: &str,
+    ) -> Result<(), ReplyError<T>> {
+        token
+            .answer(|token| calls::fail(self.core, token, code, message))
+            .map_err(|error| ReplyError { error, token })
+    }
+
+    /// Closes a session. The other end gets the earlier packets, and then the reason and the first 512 bytes of the
+    /// text. Returns whether the session was open.
+    pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
+        closing::close(
+            self.core,
+            self.core.sessions.key(session),
+            SessionEnd::Closed(reason),
+            text.to_owned().into(),
+        )
+    }
+}

@@ -1,0 +1,178 @@
+//! The host's calls on sessions: push, request, reply and fail.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use super::output;
+use crate::collections::slots::Key;
+use crate::error::{NoRoute, SendError};
+use crate::requests::{ReplyToken, RequestId};
+use crate::state::Core;
+use crate::state::session_view::SessionId;
+use crate::wire::session::{self, Codec, Kind, Packet};
+use crate::wire::{DeclineReason, Outcome};
+
+const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
+
+pub(crate) fn push(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Result<(), SendError> {
+    packet.check_name()?;
+    send(core, core.sessions.key(id), Kind::Send, packet)
+}
+
+/// Encodes a packet once, and writes it to each session. Returns how many have accepted it.
+pub(crate) fn push_many(
+    core: &mut Core,
+    ids: impl Iterator<Item = SessionId>,
+    packet: &Packet<'_>,
+) -> Result<usize, SendError> {
+    packet.check_name().and(packet.check_metadata())?;
+    let (mut frame, mut accepted, mut too_large) = (core.sessions.buffers.take(), 0, None);
+    for id in ids {
+        let key = core.sessions.key(id);
+        match admit(core, key, packet.payload().len()) {
+            Ok(()) => {
+                if frame.is_empty() {
+                    session::emit(Kind::Send, packet, &mut frame);
+                }
+                output::write_through(core, key, &frame);
+                accepted += 1;
+            }
+            Err(error @ SendError::TooLarge { .. }) => too_large = Some(error),
+            Err(_) => {}
+        }
+    }
+    core.sessions.buffers.give_back(frame);
+    too_large.filter(|_| accepted == 0).map_or(Ok(accepted), Err)
+}
+
+pub(crate) fn request(
+    core: &mut Core,
+    id: SessionId,
+    packet: &Packet<'_>,
+    timeout: Duration,
+) -> Result<RequestId, SendError> {
+    packet.check_name()?;
+    if !core.host_state.admits() {
+        return Err(SendError::ShuttingDown);
+    }
+    let (key, deadline) = (core.sessions.key(id), core.clock_now().plus(timeout));
+    if !core.sessions.open(key).ok_or(LOST)?.0.session.is_dialled {
+        return Err(SendError::Unsupported);
+    }
+    let request =
+        core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
+    let sent = NonZeroU64::new(request.correlation())
+        .ok_or(SendError::TooManyRequests)
+        .and_then(|sequence| send(core, key, Kind::Request(sequence), packet));
+    if sent.is_err() {
+        core.sessions.requests.abandon(request);
+    }
+    sent.map(|()| request)
+}
+
+pub(crate) fn reply(core: &mut Core, token: &ReplyToken, packet: &Packet<'_>) -> Result<(), SendError> {
+    let (key, sequence) = asked(core, token)?;
+    send(core, key, Kind::Response(sequence), packet)?;
+    forget(core, token);
+    Ok(())
+}
+
+pub(crate) fn fail(
+    core: &mut Core,
+    token: &ReplyToken,
+    error_code: &str,
+    message: &str,
+) -> Result<(), SendError> {
+    let (key, sequence) = asked(core, token)?;
+    send_error(core, key, sequence, error_code, message)?;
+    forget(core, token);
+    Ok(())
+}
+
+/// Answers as a peer's request is answered. The parts become one payload.
+pub(crate) fn answer(
+    core: &mut Core,
+    token: &ReplyToken,
+    outcome: Outcome,
+    parts: &[&[u8]],
+) -> Result<(), SendError> {
+    if let Outcome::Failed(reason) = outcome {
+        return fail(core, token, reason.name(), reason.name());
+    }
+    let mut payload = core.sessions.buffers.take();
+    for part in parts {
+        payload.extend_from_slice(part);
+    }
+    let sent = reply(core, token, &Packet::new("", &payload));
+    core.sessions.buffers.give_back(payload);
+    sent
+}
+
+/// Fails a request that the host neither answered nor claimed.
+pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
+    core.counters.unclaimed += 1;
+    if let Ok((key, sequence)) = asked(core, token) {
+        decline(core, key, sequence, reason);
+    }
+    forget(core, token);
+}
+
+/// Fails a request for the host, if the queue has room.
+pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: DeclineReason) {
+    if output::has_room(core, key) {
+        let _ = send_error(core, key, sequence, reason.name(), reason.name());
+    }
+}
+
+/// Ends an open request. Returns whether it was open.
+pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
+    let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
+    if core.host_state.is_leaving() && !core.sessions.replies.has_any(owner) {
+        core.sessions.draining.extend(core.sessions.links.key_at(owner));
+    }
+    true
+}
+
+fn asked(core: &Core, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
+    let (owner, sequence) = core.sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
+    core.sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
+}
+
+fn send_error(
+    core: &mut Core,
+    key: Key,
+    sequence: NonZeroU64,
+    error_code: &str,
+    message: &str,
+) -> Result<(), SendError> {
+    let mut payload = core.sessions.buffers.take();
+    session::emit_error(error_code, message, &mut payload);
+    let sent =
+        send(core, key, Kind::Error(Some(sequence)), &Packet::new("", &payload).with_codec(Codec::Json));
+    core.sessions.buffers.give_back(payload);
+    sent
+}
+
+fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<(), SendError> {
+    packet.check_metadata()?;
+    admit(core, key, packet.payload().len())?;
+    output::queue(core, key, kind, packet);
+    Ok(())
+}
+
+/// Counts a payload of `bytes`, or refuses it.
+fn admit(core: &mut Core, key: Key, bytes: usize) -> Result<(), SendError> {
+    let has_room = output::has_room(core, key);
+    let (link, origin) = core.sessions.open(key).ok_or(LOST)?;
+    let bytes_max = origin.limits.payload_bytes_max;
+    if bytes > bytes_max as usize {
+        return Err(SendError::TooLarge { bytes, bytes_max });
+    }
+    if !has_room {
+        link.wants_room = true;
+        origin.totals.sent.queue_full += 1;
+        return Err(SendError::WouldBlock);
+    }
+    origin.totals.sent.count(bytes);
+    Ok(())
+}

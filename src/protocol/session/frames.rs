@@ -1,0 +1,80 @@
+//! The effect of each frame that arrives on an open session.
+
+use super::{calls, closing, output};
+use crate::collections::slots::Key;
+use crate::requests::{ReplyToken, RequestId};
+use crate::state::Core;
+use crate::state::session_view::SessionEnd;
+use crate::wire::DeclineReason;
+use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG, Packet};
+
+/// What the host gets for a frame.
+pub(crate) enum Step {
+    Message,
+    Request(ReplyToken),
+    Response(RequestId),
+    Error(Option<RequestId>),
+}
+
+pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
+    let state = core.host_state;
+    let (link, origin) = core.sessions.open(key)?;
+    (link.heard_at, link.pings, link.unfinished_since) = (core.watch.moment().watched, 0, None);
+    if frame.kind != Kind::Control {
+        origin.totals.received.count(frame.packet.payload().len());
+    }
+    match frame.kind {
+        Kind::Control => control(core, key, &frame.packet),
+        // A client learns of a drain only by the closing notice.
+        Kind::Send if state.takes_work() || state.is_leaving() || link.session.is_dialled => {
+            return Some(Step::Message);
+        }
+        Kind::Send => core.counters.work_refused += 1,
+        Kind::Request(sequence) if state.takes_work() => {
+            match core.sessions.replies.open(key.index(), sequence.get()) {
+                Ok(token) => return Some(Step::Request(token)),
+                Err(_) => calls::decline(core, key, sequence, DeclineReason::CapacityExceeded),
+            }
+        }
+        Kind::Request(sequence) => {
+            core.counters.work_refused += 1;
+            calls::decline(
+                core,
+                key,
+                sequence,
+                if state.is_leaving() { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable },
+            );
+        }
+        Kind::Error(None) => return link.session.is_dialled.then_some(Step::Error(None)),
+        Kind::Response(sequence) | Kind::Error(Some(sequence)) => {
+            match core.sessions.requests.complete(sequence.get(), key.index()) {
+                Some(request) if frame.kind == Kind::Response(sequence) => {
+                    return Some(Step::Response(request));
+                }
+                Some(request) => return Some(Step::Error(Some(request))),
+                None => core.counters.late_replies += 1,
+            }
+        }
+    }
+    None
+}
+
+fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
+    match packet.name() {
+        PING | PONG if !packet.payload().is_empty() => broken(core, key, "a heartbeat has a payload"),
+        PING => output::control(core, key, PONG),
+        CLOSING => match session::parse_closing(packet.payload()) {
+            Some((reason, text)) => {
+                closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
+            }
+            None => broken(core, key, "the closing notice is not valid"),
+        },
+        _ => {}
+    }
+}
+
+/// Closes a session whose other end has broken the protocol.
+pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
+    core.counters.protocol_errors += 1;
+    closing::close(core, key, SessionEnd::Protocol, text.into());
+}

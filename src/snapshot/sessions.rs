@@ -1,0 +1,103 @@
+//! STREAM sessions in a snapshot.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Snapshot, Volume};
+use crate::name::ChannelName;
+use crate::state::Core;
+use crate::state::session_view::Session;
+use crate::state::sessions::{Role, Stage};
+use crate::state::stats::totals::Tally;
+
+/// A listener or a dialler of sessions, with its counts since it was registered.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SessionGroupStatus {
+    /// Its name.
+    pub channel: ChannelName,
+    /// Whether it listens.
+    pub is_listener: bool,
+    /// The address that it listens at, or dials.
+    pub address: SocketAddr,
+    /// Sessions that are open now.
+    pub open: usize,
+    /// Sessions that were opened.
+    pub opened: u64,
+    /// Connections that a listener refused, or attempts of a dialler that failed.
+    pub failed: u64,
+    /// Received packets, and the bytes of their payloads.
+    pub received: Volume,
+    /// Packets that were accepted for sending, and the bytes of their payloads.
+    pub sent: Volume,
+    /// Packets that met a full queue.
+    pub queue_full: u64,
+    pub(crate) closed: Tally<9>,
+}
+
+/// An open session.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SessionStatus {
+    /// The session.
+    pub session: Arc<Session>,
+    /// The clock time since it opened.
+    pub open_for: Duration,
+    /// The watched time since its last input.
+    pub silent_for: Duration,
+    /// The bytes that wait for its socket.
+    pub queued_bytes: usize,
+    /// Its frames that were handled, heartbeats included.
+    pub received: Volume,
+}
+
+impl Snapshot {
+    pub(super) fn take_sessions(&mut self, core: &Core, limit: usize) {
+        let moment = core.watch.moment();
+        self.session_groups.clear();
+        self.session_groups.extend(core.sessions.origins.iter().map(|(_, origin)| {
+            let totals = &origin.totals;
+            let [received, sent] =
+                [totals.received, totals.sent].map(|it| Volume { records: it.records, bytes: it.bytes });
+            SessionGroupStatus {
+                channel: origin.channel.clone(),
+                is_listener: matches!(origin.role, Role::Listener(_)),
+                address: origin.address,
+                open: origin.open as usize,
+                opened: totals.opened,
+                failed: totals.failed,
+                received,
+                sent,
+                queue_full: totals.sent.queue_full,
+                closed: totals.closed.clone(),
+            }
+        }));
+        self.sessions.clear();
+        let open = core.sessions.links.iter().filter(|(_, link)| link.stage == Stage::Open);
+        self.sessions.extend(open.take(limit).map(|(_, link)| {
+            let counted = core.rotation.counters(link.account).unwrap_or_default();
+            SessionStatus {
+                session: link.session.clone(),
+                open_for: moment.now.since(link.opened_at),
+                silent_for: moment.watched.since(link.heard_at),
+                queued_bytes: link.output.bytes().len(),
+                received: Volume { records: counted.served, bytes: counted.bytes },
+            }
+        }));
+        self.left_out.sessions =
+            self.session_groups.iter().map(|group| group.open).sum::<usize>() - self.sessions.len();
+    }
+}
+
+impl fmt::Display for SessionGroupStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { channel, address, open, failed, received, sent, .. } = self;
+        let (place, failure) = if self.is_listener { ("at", "refused") } else { ("to", "attempts failed") };
+        write!(
+            f,
+            "sessions {channel} {place} {address}: {open} open, {failed} {failure}, in {received}, out {sent}"
+        )
+    }
+}

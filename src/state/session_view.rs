@@ -1,0 +1,121 @@
+//! The host's view of a STREAM session, and the reasons of its end.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use crate::collections::slots::{EngineNumber, Key};
+use crate::name::ChannelName;
+use crate::wire::session::CloseReason;
+
+/// Identifies one session of one engine. After its end, the id never means another session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionId {
+    pub(crate) key: Key,
+    pub(crate) engine: EngineNumber,
+}
+
+/// A STREAM session: one plain TCP connection to or from an end user's client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Session {
+    pub(crate) id: SessionId,
+    pub(crate) channel: ChannelName,
+    pub(crate) remote: SocketAddr,
+    pub(crate) is_dialled: bool,
+}
+
+impl Session {
+    /// Returns the id that calls on this session take.
+    pub fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// Returns the name of its listener or dialler.
+    pub fn channel(&self) -> &ChannelName {
+        &self.channel
+    }
+
+    /// Returns the address of the other end.
+    pub fn remote_address(&self) -> SocketAddr {
+        self.remote
+    }
+
+    /// Returns whether this engine has dialled.
+    pub fn is_dialled(&self) -> bool {
+        self.is_dialled
+    }
+}
+
+impl fmt::Display for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of sessions {}", self.remote, self.channel)
+    }
+}
+
+/// Why a session has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum SessionEnd {
+    /// This host closed it, with this reason.
+    Closed(CloseReason),
+    /// The other end sent a closing notice, with this reason.
+    PeerClosed(CloseReason),
+    /// The connection ended without a notice. Most clients leave in this way.
+    Disconnected,
+    /// Nothing arrived, although pings were sent.
+    Silent,
+    /// The other end sent bytes that are no valid frame, or a frame above the limit.
+    Protocol,
+    /// A frame stayed unfinished for too long.
+    UnfinishedFrame,
+    /// The other end took none of its queued bytes for too long.
+    NotReading,
+    /// This host drains or relocates, and the session has no open request.
+    Drained,
+    /// This host stopped, or removed the listener or dialler.
+    Stopped,
+}
+
+impl SessionEnd {
+    pub(crate) const NAMES: [&'static str; 9] = [
+        "closed",
+        "peerClosed",
+        "disconnected",
+        "silent",
+        "protocol",
+        "unfinishedFrame",
+        "notReading",
+        "drained",
+        "stopped",
+    ];
+
+    /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
+    pub fn name(self) -> &'static str {
+        Self::NAMES[match self {
+            Self::Closed(_) => 0,
+            Self::PeerClosed(_) => 1,
+            Self::Disconnected => 2,
+            Self::Silent => 3,
+            Self::Protocol => 4,
+            Self::UnfinishedFrame => 5,
+            Self::NotReading => 6,
+            Self::Drained => 7,
+            Self::Stopped => 8,
+        }]
+    }
+}
+
+impl fmt::Display for SessionEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Closed(reason) => return write!(f, "closed by this host: {reason:?}"),
+            Self::PeerClosed(reason) => return write!(f, "closed by the other end: {reason:?}"),
+            Self::Disconnected => "the connection ended",
+            Self::Silent => "pings stayed unanswered",
+            Self::Protocol => "the other end broke the protocol",
+            Self::UnfinishedFrame => "a frame stayed unfinished",
+            Self::NotReading => "the other end does not read",
+            Self::Drained => "this host leaves",
+            Self::Stopped => "this host stopped",
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Passes the waiting events to the host.
+
+use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
+use crate::protocol::flushing;
+use crate::state::Core;
+use crate::state::events::HostEvent;
+
+/// Passes the pending events to the host. If the host's own calls cause further events, the next call of this
+/// function passes them on.
+#[inline]
+pub(super) fn deliver<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+    if !core.events.is_empty() {
+        deliver_all(core, host);
+    }
+}
+
+/// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
+/// because no other turn follows.
+pub(crate) fn tell_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+    while !core.events.is_empty() {
+        deliver(core, host);
+    }
+}
+
+#[cold]
+fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+    for _ in 0..core.events.len() {
+        let Some(news) = core.events.pop_front() else { break };
+        host.on_event(event_of(&news), &mut Outbox::in_turn(core));
+    }
+    flushing::flush_open(core);
+}
+
+fn event_of(news: &HostEvent) -> Event<'_> {
+    match news {
+        HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
+        HostEvent::Admitted(peer) => Event::Admitted { peer },
+        HostEvent::Ready(peer) => Event::Ready { peer },
+        HostEvent::StateChanged { peer, state } => Event::StateChanged { peer, state: *state },
+        HostEvent::Missed { peer, asks } => Event::Missed { peer, asks: *asks },
+        HostEvent::Lost { peer, reason } => Event::Lost { peer, reason: *reason },
+        HostEvent::Failed { topology, endpoint, failure, attempt } => {
+            Event::Failed { topology, endpoint, failure: *failure, attempt: *attempt }
+        }
+        HostEvent::Ended { request, why } => {
+            Event::Completed { request: *request, outcome: Completion::Unanswered(*why) }
+        }
+        HostEvent::PeerWritable(peer) => {
+            Event::Writable { topology: peer.topology(), channel: None, peer: Some(peer) }
+        }
+        HostEvent::ChannelWritable(topology, channel) => {
+            Event::Writable { topology, channel: Some(channel), peer: None }
+        }
+        HostEvent::DescriptorsExhausted => Event::DescriptorsExhausted,
+        HostEvent::DescriptorsFree { lasted } => Event::DescriptorsFree { lasted: *lasted },
+        HostEvent::PublisherReady(publisher) => Event::PublisherReady { publisher },
+        HostEvent::PublisherLost { source, reason } => {
+            Event::PublisherLost { publisher: source, reason: *reason }
+        }
+        HostEvent::Stopped(unfinished) => Event::Stopped { unfinished: *unfinished },
+        HostEvent::Stalled { unwatched } => Event::Stalled { unwatched: *unwatched },
+    }
+}

@@ -1,0 +1,118 @@
+//! A session's share of the rotation. Frames are handled where they were read. Only what is left at the end of the
+//! share is copied.
+
+use crate::collections::slots::Key;
+use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
+use crate::protocol::intake::step_done;
+use crate::protocol::session::frames::{self, Step};
+use crate::protocol::session::{calls, closing};
+use crate::state::Core;
+use crate::state::session_view::Session;
+use crate::state::sessions::{InputEnd, Stage};
+use crate::wire::session::{self, Frame};
+
+/// The most bytes of one read.
+const READ_BYTES: usize = 16 << 10;
+
+/// Serves the session with this index.
+pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H) {
+    let Some(link) = core.sessions.links.at_mut(index) else { return };
+    let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
+    let mut scratch = std::mem::take(&mut core.sessions.scratch);
+    scratch.resize(READ_BYTES, 0);
+    let (key, mut is_emptied) = (session.id.key, false);
+    while core.rotation.may_read() {
+        let used = handle_frames(core, &session, input.bytes(), host);
+        input.consume(used, &mut core.sessions.buffers);
+        if !core.rotation.may_read() {
+            break;
+        }
+        let bytes = if is_emptied { 0 } else { read(core, key, &mut scratch, &mut is_emptied) };
+        if bytes == 0 {
+            if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
+                link.unfinished_since.get_or_insert(core.watch.moment().watched);
+            }
+            core.rotation.emptied();
+            break;
+        }
+        let used = if input.is_empty() { handle_frames(core, &session, &scratch[..bytes], host) } else { 0 };
+        if used < bytes {
+            input.tail(&mut core.sessions.buffers).extend_from_slice(&scratch[used..bytes]);
+        }
+        if used == 0 {
+            core.rotation.note_unknown_sender();
+            step_done(core);
+        }
+    }
+    core.sessions.scratch = scratch;
+    if let Some(link) = core.sessions.links.get_mut(key) {
+        link.input = input;
+    }
+    step_done(core);
+}
+
+/// Reads once. A short read has emptied the socket, unless the end of the input follows.
+fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> usize {
+    let Some(link) = core.sessions.links.get_mut(key) else { return 0 };
+    let Some(bytes) = link.stream.read(into) else {
+        closing::input_ended(core, key);
+        return 0;
+    };
+    if bytes > 0 {
+        (link.heard_at, link.pings) = (core.watch.moment().watched, 0);
+    }
+    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown;
+    bytes
+}
+
+/// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up.
+fn handle_frames<H: Host + ?Sized>(core: &mut Core, session: &Session, input: &[u8], host: &mut H) -> usize {
+    let (key, mut used) = (session.id.key, 0);
+    while used < input.len() && core.rotation.may_read() {
+        // The host may close this session during the waiting events.
+        super::events::deliver(core, host);
+        let Some(link) = core.sessions.links.get(key) else { return input.len() };
+        let Some(origin) = core.sessions.origins.get(link.origin).filter(|_| link.stage == Stage::Open)
+        else {
+            let _ = core.rotation.offer(link.account, (input.len() - used) as u64, true);
+            step_done(core);
+            return input.len();
+        };
+        match session::parse(&input[used..], origin.limits.payload_bytes_max) {
+            Ok(None) => break,
+            Ok(Some(frame)) => {
+                let _ = core.rotation.offer(link.account, frame.bytes as u64, true);
+                used += frame.bytes;
+                handle(core, session, &frame, host);
+                step_done(core);
+            }
+            Err(text) => {
+                frames::broken(core, key, text);
+                return input.len();
+            }
+        }
+    }
+    used
+}
+
+fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: &Frame<'_>, host: &mut H) {
+    let (packet, mut slot) = (frame.packet, None);
+    let event = match frames::take(core, session.id.key, frame) {
+        None => return,
+        Some(Step::Message) => SessionEvent::Message { session, packet },
+        Some(Step::Request(token)) => {
+            SessionEvent::Request { session, packet, token: Unclaimed::new(slot.insert(Slot::new(token))) }
+        }
+        Some(Step::Response(request)) => {
+            SessionEvent::Completed { request, outcome: SessionOutcome::Response(packet) }
+        }
+        Some(Step::Error(Some(request))) => {
+            SessionEvent::Completed { request, outcome: SessionOutcome::Error(packet) }
+        }
+        Some(Step::Error(None)) => SessionEvent::Error { session, packet },
+    };
+    host.on_event(Event::Session(event), &mut Outbox::in_turn(core));
+    if let Some((token, reason)) = slot.and_then(Slot::left) {
+        calls::decline_unclaimed(core, &token, reason);
+    }
+}
