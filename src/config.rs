@@ -221,7 +221,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             flow_control: true,
-            window_bytes_max: 4 << 20,
+            window_bytes_max: 896 << 10,
             window_budget_bytes: 256 << 20,
             spin_time_max: Duration::ZERO,
         }

@@ -29,11 +29,11 @@ impl Engine {
 
 impl EngineBuilder {
     /// Sets the ceiling of each receive window: how much a peer may send on one lane before this host has
-    /// handled it. Default 4 MiB, 64 KiB to 1 GiB.
+    /// handled it. Default 896 KiB, 64 KiB to 1 GiB.
     ///
     /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A lane carries at most one
-    /// window in each round trip. A probe waits behind at most one window. So if a fast link can suddenly
-    /// become slow, choose what it then carries in 5 s.
+    /// window in each round trip. A probe waits behind at most one window. The default is safe even if a
+    /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
     pub fn window_bytes_max(mut self, bytes: u32) -> Self {
         self.tuning.window_bytes_max = bytes;
         self

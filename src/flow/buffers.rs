@@ -39,4 +39,4 @@ pub(super) fn raise_trim_threshold() {
 }
 
 /// A window of this size shows bulk traffic.
-pub(super) const BULK_WINDOW: u64 = 1 << 20;
+pub(super) const BULK_WINDOW: u64 = 512 << 10;

@@ -370,7 +370,8 @@ impl Entry {
         let bytes = if self.at == FIRST_AT {
             rest.len() - self.record_at(FIRST_AT).parts.len()
         } else {
-            let quarter = credit.window().max(WINDOW_MIN.into()) / 4;
+            let window = if credit.may_exceed { credit.available() } else { credit.window() };
+            let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
             rest.len().min((quarter - piece_cost(0)) as usize)
         };
         if piece_cost(bytes) > credit.available() {

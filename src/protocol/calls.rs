@@ -175,7 +175,9 @@ pub(crate) fn emit_writable_channels(core: &mut Core) {
     let mut at = 0;
     while let Some((topology, channel)) = core.sending.full_channels.get(at) {
         let topology = core.topologies.get(*topology);
-        if selection::are_all(&topology.end, &core.table, channel, |member| !is_writable(core, member)) {
+        if core.host_state.admits()
+            && selection::are_all(&topology.end, &core.table, channel, |member| !is_writable(core, member))
+        {
             at += 1;
         } else {
             let (_, channel) = core.sending.full_channels.remove(at);

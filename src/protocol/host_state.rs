@@ -90,7 +90,6 @@ fn mark_stopped(core: &mut Core, index: TopologyIx) {
         core.liveness.end(check);
     }
     core.stopping.push((index, topology.end.listening()));
-    core.sending.full_channels.retain(|(of, _)| *of != index);
 }
 
 /// Ends the requests of the chosen connections, and begins to close them.
@@ -102,11 +101,7 @@ fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostRe
     for index in chosen.map(|(index, _)| index).collect::<Vec<_>>() {
         teardown::end_requests(core, index);
         core.loopback.forget(index);
-        for lane in core.table.pair(index) {
-            if let Some(connection) = core.table.get_mut(lane) {
-                connection.wants_room = false;
-            }
-        }
+
         parting::begin(core, index, reason, until);
     }
 }
@@ -216,7 +211,7 @@ fn give_notice(core: &mut Core) {
         let topology = core.topologies.get(connection.topology);
         let can_call = connection.pair_lane == PairLane::Application
             && connection.may_bring_work()
-            && (topology.is_mesh() || connection.route().is_some());
+            && (topology.is_mesh() || connection.route().is_some() || connection.has_credit());
         can_call.then_some((index, topology.body.as_ref()?.revision().get()))
     });
     for (index, revision) in callers.collect::<Vec<_>>() {

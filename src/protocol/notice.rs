@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::egress;
 use crate::flow::Control;
+use crate::liveness::PEER_DEADLINE;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, Notice, Side};
@@ -12,7 +13,8 @@ use crate::state::ids::ConnectionIx;
 
 /// The revision that stands for a `closing` record, which no later update takes back.
 pub(super) const CLOSING: u64 = u64::MAX;
-/// How long a peer has to answer the notice, in watched time. Calls that it has announced may pause as long.
+/// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
+/// credit has as long as for a probe, because its answer may wait behind a window of records, too.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The most records that count as sent before the notice, until the peer answers. The queues and the kernel's
 /// buffers of a peer without credit hold fewer.
@@ -26,7 +28,7 @@ pub(super) fn give(core: &mut Core, index: ConnectionIx, revision: u64) {
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { connection.ledger.taken + UNANSWERED_RECORDS_MAX };
-    let until = core.watch.moment().watched.plus(PATIENCE);
+    let until = core.watch.moment().watched.plus(patience(connection.has_credit(), revision));
     connection.notice = Some(Box::new(Notice {
         revision,
         last,
@@ -77,8 +79,11 @@ pub(crate) fn expire(core: &mut Core) {
         let Some(connection) = table.find_mut(id) else { return false };
         let is_open = !connection.has_ended() || connection.may_deliver();
         let Some(notice) = &mut connection.notice else { return false };
-        if notice.is_answered && notice.consumed != connection.window.consumed() {
-            (notice.until, notice.consumed) = (moment.watched.plus(PATIENCE), connection.window.consumed());
+        if (notice.is_answered || notice.revision == CLOSING)
+            && notice.consumed != connection.window.consumed()
+        {
+            (notice.until, notice.consumed) =
+                (moment.watched.plus(patience(true, notice.revision)), connection.window.consumed());
         }
         let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
         let has_backlog = rotation.has_held(connection.account)
@@ -98,8 +103,21 @@ pub(crate) fn expire(core: &mut Core) {
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
     connection.notice.as_ref().is_some_and(|notice| {
         notice.is_answered
-            || connection.has_credit() && connection.is_ready()
+            || is_caller(core, connection) && connection.is_ready()
             || core.rotation.has_held(connection.account)
             || core.rotation.look(connection.account, None) != Some(Looked::Empty)
     })
+}
+
+fn patience(has_credit: bool, revision: u64) -> Duration {
+    if has_credit && revision != CLOSING { PEER_DEADLINE } else { PATIENCE }
+}
+
+/// Returns whether a peer answers a notice, and may have calls on their way. A server counts only if it has sent a
+/// message before, so that a frozen one delays no ordinary client.
+pub(super) fn is_caller(core: &Core, connection: &Connection) -> bool {
+    connection.has_credit()
+        && (connection.route().is_some()
+            || connection.ledger.handled > 0
+            || core.topologies.get(connection.topology).is_mesh())
 }

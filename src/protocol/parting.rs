@@ -21,25 +21,52 @@ use crate::wire::PairLane;
 pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, until: ClockTime) {
     let Some(connection) = core.table.get(index) else { return };
     let (id, earlier, is_retired) = (connection.id, connection.parting, reason == LostReason::Retired);
-    let is_mesh = core.topologies.get(connection.topology).is_mesh();
+
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
     if !has_peer || !(connection.is_ready() || is_retired && connection.may_deliver()) {
         return finish(core, index, reason);
     }
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
-    let may_be_called = is_retired && is_mesh && connection.has_credit();
-    set(core, index, Parting { reason, until, says_stopped });
+    set(core, index, Parting { reason, until, says_stopped, is_announced: false });
     if earlier.is_none() {
-        if may_be_called {
-            notice::give(core, index, notice::CLOSING);
-        }
         if is_settled(core, index, reason) {
             return finish(core, index, reason);
         }
         core.parting.push(id);
     }
-    let is_hurried = until <= core.clock_now().plus(ORDERLY);
+    announce(core, index);
+    say_stopped_if_flushed(core, index);
+}
+
+/// Puts a retired connection back into use, unless its peer was told of the close. Returns whether it did.
+pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
+    let may = core
+        .table
+        .get(index)
+        .is_some_and(|each| each.is_ready() && each.parting.is_some_and(|it| !it.is_announced));
+    for lane in core.table.pair(index).filter(|_| may) {
+        if let Some(connection) = core.table.get_mut(lane) {
+            connection.parting = None;
+        }
+    }
+    core.parting.retain(|id| !may || id.index() != index);
+    may
+}
+
+/// Tells a peer with credit that the connection closes, as soon as no request of this host is pending.
+fn announce(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get(index).filter(|each| each.has_credit()) else { return };
+    let Some(parting) =
+        connection.parting.filter(|it| !it.is_announced && !core.requests.has_any(index.number()))
+    else {
+        return;
+    };
+    if parting.reason == LostReason::Retired && notice::is_caller(core, connection) {
+        notice::give(core, index, notice::CLOSING);
+    }
+    set(core, index, Parting { is_announced: true, ..parting });
+    let is_hurried = parting.until <= core.clock_now().plus(ORDERLY);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
             if is_hurried {
@@ -48,7 +75,6 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
             lifecycle::send_control(core, lane, Control::Closing);
         }
     }
-    say_stopped_if_flushed(core, index);
 }
 
 /// Ends the parting connections that are done, or whose time is over at `now`.
@@ -57,6 +83,7 @@ pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     parting.retain(|&id| {
         let (index, open) = (id.index(), core.table.find(id).filter(|each| each.may_deliver()));
         let Some(Parting { reason, until, .. }) = open.and_then(|each| each.parting) else { return false };
+        announce(core, index);
         say_stopped_if_flushed(core, index);
         let is_done = now >= until || is_settled(core, index, reason);
         if is_done {
@@ -86,7 +113,8 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     }
     let has_work = core.requests.has_any(index.number())
         || core.replies.has_any(index.number())
-        || notice::is_awaited(core, connection);
+        || notice::is_awaited(core, connection)
+        || notice::is_caller(core, connection) && connection.parting.is_some_and(|it| !it.is_announced);
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let is_taken = |lane: &Connection| {
         let carries_replies =

@@ -8,7 +8,7 @@ use crate::error::RegisterError;
 use crate::liveness::PEER_DEADLINE;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::lifecycle;
-use crate::protocol::parting;
+use crate::protocol::{client_server, mesh, parting};
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
@@ -29,6 +29,15 @@ fn retire(core: &mut Core, intent: IntentIx) {
 /// Ends new calls on a connection. Its pending requests and queued records get time to finish.
 fn let_finish(core: &mut Core, connection: ConnectionIx) {
     parting::begin(core, connection, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
+}
+
+/// Makes a connection the target of calls again, because the list names its peer again.
+fn resume(core: &mut Core, intent: IntentIx, connection: ConnectionIx) {
+    core.table.intent_mut(intent).was_ready = true;
+    mesh::became_ready(core, connection);
+    if let Some(kept) = core.table.get(connection).and_then(|each| each.admission.clone()) {
+        client_server::apply_weights(core, connection, &kept.read());
+    }
 }
 
 /// Gives an intent another endpoint or peer. Its connection ends. The engine dials the new endpoint only
@@ -53,7 +62,10 @@ fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Exp
                     .as_ref()
                     .is_some_and(|admission| entry.expected.judge(&admission.read()).is_ok())
         });
-        if still_fits {
+        let is_there = entry.dialled.as_ref().is_some_and(|(dialled, _)| *dialled == entry.endpoint);
+        if still_fits && is_there && parting::take_back(core, connection) {
+            resume(core, intent, connection);
+        } else if still_fits {
             let_finish(core, connection);
         } else {
             lifecycle::end_locally(core, connection, LostReason::Retired);

@@ -230,7 +230,7 @@ impl<'a> Admission<'a> {
 }
 
 /// A peer's last admission. The engine uses its content, and compares the next admission with it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct KeptAdmission {
     body: Vec<u8>,
     endpoint: Option<Endpoint>,

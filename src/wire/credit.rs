@@ -15,7 +15,7 @@ pub(crate) const FRAME_CHARGE: u64 = 512;
 /// The smallest window of a receiver that is not paused.
 pub(crate) const WINDOW_MIN: u32 = 64 << 10;
 /// How far a sender may exceed its limit after it has said that it closes.
-pub(crate) const CLOSING_ALLOWANCE: u64 = 2 << 20;
+pub(crate) const CLOSING_ALLOWANCE: u64 = 64 << 20;
 /// The largest pack that this node takes from a peer with credit.
 const PACK_BYTES_MAX: u32 = 256 << 10;
 

@@ -71,6 +71,8 @@ pub(crate) struct Parting {
     pub(crate) until: ClockTime,
     /// Whether the update that says `stopped` may leave.
     pub(crate) says_stopped: bool,
+    /// Whether the peer was told that the connection closes. Until then, the parting can be taken back.
+    pub(crate) is_announced: bool,
 }
 
 /// The wait for the calls that a peer made before it learned that this host leaves.
