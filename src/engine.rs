@@ -366,7 +366,8 @@ impl Engine {
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        while !(self.core.parting.is_empty() && self.core.sessions.is_unused()) && !std::thread::panicking() {
+        while (!self.core.parting.is_empty() || !self.core.sessions.is_unused()) && !std::thread::panicking()
+        {
             let begun = self.core.clock.now();
             let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {

@@ -265,7 +265,7 @@ pub enum SendError {
     /// waits for a slot must also call [`Engine::turn`](crate::Engine::turn) at regular intervals.
     #[error("the queue to the peer is full; try again later")]
     WouldBlock,
-    /// This engine has no client or publisher for that channel. A server cannot start a call to its clients.
+    /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.
     /// To call a channel of a mesh, name the mesh too: `(&mesh, &channel)`.
     #[error("this engine has no client or publisher of that channel")]
     UnknownChannel,

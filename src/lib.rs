@@ -204,6 +204,7 @@ pub use registration::client_server::{Client, Server};
 pub use registration::fanout::{Publisher, Subscriber};
 pub use registration::mesh::{Dialler, MeshNode, NodeEndpoint};
 pub use registration::session::{SessionDialler, SessionListener};
+pub use requests::deadlines::RequestStatus;
 pub use requests::{ReplyError, ReplyToken, RequestId};
 pub use resolve::{ADDRESSES_MAX, HOST_BYTES_MAX, ResolveError, check_name, resolve};
 pub use snapshot::{
@@ -218,7 +219,7 @@ pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, Publish
 pub use state::session_view::{Session, SessionEnd, SessionId};
 pub use state::topology::allowed::AllowedKey;
 pub use state::topology::registry::Descriptors;
-pub use state::topology::routing::Target;
+pub use state::topology::routing::{Balancing, Target};
 pub use turn::{DueReason, NextDue, Report, StopReason};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};

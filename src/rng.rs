@@ -26,3 +26,10 @@ impl Draws {
         mixed ^ (mixed >> 31)
     }
 }
+
+/// Returns the 64-bit FNV-1a hash. It is part of the protocol, and must never change.
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0xCBF2_9CE4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3))
+}

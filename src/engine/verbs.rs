@@ -12,6 +12,7 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName, TopologyName, Weight};
 use crate::registration::Registration;
 use crate::registration::mesh::NodeEndpoint;
+use crate::requests::deadlines::RequestStatus;
 use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::Pressure;
@@ -90,6 +91,11 @@ impl Engine {
     /// Cancels a request, as [`Outbox::cancel`](crate::Outbox::cancel).
     pub fn cancel(&mut self, request: RequestId) -> bool {
         self.outbox().cancel(request)
+    }
+
+    /// Returns whether a caller still waits, as [`Outbox::request_status`](crate::Outbox::request_status).
+    pub fn request_status(&mut self, token: &ReplyToken) -> Option<RequestStatus> {
+        self.outbox().request_status(token)
     }
 
     /// Publishes a record, as [`Outbox::publish`](crate::Outbox::publish).

@@ -9,14 +9,23 @@ pub(crate) enum Control {
     Ack,
     Probe,
     Grant,
+    Cancel,
     LastCall,
     Closing,
     Update,
 }
 
 impl Control {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Greeting, Self::Ack, Self::Probe, Self::Grant, Self::LastCall, Self::Closing, Self::Update];
+    pub(super) const ALL: [Self; 8] = [
+        Self::Greeting,
+        Self::Ack,
+        Self::Probe,
+        Self::Grant,
+        Self::Cancel,
+        Self::LastCall,
+        Self::Closing,
+        Self::Update,
+    ];
 }
 
 /// A set of kinds.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::buffers::{BULK_WINDOW, raise_trim_threshold};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
-use crate::wire::credit::{CLOSING_ALLOWANCE, WINDOW_MIN};
+use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
 const SIZE_MIN: u64 = WINDOW_MIN as u64;
 /// A window doubles if all of it was consumed within this time. The gap before the turn does not count.
@@ -62,6 +62,8 @@ pub(crate) struct Window {
     /// Whether the peer has said that it closes.
     pub(crate) is_closing: bool,
     is_cut_off: bool,
+    /// The frames that were received. Their own charges return out of order.
+    frames: u64,
 }
 
 impl Window {
@@ -77,6 +79,7 @@ impl Window {
             epoch: (now, 0),
             is_closing: false,
             is_cut_off: false,
+            frames: 0,
         }
     }
 
@@ -95,7 +98,7 @@ impl Window {
             }
             self.reserve(held.max(self.size), budget);
         }
-        self.received = received;
+        (self.received, self.frames) = (received, self.frames + 1);
         Ok(())
     }
 
@@ -165,5 +168,10 @@ impl Window {
 
     pub(crate) fn consumed(&self) -> u64 {
         self.consumed
+    }
+
+    /// Returns the cost of the records that were consumed, which is a place in their stream.
+    pub(crate) fn place(&self) -> u64 {
+        self.consumed.saturating_sub(self.frames * FRAME_CHARGE)
     }
 }

@@ -14,6 +14,7 @@ use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
 use crate::name::{ChannelName, TopologyName};
+use crate::requests::deadlines::RequestStatus;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
@@ -134,8 +135,7 @@ pub enum Event<'a> {
     /// later, [claim](Unclaimed::claim) the token. If the host does none of this during the call, the engine
     /// declines the request as `DeclineReason::NotConfigured`.
     ///
-    /// The engine does not know how long the caller waits. If the host needs that time, the caller must put
-    /// it into the request.
+    /// The [status](Unclaimed::status) of the token says whether the caller still waits.
     Request {
         /// The caller.
         peer: &'a Peer,
@@ -240,11 +240,12 @@ pub struct Unclaimed<'a> {
 pub(crate) struct Slot {
     token: Cell<Option<ReplyToken>>,
     was_refused: Cell<bool>,
+    status: RequestStatus,
 }
 
 impl Slot {
-    pub(crate) const fn new(token: ReplyToken) -> Self {
-        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false) }
+    pub(crate) const fn new(status: RequestStatus, token: ReplyToken) -> Self {
+        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false), status }
     }
 
     /// Returns the token if the host has neither used nor claimed it, with the reason to decline the request.
@@ -305,6 +306,11 @@ impl<'a> Unclaimed<'a> {
             .token
             .take()
             .expect("the token is taken only once, because `claim` consumes the `Unclaimed`")
+    }
+
+    /// Returns the time left and whether the caller has cancelled. After a claim, ask [`Outbox::request_status`].
+    pub fn status(&self) -> RequestStatus {
+        self.slot.status
     }
 }
 

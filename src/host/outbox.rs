@@ -10,9 +10,12 @@ use crate::flow::Delivery;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, TopologyName, Weight};
 use crate::protocol::half_close;
-use crate::protocol::{self, calls, credit, flushing, host_state, intake, lifecycle, parting, session};
+use crate::protocol::{
+    self, calls, credit, deadlines, flushing, host_state, intake, lifecycle, parting, session,
+};
 use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
+use crate::requests::deadlines::RequestStatus;
 use crate::requests::incoming::{ReplyError, ReplyToken};
 use crate::requests::outgoing::RequestId;
 use crate::state::Core;
@@ -94,8 +97,8 @@ impl<'a> Outbox<'a> {
     /// Answers a request with 0 to 255 parts. An error returns the right to answer, and [`ReplyError`] says
     /// what to do with it.
     ///
-    /// Success does not mean that the caller still waits. This engine does not learn of the caller's
-    /// time-out. The caller's engine drops a late answer.
+    /// Success does not mean that the caller still waits. [`Outbox::request_status`] tells that.
+    /// The caller's engine drops a late answer.
     ///
     /// # Errors
     ///
@@ -144,16 +147,21 @@ impl<'a> Outbox<'a> {
         self.core.replies.take(&token).is_some() || session::calls::forget(self.core, &token)
     }
 
-    /// Cancels a request. The request ends now, and a late reply is dropped. Returns whether the request was
+    /// Cancels a request. The request ends now, and a late reply is dropped. The next turn tells the peer.
+    /// Returns whether the request was
     /// still pending.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         if self.core.sessions.requests.cancel(request).is_some() {
             self.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
             return true;
         }
-        let Some(owner) = self.core.requests.cancel(request) else { return false };
-        self.core.end_unanswered(request, owner, Unanswered::Cancelled);
-        true
+        deadlines::give_up(self.core, request, Unanswered::Cancelled)
+    }
+
+    /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the
+    /// request is gone.
+    pub fn request_status(&self, token: &ReplyToken) -> Option<RequestStatus> {
+        deadlines::status(self.core, token, self.core.clock_now())
     }
 
     /// Enters the state `Preparing`: the host prepares its handlers (contract §5). To prepare them at the start,

@@ -2,6 +2,7 @@
 //! not know what a head means.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::slice;
 
@@ -254,6 +255,12 @@ impl Inbound {
     /// to match events. Allocates, so call it only for a hello.
     pub(crate) fn fd(&mut self) -> Option<i32> {
         self.messages[..self.len].get_mut(usize::from(self.routed))?.gets("__fd")?.parse().ok()
+    }
+
+    /// Returns the IP address of the record's connection. Allocates, so call it only for a hello.
+    pub(crate) fn address(&mut self) -> Option<IpAddr> {
+        let text = self.messages[..self.len].get_mut(usize::from(self.routed))?.gets("Peer-Address")?;
+        text.split('%').next()?.parse().ok().map(|address: IpAddr| address.to_canonical())
     }
 
     /// Returns the public key that the sender was admitted with. Call this only for a lane that listens under

@@ -421,16 +421,27 @@ pub(super) static FAMILIES: &[Family] = &[
         asks,
         |row, emit| count(emit, row.totals.unconfirmed),
     ),
+    engine(
+        counter("wakeful_requests_skipped", "Requests of peers that reached no handler, by reason"),
+        |all, emit| {
+            let counters = &all.snapshot.counters;
+            kinds(
+                emit,
+                "reason",
+                [("expired", counters.requests_expired), ("waitedTooLong", counters.requests_shed)],
+            );
+        },
+    ),
     sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
     sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
-        count(emit, group.opened)
+        count(emit, group.opened);
     }),
     sessions(
         counter("wakeful_sessions_failed", "Connections that were refused, or attempts that failed"),
         |group, emit| count(emit, group.failed),
     ),
     sessions(counter("wakeful_sessions_closed", "Sessions that ended, by reason"), |group, emit| {
-        kinds(emit, "reason", group.closed.iter())
+        kinds(emit, "reason", group.closed.iter());
     }),
     sessions(
         counter("wakeful_session_received_packets", "Packets of sessions that were handled"),
@@ -449,6 +460,6 @@ pub(super) static FAMILIES: &[Family] = &[
         |group, emit| count(emit, group.sent.bytes),
     ),
     sessions(counter("wakeful_session_queue_full", "Packets that met a full queue"), |group, emit| {
-        count(emit, group.queue_full)
+        count(emit, group.queue_full);
     }),
 ];

@@ -6,6 +6,7 @@ use super::{egress, lifecycle};
 use crate::config::Config;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level};
+use crate::name::{ChannelName, TopologyName};
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
@@ -13,6 +14,7 @@ use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::selection;
+use crate::wire::calls::millis;
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
@@ -23,8 +25,11 @@ const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 /// Sends a message to one peer.
 #[inline]
 pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-    let record =
-        to.channel().map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) });
+    let named = peer_channel(core, to, false)?;
+    let record = to
+        .channel()
+        .or(named.as_ref())
+        .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) });
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes)?;
     send_payload(core, connection, &record, parts, bytes)
@@ -41,24 +46,57 @@ pub(crate) fn send_request(
     if core.requests.is_full() {
         return Err(SendError::TooManyRequests);
     }
-    let record = |number| {
+    let named = peer_channel(core, to, true)?;
+    let channel = to.channel().or(named.as_ref()).map(Name::from);
+    let record = |number, is_timed| {
         let correlation = Correlation::new(number).ok_or(SendError::TooManyRequests)?;
-        Ok(match to.channel() {
-            Some(channel) => Record::ChannelRequest { correlation, channel: Name::from(channel) },
+        Ok::<_, SendError>(match channel {
+            _ if is_timed => Record::TimedRequest { correlation, millis: millis(timeout), channel },
+            Some(channel) => Record::ChannelRequest { correlation, channel },
             None => Record::NodeRequest { correlation },
         })
     };
-    let bytes = size(&record(1)?, parts);
-    let connection = pick(core, to, parts, bytes)?;
+    let connection = pick(core, to, parts, size(&record(1, false)?, parts))?;
+    let picked = core.table.get(connection).ok_or(LOST)?;
+    // A request at the peer's limit has no room for its time.
+    let is_timed = picked.calls.is_extended && check_size(picked, size(&record(1, true)?, parts)).is_ok();
+    let number = picked.ledger.accepted + 1;
     let deadline = core.clock_now().plus(timeout);
     let request =
         core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
-    let sent = record(request.correlation())
-        .and_then(|record| send_payload(core, connection, &record, parts, bytes));
+    core.requests.sent_as(request, number);
+    let sent = record(request.correlation(), is_timed)
+        .and_then(|record| send_payload(core, connection, &record, parts, size(&record, parts)));
     if sent.is_err() {
         core.requests.abandon(request);
     }
     sent.map(|()| request)
+}
+
+/// Returns the channel of a call to one peer of ClientServer. Refuses what a client cannot take. Messages to a
+/// client leave half of its queue to the replies.
+#[inline(always)]
+fn peer_channel(core: &mut Core, to: Target<'_>, is_request: bool) -> Result<Option<ChannelName>, SendError> {
+    let Target::Peer(id) = to else { return Ok(None) };
+    let Some(connection) = core.table.find_mut(id).filter(|each| each.takes_work()) else { return Ok(None) };
+    let TopologyName::ClientServer(channel) = &core.topologies.get(connection.topology).name else {
+        return Ok(None);
+    };
+    if connection.route().is_some() {
+        if is_request || !connection.calls.is_extended {
+            return Err(SendError::Unsupported);
+        }
+        if !connection.queue.is_writable() {
+            return Err(would_block(connection));
+        }
+    }
+    Ok(Some(channel.clone()))
+}
+
+fn would_block(connection: &mut Connection) -> SendError {
+    connection.sent.queue_full += 1;
+    connection.wants_room = true;
+    SendError::WouldBlock
 }
 
 /// Answers a request. If the answer cannot be sent, the request stays open and its token stays valid.
@@ -127,31 +165,26 @@ fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Resul
     // nodes by RID, to move its work there.
     let may_call = match core.host_state {
         HostState::Preparing | HostState::Serving => true,
-        HostState::Relocating => matches!(to, Target::Node(..)),
+        HostState::Relocating => matches!(to, Target::Node(..) | Target::Peer(_)),
         HostState::Draining | HostState::Stopped | HostState::Error => false,
     };
     if !may_call {
         return Err(SendError::ShuttingDown);
     }
-    let Core { topologies, table, loopback, config, .. } = core;
+    let Core { topologies, table, loopback, config, requests, .. } = core;
     if let Some(only) = selection::only_server(topologies, table, to) {
         if only.queue.has_room(pack::packed_bytes(bytes, parts.len())) {
             return Ok(only.id.index());
         }
     }
-    let mut full = None;
-    let picked = selection::select(topologies, table, to, |member| {
-        let has_room = has_room(member, pack::packed_bytes(bytes, parts.len()), loopback.calls(), config);
-        if !has_room {
-            full = Some(member.id.index());
-        }
-        has_room
-    })?;
-    match (picked, full) {
-        (Destination::Connection(connection), _) => Ok(connection),
-        (_, Some(full)) => Err(refuse_channel_call(core, to, full, bytes)),
-        (Destination::Unavailable, None) => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
-        (Destination::NotFound, None) => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
+    let packed = pack::packed_bytes(bytes, parts.len());
+    match selection::select(topologies, table, requests, to, |member| {
+        has_room(member, packed, loopback.calls(), config)
+    })? {
+        Destination::Connection(connection) => Ok(connection),
+        Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes)),
+        Destination::Unavailable => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
+        Destination::NotFound => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
     }
 }
 
@@ -229,9 +262,7 @@ fn send_payload(
     // A node's reply to itself always has room, because the number of open requests is bounded.
     let own_calls = if record.carries_new_work() { core.loopback.calls() } else { 0 };
     if !has_room(connection, packed, own_calls, &core.config) {
-        connection.sent.queue_full += 1;
-        connection.wants_room = true;
-        return Err(SendError::WouldBlock);
+        return Err(would_block(connection));
     }
     if connection.queue.joins(packed) {
         connection.queue.append(

@@ -10,6 +10,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
+use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Admission, PairLane, RejectReason, pack};
 
@@ -21,13 +22,14 @@ pub(crate) fn extensions(core: &Core, bytes_max: u32) -> Vec<(u8, Box<[u8]>)> {
     let mut extensions = vec![pack::announce(bytes_max)];
     if core.tuning.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
+        extensions.push((CALLS_EXTENSION, Box::default()));
     }
     extensions
 }
 
 /// Refuses a hello without credit, if the listener requires it.
 pub(super) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<(), RejectReason> {
-    if topology.requires_credit && Terms::announced(hello.extensions()).is_none() {
+    if topology.policy.requires_credit && Terms::announced(hello.extensions()).is_none() {
         return Err(RejectReason::CapabilityMismatch);
     }
     Ok(())
@@ -40,6 +42,8 @@ pub(super) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     let carries_replies = connection.pair_lane == PairLane::Completion
         || matches!(core.topologies.get(connection.topology).end, TopologyEnd::Server { .. });
     connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
+    connection.calls.is_extended =
+        greeting.extensions().any(|(id, content)| id == CALLS_EXTENSION && content.is_empty());
     core.rotation.set_credit(connection.account, true);
 }
 
@@ -121,7 +125,7 @@ pub(super) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool
 pub(super) fn release(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.window.release(&mut core.budget);
-    connection.assembly = None;
+    (connection.assembly, connection.calls, connection.control) = Default::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
     if std::mem::take(&mut connection.listed.withheld) {
         core.sending.withheld.retain(|id| *id != connection.id);

@@ -25,7 +25,7 @@ const DUPLICATE: End = End::Failed(Failure::Refused(RejectReason::DuplicateConne
 pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
     let moment = core.watch.moment();
     let entry = core.table.intent_mut(intent);
-    (entry.last_end, entry.last_end_at) = (Some(end), moment.now);
+    entry.note_end(end, moment.now);
     let is_covered = covering(core, intent).is_some();
     let entry = core.table.intent_mut(intent);
     if let IntentPhase::Retired | IntentPhase::Covered { .. } = entry.phase {
@@ -95,7 +95,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
             if was_ready {
-                entry.note_ready();
+                entry.note_ready(moment.now);
             } else if !was_admitted {
                 entry.backoff.reset();
             }

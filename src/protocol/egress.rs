@@ -11,6 +11,7 @@ use crate::state::connection::{Connection, PendingControl, Side};
 use crate::state::events::{HostEvent, Pressure};
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::topology::Topology;
+use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
@@ -123,6 +124,14 @@ fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused:
         liveness.taken(key, &moment);
         connection.round_trips.asked(id.get(), moment.now);
         connection.ledger.probe_left(id.get(), !is_blocked && !was_stuck);
+    }
+    if left.contains(Control::Cancel) {
+        let waiting = &mut connection.control.given_up;
+        waiting.drain(..waiting.len().min(8 * CANCELS_MAX));
+        if !waiting.is_empty() {
+            connection.queue.controls.insert(Control::Cancel);
+            flush_soon(sending, connection);
+        }
     }
     let has_withheld = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
     if has_withheld && !std::mem::replace(&mut connection.listed.withheld, true) {
@@ -245,6 +254,9 @@ impl ControlWriter<'_> {
             }
             Control::LastCall => {
                 Record::LastCall { revision: self.control.noticed, records: self.ledger.accepted }.emit(out);
+            }
+            Control::Cancel => {
+                Record::Cancel(self.control.given_up.chunks(8 * CANCELS_MAX).next()?).emit(out);
             }
             Control::Closing => Record::Closing.emit(out),
         }

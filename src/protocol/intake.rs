@@ -142,6 +142,7 @@ fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<Connec
     }
     let met = newcomers::add_newcomer(core, lane, inbound.peer())?;
     newcomers::note_key(core, met, inbound);
+    newcomers::note_address(core, met, inbound);
     newcomers::note_fd(core, met, inbound.fd());
     Some(met)
 }
@@ -241,6 +242,10 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
     };
     if !is_first {
         records.inbound.keep(walk.rest());
+    }
+    if let Some(Connection { calls, window, .. }) = core.table.get_mut(index).filter(|_| has_credit) {
+        let now = core.rotation.now().as_clock().max(core.watch.moment().now);
+        calls.deadlines.note_held(window.place() + window.held(), window.place(), now);
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {

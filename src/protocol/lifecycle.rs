@@ -96,6 +96,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
         generation,
         endpoint,
         key,
+        remote: connection.remote,
         delivery: None,
     });
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -210,7 +211,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
     });
-    core.table.intent_mut(intent).note_ready();
+    core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
@@ -263,7 +264,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     connection.check = Some(key);
     core.topologies.get_mut(connection.topology).totals.opened += 1;
     if let Side::Dialled { intent } = connection.side {
-        core.table.intent_mut(intent).note_ready();
+        core.table.intent_mut(intent).note_ready(moment.now);
         core.table.bind_rid(index, &peer.rid);
     }
     if is_new {

@@ -6,6 +6,7 @@ pub(crate) mod authentication;
 pub(crate) mod calls;
 pub(crate) mod client_server;
 pub(crate) mod credit;
+pub(crate) mod deadlines;
 pub(crate) mod dialling;
 pub(crate) mod flushing;
 pub(crate) mod intake;

@@ -2,7 +2,7 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
-use super::{calls, client_server, credit, lifecycle, mesh, notice, replacement};
+use super::{calls, client_server, credit, deadlines, lifecycle, mesh, notice, replacement};
 use crate::flow::{Assembly, Control};
 use crate::io::Received;
 use crate::logs::{About, Level};
@@ -17,8 +17,8 @@ use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{
-    Admission, AdmissionChange, Allowed, Correlation, DeclineReason, HostState, Name, Outcome, PairLane,
-    Record, RejectReason, Sender, TopologyKind,
+    Admission, AdmissionChange, Allowed, DeclineReason, HostState, Name, Outcome, PairLane, Record,
+    RejectReason, Sender, TopologyKind,
 };
 
 /// The work that a record leaves to the turn.
@@ -134,13 +134,19 @@ fn is_allowed(core: &Core, connection: &Connection, record: &Record<'_>) -> bool
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
             Allowed::BeforeCompletion => matches!(connection.phase(), Phase::HalfClosed(_)),
-            Allowed::No => false,
+            Allowed::No => {
+                connection.calls.is_extended
+                    && matches!(record, Record::ChannelSend { .. })
+                    && connection.pair_lane == PairLane::Application
+            }
         };
     // Refuse application records until the opening probe has arrived, even if the transport has already ended.
     let is_open = connection.has_opened || connection.pair_lane == PairLane::Completion;
     has_place
         && (!record.carries_payload() || is_open && connection.assembly.is_none())
         && (!record.needs_credit() || connection.has_credit())
+        && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
+            || connection.calls.is_extended)
 }
 
 /// Handles a record on a connection in use, or on a half-closed one.
@@ -170,6 +176,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
                 notice::answer(core, index, notice::CLOSING);
             }
         }
+        Record::Cancel(body) => deadlines::given_up(core, index, body),
         Record::LastCall { revision, records } => notice::answered(connection, revision, records),
         Record::Update(ref admission) => return updated(core, index, admission),
         Record::Reject(reason) => {
@@ -181,6 +188,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         | Record::NodeRequest { .. }
         | Record::ChannelSend { .. }
         | Record::ChannelRequest { .. }
+        | Record::TimedRequest { .. }
         | Record::Reply { .. } => {
             connection.ledger.taken += 1;
             let number = connection.topology;
@@ -204,17 +212,21 @@ fn application<'a>(
         return Step::Done;
     }
     let topology = core.topologies.get_mut(number);
+    if let Some((correlation, channel, millis)) = record.request() {
+        if channel.is_none_or(|channel| topology.serves(channel)) {
+            return deadlines::open(core, owner, correlation, millis)
+                .map_or(Step::Done, |token| Step::Request(channel, token));
+        }
+        calls::decline(core, owner, correlation, DeclineReason::NotFound);
+        return Step::Done;
+    }
+    if let (Record::Reply { .. }, Some(connection)) = (record, core.table.get_mut(owner)) {
+        connection.calls.timed_out = 0;
+    }
     match *record {
         Record::NodeSend => return Step::Message(None),
         Record::ChannelSend { channel } if topology.serves(channel) => return Step::Message(Some(channel)),
         Record::ChannelSend { .. } => core.counters.misdirected += 1,
-        Record::NodeRequest { correlation } => return request(core, owner, correlation, None),
-        Record::ChannelRequest { correlation, channel } if topology.serves(channel) => {
-            return request(core, owner, correlation, Some(channel));
-        }
-        Record::ChannelRequest { correlation, .. } => {
-            calls::decline(core, owner, correlation, DeclineReason::NotFound);
-        }
         Record::Reply { correlation, outcome } => match core
             .requests
             .complete(correlation.get(), owner.number())
@@ -267,27 +279,12 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &
         }
     }
     core.counters.work_refused += 1;
-    if let Record::NodeRequest { correlation } | Record::ChannelRequest { correlation, .. } = *record {
+    if let Some((correlation, ..)) = record.request() {
         let is_leaving = state.is_leaving() || state == HostState::Stopped;
         let reason = if is_leaving { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable };
         calls::decline(core, owner, correlation, reason);
     }
     true
-}
-
-/// Passes a request to the host with the right to answer it. Declines the request if too many wait for an
-/// answer already.
-fn request<'a>(
-    core: &mut Core,
-    owner: ConnectionIx,
-    correlation: Correlation,
-    to: Option<Name<'a>>,
-) -> Step<'a> {
-    if let Ok(token) = core.replies.open(owner.number(), correlation.get()) {
-        return Step::Request(to, token);
-    }
-    calls::decline(core, owner, correlation, DeclineReason::CapacityExceeded);
-    Step::Done
 }
 
 /// Handles a record on a lane that is admitted but not ready. If the lane waits only for this host's
@@ -377,6 +374,7 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
         connection.probed_again = None;
         connection.queue.controls.remove(Control::Probe);
         connection.ledger.probe_answered();
+        (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
         if let Some(trip) = trip {
             core.topologies.get_mut(topology).totals.round_trips.add(trip);
         }

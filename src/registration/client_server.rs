@@ -1,5 +1,7 @@
 //! Servers and clients of ClientServer channels: their settings, their registration, and changes of them.
 
+use std::time::Duration;
+
 use super::keys::ClientKind;
 use super::{intents, keys, registry};
 use crate::config::MESSAGE_BYTES_MIN;
@@ -18,8 +20,9 @@ use crate::state::ids::TopologyIx;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
+use crate::state::topology::routing::Balancing;
 use crate::state::topology::routing::Selector;
-use crate::state::topology::{Topology, TopologyEnd};
+use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
@@ -45,7 +48,7 @@ pub struct Server {
     advertised: Option<Endpoint>,
     weight: Weight,
     allowed: Option<Vec<AllowedKey>>,
-    requires_credit: bool,
+    policy: Policy,
 }
 
 /// A client of one ClientServer channel. Register it with [`Engine::connect`](crate::Engine::connect).
@@ -65,6 +68,7 @@ pub struct Client {
     servers: Vec<Wanted>,
     /// The servers from a service registry. `None` if the client has fixed endpoints.
     descriptors: Option<Vec<ServerDescriptor>>,
+    policy: Policy,
 }
 
 /// Settings that servers and clients share.
@@ -142,7 +146,7 @@ impl Server {
             advertised: None,
             weight: WEIGHT_DEFAULT,
             allowed: None,
-            requires_credit: false,
+            policy: Policy::default(),
         }
     }
 
@@ -180,7 +184,21 @@ impl Server {
     /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
     /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
     pub fn require_flow_control(mut self) -> Self {
-        self.requires_credit = true;
+        self.policy.requires_credit = true;
+        self
+    }
+
+    /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
+    /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
+    pub fn skip_expired_requests(mut self) -> Self {
+        self.policy.skips_expired = true;
+        self
+    }
+
+    /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
+    /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
+    pub fn request_wait_max(mut self, time: Duration) -> Self {
+        self.policy.request_wait_max = Some(time);
         self
     }
 }
@@ -188,7 +206,13 @@ impl Server {
 impl Client {
     /// Creates a client without servers. It has a random generation, and no limit on records.
     pub fn new(channel: ChannelName, rid: Rid) -> Self {
-        Self { channel, node: Node::new(rid), servers: Vec::new(), descriptors: None }
+        Self {
+            channel,
+            node: Node::new(rid),
+            servers: Vec::new(),
+            descriptors: None,
+            policy: Policy::default(),
+        }
     }
 
     /// Adds a server, whatever its RID.
@@ -218,11 +242,17 @@ impl Client {
         self.descriptors.get_or_insert_default().extend(servers);
         self
     }
+
+    /// Sets how calls by channel are spread over the members.
+    pub fn balancing(mut self, balancing: Balancing) -> Self {
+        self.policy.balancing = balancing;
+        self
+    }
 }
 
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {
-    let Server { channel, node, bind, advertised, weight, allowed, requires_credit } = server;
+    let Server { channel, node, bind, advertised, weight, allowed, policy } = server;
     check(core, &node)?;
     if core.topologies.is_server(&channel) {
         return Err(RegisterError::SecondServer { channel });
@@ -244,7 +274,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let index = core.next_topology();
     let (body, bytes_max) = (Some(body), node.bytes_max);
     let topology = Topology::new(topology, body, bytes_max, None, end).under(keys).with_allowed(allowed);
-    core.add_topology(index, Topology { requires_credit, ..topology });
+    core.add_topology(index, Topology { policy, ..topology });
     let attached = Attached::Listener(Listener::new(index));
     core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application });
     Ok(bound)
@@ -252,7 +282,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
 
 /// Registers a client. Its first attempts to connect are due at once.
 pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterError> {
-    let Client { channel, node, servers, descriptors } = client;
+    let Client { channel, node, servers, descriptors, policy } = client;
     check(core, &node)?;
     if core.topologies.client(&channel).is_some() {
         return Err(RegisterError::SecondClient { channel });
@@ -270,10 +300,13 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     let keys = keys::settle(node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
     let body = body(core, service, &node, None, Vec::new());
-    let end = TopologyEnd::Client { selector: Selector::default() };
+    let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
     let index = core.next_topology();
     let (body, bytes_max, is_described) = (Some(body), node.bytes_max, registry.is_some());
-    core.add_topology(index, Topology::new(topology, body, bytes_max, registry, end).under(keys));
+    core.add_topology(
+        index,
+        Topology { policy, ..Topology::new(topology, body, bytes_max, registry, end).under(keys) },
+    );
     replace_servers(core, index, wanted, is_described);
     Ok(())
 }

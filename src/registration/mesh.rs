@@ -1,6 +1,7 @@
 //! Mesh nodes: their settings, their registration, and changes of their peers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::keys::ClientKind;
 use super::{intents, keys, registry, verify};
@@ -26,7 +27,8 @@ use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
-use crate::state::topology::{Listening, Mesh, Topology, TopologyEnd};
+use crate::state::topology::routing::Balancing;
+use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
 use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
@@ -76,7 +78,7 @@ pub struct MeshNode {
     peers: Vec<NodeEndpoint>,
     keys: Option<KeyPair>,
     allowed: Option<Vec<AllowedKey>>,
-    requires_credit: bool,
+    policy: Policy,
 }
 
 /// An endpoint from the host's own list of nodes to dial.
@@ -106,7 +108,7 @@ impl MeshNode {
             peers: Vec::new(),
             keys: None,
             allowed: None,
-            requires_credit: false,
+            policy: Policy::default(),
         }
     }
 
@@ -127,6 +129,12 @@ impl MeshNode {
     /// (contract §3).
     pub fn role(mut self, role: ObjectRole) -> Self {
         self.role = role;
+        self
+    }
+
+    /// Sets how calls by channel are spread over the members.
+    pub fn balancing(mut self, balancing: Balancing) -> Self {
+        self.policy.balancing = balancing;
         self
     }
 
@@ -173,7 +181,21 @@ impl MeshNode {
     /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
     /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
     pub fn require_flow_control(mut self) -> Self {
-        self.requires_credit = true;
+        self.policy.requires_credit = true;
+        self
+    }
+
+    /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
+    /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
+    pub fn skip_expired_requests(mut self) -> Self {
+        self.policy.skips_expired = true;
+        self
+    }
+
+    /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
+    /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
+    pub fn request_wait_max(mut self, time: Duration) -> Self {
+        self.policy.request_wait_max = Some(time);
         self
     }
 
@@ -228,11 +250,11 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
             .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
     let loopback = loopback_connection(core, index, &name, &node);
-    let mut members = Members::default();
+    let mut members = Members::new(core.first_pick);
     members.arrived(&node.rid, loopback, None, node.serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
     let topology = Topology::new(name, Some(body), 0, None, end).under(keys).with_allowed(allowed);
-    core.add_topology(index, Topology { requires_credit: node.requires_credit, ..topology });
+    core.add_topology(index, Topology { policy: node.policy, ..topology });
     core.add_intents(index, wanted, false);
     Ok(bound)
 }
@@ -325,11 +347,13 @@ fn loopback_connection(
         generation,
         endpoint: None,
         key: None,
+        remote: None,
         delivery: None,
     });
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host_state, true);
+    connection.calls.is_extended = true;
     core.table.insert(connection)
 }
 

@@ -2,6 +2,7 @@
 //! number to answer with, but not the content of a request.
 
 use super::Full;
+use super::deadlines::Asked;
 use super::pending::{Pending, Quota};
 use crate::collections::slots::{EngineNumber, Key};
 use crate::error::SendError;
@@ -50,7 +51,7 @@ pub struct ReplyError<T = ReplyToken> {
 #[derive(Debug)]
 pub(crate) struct Replies {
     /// The correlations that the callers sent. Only the callers know their meaning.
-    pending: Pending<u64>,
+    pending: Pending<(u64, Option<Asked>)>,
     engine: EngineNumber,
 }
 
@@ -63,14 +64,30 @@ impl Replies {
 
     /// Adds a request from connection `owner`.
     pub(crate) fn open(&mut self, owner: u32, correlation: u64) -> Result<ReplyToken, Full> {
-        let key = self.pending.add(owner, correlation)?;
+        let key = self.pending.add(owner, (correlation, None))?;
         Ok(ReplyToken { key, engine: self.engine })
     }
 
     /// Returns the connection and the correlation to answer. The token stays usable.
     pub(crate) fn peek(&self, token: &ReplyToken) -> Option<(u32, u64)> {
         let key = self.own(token)?;
-        self.pending.get(key).map(|(owner, &correlation)| (owner, correlation))
+        self.pending.get(key).map(|(owner, &(correlation, _))| (owner, correlation))
+    }
+
+    /// Adds how an open request arrived.
+    pub(crate) fn describe(&mut self, token: &ReplyToken, asked: Asked) {
+        if let Some((_, known)) = self.pending.get_mut(token.key) {
+            *known = Some(asked);
+        }
+    }
+
+    /// Returns the connection of an open request, and how the request arrived.
+    pub(crate) fn asked(&self, token: &ReplyToken) -> Option<(u32, Asked)> {
+        self.pending.get(self.own(token)?).and_then(|(owner, (_, asked))| Some((owner, (*asked)?)))
+    }
+
+    pub(crate) fn oldest(&self, owner: u32) -> Option<Asked> {
+        self.pending.oldest(owner)?.1
     }
 
     /// Returns whether a token was made here.
@@ -81,7 +98,7 @@ impl Replies {
     /// Returns the connection and the correlation, as `peek` does, and frees the request's place. For a
     /// reply, call this after the transport has accepted it.
     pub(crate) fn take(&mut self, token: &ReplyToken) -> Option<(u32, u64)> {
-        self.pending.remove(self.own(token)?)
+        self.pending.remove(self.own(token)?).map(|(owner, (correlation, _))| (owner, correlation))
     }
 
     /// Returns the key of a token, if this engine made the token.

@@ -1,6 +1,7 @@
 //! Pending requests: those that this host sent, and those that it has to answer. The caller passes the time
 //! to this module as an argument. The module knows no socket, no record, no topology and no host.
 
+pub(crate) mod deadlines;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 mod pending;

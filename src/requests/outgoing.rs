@@ -39,7 +39,8 @@ impl RequestId {
 /// The pending requests of this host.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    pending: Pending<()>,
+    /// The value is the number of the request among the records of its lane.
+    pending: Pending<u64>,
     /// The deadline of each pending request, the earliest on top. Deadlines of ended requests can remain
     /// below the top.
     deadlines: BinaryHeap<Reverse<(ClockTime, Key)>>,
@@ -55,7 +56,7 @@ impl Requests {
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
-        let key = self.pending.add(owner, ())?;
+        let key = self.pending.add(owner, 0)?;
         self.deadlines.push(Reverse((deadline, key)));
         Ok(self.id(key))
     }
@@ -66,7 +67,7 @@ impl Requests {
     /// completes nothing, and the caller counts and drops it.
     pub(crate) fn complete(&mut self, correlation: u64, owner: u32) -> Option<RequestId> {
         let key = Key::from_u64(correlation)?;
-        let (asked, ()) = self.pending.get(key)?;
+        let (asked, _) = self.pending.get(key)?;
         (asked == owner && self.end(key).is_some()).then(|| self.id(key))
     }
 
@@ -96,7 +97,7 @@ impl Requests {
     /// Ends the oldest request of a lost connection. Once this returns `None`, another connection can use the
     /// number `owner`.
     pub(crate) fn next_of(&mut self, owner: u32) -> Option<RequestId> {
-        let (key, ()) = self.pending.pop(owner)?;
+        let (key, _) = self.pending.pop(owner)?;
         self.tidy();
         Some(self.id(key))
     }
@@ -119,6 +120,27 @@ impl Requests {
         self.pending.count(owner) > 0
     }
 
+    pub(crate) fn count(&self, owner: u32) -> u32 {
+        self.pending.count(owner)
+    }
+
+    /// Notes as which record of its lane a request was sent.
+    pub(crate) fn sent_as(&mut self, id: RequestId, record: u64) {
+        if let Some(known) = self.pending.get_mut(id.key) {
+            *known = record;
+        }
+    }
+
+    /// Returns as which record a pending request was sent.
+    pub(crate) fn record_of(&self, id: RequestId) -> Option<u64> {
+        self.pending.get(id.key).map(|(_, record)| *record)
+    }
+
+    /// Returns the request with the earliest deadline, if that has passed. The request stays pending.
+    pub(crate) fn expired(&self, now: ClockTime) -> Option<RequestId> {
+        self.deadlines.peek().filter(|first| first.0.0 <= now).map(|first| self.id(first.0.1))
+    }
+
     /// Returns whether no further request can begin.
     pub(crate) fn is_full(&self) -> bool {
         self.pending.is_full()
@@ -126,7 +148,7 @@ impl Requests {
 
     /// Ends a request, and returns its connection.
     fn end(&mut self, key: Key) -> Option<u32> {
-        let (owner, ()) = self.pending.remove(key)?;
+        let (owner, _) = self.pending.remove(key)?;
         self.tidy();
         Some(owner)
     }

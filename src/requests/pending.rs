@@ -93,6 +93,14 @@ impl<T> Pending<T> {
         self.chains.get(owner as usize).map_or(0, |chain| chain.len)
     }
 
+    pub(super) fn oldest(&self, owner: u32) -> Option<&T> {
+        self.get(self.chains.get(owner as usize)?.oldest?).map(|(_, value)| value)
+    }
+
+    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+        self.slots.get_mut(key).map(|entry| &mut entry.value)
+    }
+
     /// Removes an entry, if it is still pending.
     pub(super) fn remove(&mut self, key: Key) -> Option<(u32, T)> {
         let Entry { owner, older, newer, value } = self.slots.remove(key)?;

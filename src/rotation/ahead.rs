@@ -2,6 +2,8 @@
 //! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
 //! however slow the handlers are.
 
+use std::time::Duration;
+
 use super::lane::Stop;
 use super::serve::{ServedLane, Serving};
 use super::{AccountKey, LaneKey, Rotation};
@@ -17,6 +19,17 @@ impl<R> Rotation<R> {
         lane.rebook(before, peer.limited_load(), self.hold_limits);
         let index = peer.lane;
         self.settle(index);
+    }
+
+    /// Leaves half of the rotation's time for a pass before it. Returns the end of the whole time.
+    pub(crate) fn halve_time(&mut self) -> RealTime {
+        let half = self.now().plus(self.turn_end.since(self.now()) / 2);
+        std::mem::replace(&mut self.turn_end, half)
+    }
+
+    /// Gives the rotation the rest of its time. It serves at least one lane.
+    pub(crate) fn restore_time(&mut self, end: RealTime) {
+        self.turn_end = end.max(self.now().plus(Duration::from_nanos(1)));
     }
 
     /// Begins the pass. It has the rest of the rotation's time, and at least the time until `end`.

@@ -200,7 +200,8 @@ impl<R> Rotation<R> {
         let time = self.turn_end.since(now);
         // On a shared lane, held records get half of the remaining time. It is rounded up, so at least one
         // held record is served.
-        let holds_time = if lane.is_dedicated() { time } else { time - time / 2 };
+        let holds_time =
+            if lane.is_dedicated() || lane.credited > 0 && !lane.readable { time } else { time - time / 2 };
         self.serving = Some(Serving::new(index, now.plus(holds_time), leaves_out_holds));
         self.report.lanes += 1;
         let owner = lane.owner;

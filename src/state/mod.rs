@@ -132,6 +132,8 @@ pub(crate) struct Core {
     pub(crate) last_peer: Option<Arc<Peer>>,
     /// The buffer for the head of the record that is being sent.
     pub(crate) head: Vec<u8>,
+    /// The place at which each selection begins.
+    pub(crate) first_pick: u64,
     draws: Draws,
 }
 
@@ -178,6 +180,7 @@ impl Core {
             loopback: Loopback::default(),
             last_peer: None,
             head: Vec::new(),
+            first_pick: Draws::new(!seed).next(),
             draws: Draws::new(seed),
             tuning,
             config,
@@ -329,6 +332,7 @@ impl Core {
                 endpoint,
                 dialled: None,
                 expected,
+                on_trial: None,
                 backoff,
                 phase: IntentPhase::waiting(moment.now, &moment),
                 is_described,
@@ -425,6 +429,7 @@ impl Core {
     pub(crate) fn has_pending_work(&self) -> bool {
         self.rotation.work_left()
             || self.verdicts_left
+            || !self.sending.cancelling.is_empty()
             || !self.sessions.draining.is_empty()
             || self.handlers == Handlers::JustPrepared
             || !self.events.is_empty()

@@ -1,6 +1,7 @@
 //! The host's view of a peer, and the reasons why a connection or an attempt ended.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use super::ids::ConnectionIx;
 use crate::collections::slots::{EngineNumber, Key};
@@ -36,6 +37,7 @@ pub struct Peer {
     pub(crate) generation: Generation,
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) key: Option<PublicKey>,
+    pub(crate) remote: Option<IpAddr>,
     pub(crate) delivery: Option<Delivery>,
 }
 
@@ -79,6 +81,11 @@ impl Peer {
     /// secret key.
     pub fn key(&self) -> Option<&PublicKey> {
         self.key.as_ref()
+    }
+
+    /// Returns the IP address of the peer, or `None` over `ipc://`. ZeroMQ does not report an accepted peer's port.
+    pub fn remote_address(&self) -> Option<IpAddr> {
+        self.remote.or_else(|| Some(self.endpoint.as_ref()?.socket_addr()?.ip()))
     }
 
     /// Returns the final account of this host's messages on the connection. Only the peer of

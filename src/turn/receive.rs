@@ -1,5 +1,7 @@
 //! The receive phase of a turn: one rotation over the lanes with input. Here a record reaches the host.
 
+use std::time::Duration;
+
 use crate::clock::RealTime;
 use crate::flow::Assembly;
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
@@ -7,7 +9,7 @@ use crate::io::{Inbound, LaneId, Reading, Received, Records, Walk};
 use crate::name::TopologyName;
 use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
 use crate::protocol::records::{self, Step};
-use crate::protocol::{calls, fanout, flushing, half_close};
+use crate::protocol::{calls, deadlines, fanout, flushing, half_close};
 use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
 use crate::state::events::Pressure;
@@ -17,6 +19,8 @@ use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, Traffic};
 use crate::wire::{Name, Outcome, Record, pack};
 
+/// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
+const LONG_GAP: Duration = Duration::from_millis(20);
 /// Reading ahead may add this part of the time that the rotation took.
 const AHEAD_PARTS: u32 = 8;
 
@@ -60,6 +64,11 @@ pub(super) fn run<H: Host + ?Sized>(
         core.rotation.end_by(end);
     }
     let mut records = std::mem::take(&mut core.records);
+    if core.watch.moment().gap.max(begun.since(core.sending.looked_at)) >= LONG_GAP {
+        let end = core.rotation.halve_time();
+        intake::read_ahead(core, &mut records, now);
+        core.rotation.restore_time(end);
+    }
     while let Some(service) = core.rotation.next_lane() {
         core.sending.flushed_at = core.rotation.now();
         serve(core, service, &mut records, host);
@@ -295,7 +304,10 @@ fn deliver<H: Host + ?Sized>(
     match token {
         None => host.on_event(Event::Message { peer: &peer, channel, parts }, &mut Outbox::in_turn(core)),
         Some(token) => {
-            let slot = Slot::new(token);
+            let slot = Slot::new(
+                deadlines::status(core, &token, core.watch.moment().now).unwrap_or_default(),
+                token,
+            );
             let event = Event::Request { peer: &peer, channel, parts, token: Unclaimed::new(&slot) };
             host.on_event(event, &mut Outbox::in_turn(core));
             if let Some((token, reason)) = slot.left() {

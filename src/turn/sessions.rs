@@ -6,6 +6,7 @@ use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Uncla
 use crate::protocol::intake::step_done;
 use crate::protocol::session::frames::{self, Step};
 use crate::protocol::session::{calls, closing};
+use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::{InputEnd, Stage};
@@ -100,9 +101,11 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: &Frame<'_
     let event = match frames::take(core, session.id.key, frame) {
         None => return,
         Some(Step::Message) => SessionEvent::Message { session, packet },
-        Some(Step::Request(token)) => {
-            SessionEvent::Request { session, packet, token: Unclaimed::new(slot.insert(Slot::new(token))) }
-        }
+        Some(Step::Request(token)) => SessionEvent::Request {
+            session,
+            packet,
+            token: Unclaimed::new(slot.insert(Slot::new(RequestStatus::default(), token))),
+        },
         Some(Step::Response(request)) => {
             SessionEvent::Completed { request, outcome: SessionOutcome::Response(packet) }
         }

@@ -4,7 +4,7 @@
 use crate::clock::Moment;
 use crate::liveness::{Due, Look, Verdict};
 
-use crate::protocol::{dialling, fanout, lifecycle, teardown};
+use crate::protocol::{deadlines, dialling, fanout, lifecycle, teardown};
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, Unanswered};
@@ -48,6 +48,9 @@ pub(super) fn probes(core: &mut Core, moment: &Moment) {
         let asked = core.table.get(index).map(|connection| (connection.topology, connection.peer.clone()));
         if let (Some(asks), Some((topology, Some(peer)))) = (missed, asked) {
             core.topologies.get_mut(topology).totals.missed += 1;
+            if let Some(connection) = core.table.get_mut(index) {
+                connection.calls.has_missed = true;
+            }
             core.tell(HostEvent::Missed { peer, asks });
         }
         lifecycle::send_probe(core, index, id);
@@ -83,9 +86,10 @@ pub(super) fn verdicts(core: &mut Core, moment: &Moment, verdicts: &mut Vec<Verd
 /// stays due, so the next turn is due at once. Reminders are the exception: they never make a turn due.
 pub(super) fn time_outs(core: &mut Core, moment: &Moment) {
     for _ in 0..TIME_OUTS_PER_TURN_MAX {
-        let Some((request, owner)) = core.requests.next_expired(moment.now) else { break };
-        core.end_unanswered(request, owner, Unanswered::TimedOut);
+        let Some(request) = core.requests.expired(moment.now) else { break };
+        deadlines::give_up(core, request, Unanswered::TimedOut);
     }
+    deadlines::tell_peers(core);
     for _ in 0..TIME_OUTS_PER_TURN_MAX {
         let Some(id) = core.timers.next_handshake(moment) else { break };
         teardown::handshake_over(core, id);

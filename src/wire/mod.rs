@@ -10,6 +10,7 @@ mod admission;
 mod beacon;
 mod body;
 mod bytes;
+pub(crate) mod calls;
 pub(crate) mod credit;
 mod outcome;
 pub(crate) mod pack;

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::admission::Admission;
 use super::bytes::{DecodeError, Fault, Reader, put_bytes8};
+use super::calls::CANCELS_MAX;
 use super::credit::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
@@ -52,6 +53,10 @@ pub(crate) enum Record<'a> {
     ChannelSend { channel: Name<'a> },
     /// A request to a channel.
     ChannelRequest { correlation: Correlation, channel: Name<'a> },
+    /// A request to a channel or to the node, with the milliseconds for which its caller waits.
+    TimedRequest { correlation: Correlation, millis: u32, channel: Option<Name<'a>> },
+    /// The requests that their caller has given up.
+    Cancel(&'a [u8]),
     /// The result of a request.
     Reply { correlation: Correlation, outcome: Outcome },
 }
@@ -88,6 +93,14 @@ impl<'a> Record<'a> {
             Command::LivenessAck => Self::LivenessAck(probe_id(&mut body)?),
             Command::Grant => Self::Grant(Grant::read(&mut body)?),
             Command::Piece => Self::Piece,
+            Command::Cancel => {
+                Self::Cancel(body.take("requests", ((head.len() - BODY_AT) / 8).clamp(1, CANCELS_MAX) * 8)?)
+            }
+            Command::TimedRequest => Self::TimedRequest {
+                correlation: correlation(&mut body)?,
+                millis: body.u32("time left")?,
+                channel: if body.is_at_end() { None } else { Some(channel(&mut body)?) },
+            },
             Command::Closing => Self::Closing,
             Command::LastCall => {
                 Self::LastCall { revision: body.u64("revision")?, records: body.u64("records")? }
@@ -141,6 +154,14 @@ impl<'a> Record<'a> {
             }
             Self::Reject(reason) => out.extend_from_slice(&reason.number().to_be_bytes()),
             Self::LivenessProbe(id) | Self::LivenessAck(id) => out.extend_from_slice(&id.get().to_be_bytes()),
+            Self::Cancel(requests) => out.extend_from_slice(requests),
+            Self::TimedRequest { correlation, millis, channel } => {
+                out.extend_from_slice(&correlation.get().to_be_bytes());
+                out.extend_from_slice(&millis.to_be_bytes());
+                if let Some(channel) = channel {
+                    put_bytes8(out, channel.as_bytes());
+                }
+            }
             Self::Grant(grant) => grant.emit(out),
             Self::LastCall { revision, records } => {
                 out.extend_from_slice(&revision.to_be_bytes());
@@ -172,6 +193,8 @@ impl<'a> Record<'a> {
             Self::LivenessAck(_) => Command::LivenessAck,
             Self::Grant(_) => Command::Grant,
             Self::Piece => Command::Piece,
+            Self::Cancel(_) => Command::Cancel,
+            Self::TimedRequest { .. } => Command::TimedRequest,
             Self::Closing => Command::Closing,
             Self::LastCall { .. } => Command::LastCall,
             Self::NodeSend => Command::NodeSend,
@@ -192,6 +215,9 @@ impl<'a> Record<'a> {
                 Self::ChannelSend { channel } => 1 + channel.as_bytes().len(),
                 Self::ChannelRequest { channel, .. } => 9 + channel.as_bytes().len(),
                 Self::Reply { .. } => 9,
+                Self::TimedRequest { channel, .. } => {
+                    12 + channel.map_or(0, |channel| 1 + channel.as_bytes().len())
+                }
                 _ => 0,
             }
     }
@@ -200,6 +226,17 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) const fn is_message(&self) -> bool {
         matches!(self, Self::NodeSend | Self::ChannelSend { .. })
+    }
+
+    /// Returns the correlation of a request, its channel, and the milliseconds for which its caller waits.
+    #[inline]
+    pub(crate) const fn request(&self) -> Option<(Correlation, Option<Name<'a>>, u32)> {
+        match *self {
+            Self::NodeRequest { correlation } => Some((correlation, None, u32::MAX)),
+            Self::ChannelRequest { correlation, channel } => Some((correlation, Some(channel), u32::MAX)),
+            Self::TimedRequest { correlation, millis, channel } => Some((correlation, channel, millis)),
+            _ => None,
+        }
     }
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
@@ -226,6 +263,7 @@ impl<'a> Record<'a> {
             Self::NodeSend
             | Self::NodeRequest { .. }
             | Self::ChannelSend { .. }
+            | Self::TimedRequest { .. }
             | Self::ChannelRequest { .. } => 1..=PARTS_MAX,
             Self::Reply { outcome: Outcome::Reply, .. } => 0..=PARTS_MAX,
             Self::Piece => 1..=1,
@@ -236,7 +274,12 @@ impl<'a> Record<'a> {
     /// Returns whether `sender` may send this record on this lane. Ignores the phase of the connection.
     #[inline]
     pub(crate) fn allowed(&self, topology: TopologyKind, lane: PairLane, sender: Sender) -> Allowed {
-        let command = self.command();
+        let command = match self {
+            // These go where the plain request goes.
+            Self::TimedRequest { channel: None, .. } => Command::NodeRequest,
+            Self::TimedRequest { .. } | Self::Cancel(_) => Command::ChannelRequest,
+            _ => self.command(),
+        };
         let allowed = match (topology, lane) {
             (TopologyKind::ClientServer, PairLane::Completion) => false,
             _ if self.needs_credit() => command != Command::LastCall || lane == PairLane::Application,

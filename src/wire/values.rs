@@ -53,11 +53,13 @@ numbered! {
         Piece = 9,
         Closing = 10,
         LastCall = 11,
+        Cancel = 12,
         NodeSend = 16,
         NodeRequest = 17,
         ChannelSend = 18,
         ChannelRequest = 19,
         Reply = 20,
+        TimedRequest = 52,
     }
 }
 

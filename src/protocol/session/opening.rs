@@ -67,7 +67,7 @@ fn accept(core: &mut Core, key: Key) -> bool {
     let link = add(core, key, stream, remote);
     match refusal {
         Some(text) => {
-            closing::linger(core, link, Some((CloseReason::Drain, text)), now.plus(closing::LINGER))
+            closing::linger(core, link, Some((CloseReason::Drain, text)), now.plus(closing::LINGER));
         }
         None => open(core, link),
     }

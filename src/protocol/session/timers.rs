@@ -65,7 +65,7 @@ pub(crate) fn run(core: &mut Core) {
             Timer::Dial(key)
                 if core.sessions.links.get(key).is_some_and(|link| link.stage == Stage::Connecting) =>
             {
-                opening::check_dial(core, key, true)
+                opening::check_dial(core, key, true);
             }
             Timer::Dial(_) => {}
             Timer::Close(key) => closing::remove(core, key),

@@ -6,6 +6,7 @@ pub(crate) mod loopback;
 pub(crate) mod phase;
 pub(crate) mod sending;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -21,6 +22,7 @@ use crate::flow::{Assembly, Ledger, SendQueue, Window};
 use crate::io::Linger;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
+use crate::requests::deadlines::Deadlines;
 use crate::rotation::AccountKey;
 use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId};
 
@@ -60,6 +62,20 @@ pub(crate) struct PendingControl {
     pub(crate) probe: Option<ProbeId>,
     /// The revision of the peer's last notice that it leaves.
     pub(crate) noticed: u64,
+    /// The entries of the next cancel records.
+    pub(crate) given_up: Vec<u8>,
+}
+
+/// What decides about the calls of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    /// Whether both ends have the extension for calls.
+    pub(crate) is_extended: bool,
+    /// Whether the host was warned of a probe that is still unanswered.
+    pub(crate) has_missed: bool,
+    /// Requests that have timed out since the peer's last reply or ACK.
+    pub(crate) timed_out: u32,
+    pub(crate) deadlines: Deadlines,
 }
 
 /// A ready connection that this host ends in order. It takes no new calls, and stays until the peer has taken
@@ -142,6 +158,9 @@ pub(crate) struct Connection {
     pub(crate) window: Window,
     pub(crate) assembly: Option<Assembly>,
     pub(crate) ledger: Ledger,
+    pub(crate) calls: Calls,
+    /// The address that an accepted connection comes from.
+    pub(crate) remote: Option<IpAddr>,
     /// Both lanes of a pair have the same value.
     pub(crate) parting: Option<Parting>,
     pub(crate) notice: Option<Box<Notice>>,
@@ -209,6 +228,8 @@ impl Connection {
             window: Window::new(0, ClockTime::START),
             assembly: None,
             ledger: Ledger::default(),
+            calls: Calls::default(),
+            remote: None,
             parting: None,
             notice: None,
             sent: Sent::default(),

@@ -29,6 +29,8 @@ pub(crate) struct Sending {
     pub(crate) confirmations: VecDeque<(ClockTime, ConnectionId)>,
     /// Channels on which a call was refused, because no member had room.
     pub(crate) full_channels: Vec<(TopologyIx, ChannelName)>,
+    /// Connections that tell their peers of given-up requests in the next turn.
+    pub(crate) cancelling: Vec<ConnectionId>,
     pub(crate) buffers: Buffers,
 }
 
@@ -44,6 +46,7 @@ impl Default for Sending {
             withheld: Vec::new(),
             confirmations: VecDeque::new(),
             full_channels: Vec::new(),
+            cancelling: Vec::new(),
             buffers: Buffers::default(),
         }
     }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::backoff::Backoff;
+use super::backoff::{Backoff, STABLE_AFTER};
 use super::descriptor::{Expected, Wanted};
 use crate::clock::{ClockTime, Moment, WatchTime};
 use crate::endpoint::Endpoint;
 use crate::state::connection::phase::End;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::peer::{ConnectionId, Failure};
+use crate::state::peer::{ConnectionId, Failure, LostReason};
 
 /// An endpoint to dial, and the state of its connection.
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub(crate) struct Intent {
     pub(crate) dialled: Option<Wanted>,
     pub(crate) expected: Expected,
     pub(crate) backoff: Backoff,
+    /// When the connection became ready, and the back-off before that.
+    pub(crate) on_trial: Option<(ClockTime, Backoff)>,
     pub(crate) phase: IntentPhase,
     /// Whether the intent came from a descriptor and not from the host's own list of endpoints.
     pub(crate) is_described: bool,
@@ -39,14 +41,27 @@ pub(crate) struct Intent {
 
 impl Intent {
     /// Notes that the intent's connection is ready.
-    pub(crate) fn note_ready(&mut self) {
+    pub(crate) fn note_ready(&mut self, now: ClockTime) {
+        let before = self.backoff.clone();
         self.begin_afresh();
+        self.on_trial = Some((now, before));
         self.was_ready = true;
+    }
+
+    /// Notes the end of a connection or an attempt. If the acceptor closes each connection soon after it is ready,
+    /// the waits grow as after failed attempts.
+    pub(crate) fn note_end(&mut self, end: End, now: ClockTime) {
+        (self.last_end, self.last_end_at) = (Some(end), now);
+        let brief = self.on_trial.take().filter(|(ready_at, _)| now.since(*ready_at) < STABLE_AFTER);
+        if let (End::Lost(LostReason::Rejected(_)), Some((_, before))) = (end, brief) {
+            self.backoff = before;
+        }
     }
 
     /// Forgets earlier failures, because the connection is ready or the intent now leads to another peer.
     pub(crate) fn begin_afresh(&mut self) {
         self.backoff.reset();
+        self.on_trial = None;
         self.outage = Outage::default();
     }
 

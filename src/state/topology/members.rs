@@ -29,9 +29,14 @@ pub(crate) struct Members {
     numbers: HashMap<Rid, MemberIx>,
     /// For each channel, the nodes that serve it.
     selectors: HashMap<ChannelName, Selector<MemberIx>>,
+    first_pick: u64,
 }
 
 impl Members {
+    pub(crate) fn new(first_pick: u64) -> Self {
+        Self { first_pick, ..Self::default() }
+    }
+
     /// Replaces all descriptors with those of a new snapshot.
     pub(crate) fn describe(&mut self, descriptors: &[NodeDescriptor]) {
         for (_, known) in &mut self.nodes {
@@ -187,7 +192,10 @@ impl Members {
         // earlier list fast.
         serves.sort_unstable();
         for (channel, weight) in &serves {
-            self.selectors.entry(channel.clone()).or_default().set(number, *weight);
+            self.selectors
+                .entry(channel.clone())
+                .or_insert_with(|| Selector::beginning_at(self.first_pick))
+                .set(number, *weight);
         }
         let before = std::mem::replace(&mut self.nodes[number.place()].serves, serves);
         let after = &self.nodes[number.place()].serves;

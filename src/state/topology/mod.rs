@@ -8,12 +8,13 @@ pub(crate) mod routing;
 pub(crate) mod selection;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use self::allowed::Allowed;
 use self::filters::Filters;
 use self::members::Members;
 use self::registry::Registry;
-use self::routing::Selector;
+use self::routing::{Balancing, Selector};
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::endpoint::{BindEndpoint, Lanes};
@@ -42,8 +43,16 @@ pub(crate) struct Topology {
     /// The keys that may connect. Without a list, any client that knows the topology's public key may
     /// connect.
     pub(crate) allowed: Option<Allowed>,
-    /// Whether a hello without credit is refused.
+    pub(crate) policy: Policy,
+}
+
+/// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Policy {
     pub(crate) requires_credit: bool,
+    pub(crate) balancing: Balancing,
+    pub(crate) skips_expired: bool,
+    pub(crate) request_wait_max: Option<Duration>,
 }
 
 impl Topology {
@@ -63,7 +72,7 @@ impl Topology {
             totals: Totals::new(),
             keys: None,
             allowed: None,
-            requires_credit: false,
+            policy: Policy::default(),
         }
     }
 
@@ -301,14 +310,14 @@ impl Topologies {
 
     /// Returns the selector of a channel's client, for a call.
     #[inline]
-    pub(crate) fn called(&mut self, name: &ChannelName) -> Option<&mut Selector<IntentIx>> {
+    pub(crate) fn called(&mut self, name: &ChannelName) -> Option<&mut Topology> {
         let is_of_name = |index: &TopologyIx| {
             let Topology { name: there, end, .. } = &self.list[index.place()];
             matches!((there, end), (TopologyName::ClientServer(there), TopologyEnd::Client { .. }) if there == name)
         };
         let index = self.last_called.filter(is_of_name).or_else(|| self.client(name))?;
         self.last_called = Some(index);
-        self.selector_mut(index)
+        Some(self.get_mut(index))
     }
 
     pub(crate) fn publisher(&self, name: &ChannelName) -> Option<TopologyIx> {

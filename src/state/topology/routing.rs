@@ -20,6 +20,7 @@
 use crate::name::{ChannelName, MeshName, Rid, Weight};
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
+use crate::state::peer::{ConnectionId, Peer};
 use crate::wire::HostState;
 
 /// The target of a message or request.
@@ -35,14 +36,50 @@ pub enum Target<'a> {
     MeshChannel(&'a MeshName, &'a ChannelName),
     /// The node of this mesh with this RID. It can be the calling node itself.
     Node(&'a MeshName, &'a Rid),
+    /// The server that owns this key. All clients with the same ready servers pick the same one, by rendezvous hashing
+    /// of the key and the RIDs. Only the keys of a server that leaves move. Weights above 0, a missed probe and a full
+    /// queue move none.
+    Keyed(&'a ChannelName, &'a [u8]),
+    /// The node that owns this key, among those that serve the channel. See [`Target::Keyed`].
+    MeshKeyed(&'a MeshName, &'a ChannelName, &'a [u8]),
+    /// The peer of this connection: a server, a mesh node, or a client. A client takes only messages.
+    Peer(ConnectionId),
+}
+
+/// How calls by channel are spread. Each way passes over members with a full queue, and over members with a missed
+/// probe while another is healthy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Balancing {
+    /// In turn, by weight. Each engine begins at a random place.
+    #[default]
+    RoundRobin,
+    /// To a member with the fewest pending requests of this host, and among equals in turn. A request that has timed
+    /// out counts until the member's next reply or ACK. A slow or hung member so gets few calls.
+    FewestPending,
+}
+
+impl From<ConnectionId> for Target<'_> {
+    fn from(connection: ConnectionId) -> Self {
+        Self::Peer(connection)
+    }
+}
+
+impl From<&Peer> for Target<'_> {
+    fn from(peer: &Peer) -> Self {
+        Self::Peer(peer.connection)
+    }
 }
 
 impl<'a> Target<'a> {
     #[inline]
     pub(crate) fn channel(self) -> Option<&'a ChannelName> {
         match self {
-            Self::Channel(channel) | Self::MeshChannel(_, channel) => Some(channel),
-            Self::Node(..) => None,
+            Self::Channel(channel)
+            | Self::Keyed(channel, _)
+            | Self::MeshKeyed(_, channel, _)
+            | Self::MeshChannel(_, channel) => Some(channel),
+            Self::Node(..) | Self::Peer(_) => None,
         }
     }
 }
@@ -70,6 +107,8 @@ impl<'a> From<(&'a MeshName, &'a Rid)> for Target<'a> {
 pub(crate) enum Destination {
     /// The call goes to this connection.
     Connection(ConnectionIx),
+    /// No member of the channel has room. This is one of them.
+    Full(ConnectionIx),
     /// A suitable peer is known, but none is ready.
     Unavailable,
     /// No suitable peer is known.
@@ -119,6 +158,10 @@ pub(crate) enum Selection<K> {
 pub(crate) struct Selector<K> {
     /// Sorted by number, so that the picks never depend on the order of arrival.
     members: Vec<Candidate<K>>,
+    /// A random number that decides the first pick, until that is made.
+    first_pick: Option<u64>,
+    /// The place of the member that wins a tie.
+    start: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -134,11 +177,15 @@ struct Candidate<K> {
 
 impl<K> Default for Selector<K> {
     fn default() -> Self {
-        Self { members: Vec::new() }
+        Self { members: Vec::new(), first_pick: None, start: 0 }
     }
 }
 
 impl<K: Copy + Ord> Selector<K> {
+    pub(crate) fn beginning_at(random: u64) -> Self {
+        Self { first_pick: Some(random), ..Self::default() }
+    }
+
     /// Adds a member, or changes the weight of a member. The next pick uses the new weight.
     pub(crate) fn set(&mut self, number: K, weight: Weight) {
         match self.find(number) {
@@ -196,12 +243,15 @@ impl<K: Copy + Ord> Selector<K> {
                 member.credit = 0;
             }
         }
+        let is_first = price > 0 && self.draw_start(price);
         let mut best: Option<&mut Candidate<K>> = None;
-        for member in self.members.iter_mut().filter(|member| member.ready) {
+        let start = self.start.min(self.members.len());
+        let (before, after) = self.members.split_at_mut(start);
+        for member in after.iter_mut().chain(before).filter(|member| member.ready) {
             // The credit exceeds these bounds only after a change of the weights or of the ready members. The
             // clamp keeps such old credit from distorting the next picks.
             member.credit = member.credit.clamp(-price, price) + member.earns();
-            if best.as_ref().is_none_or(|best| member.goes_before(best, price)) {
+            if best.as_ref().is_none_or(|best| member.goes_before(best, price) && !is_first) {
                 best = Some(member);
             }
         }
@@ -213,6 +263,22 @@ impl<K: Copy + Ord> Selector<K> {
             None if serving => Selection::Unavailable,
             None => Selection::NotFound,
         }
+    }
+
+    /// Draws the first member by weight, so that many short-lived clients spread like one. Returns whether this is
+    /// the first pick.
+    fn draw_start(&mut self, price: i64) -> bool {
+        let Some(random) = self.first_pick.take() else { return false };
+        let mut left = i64::from(random as u32) % price;
+        self.start = self
+            .members
+            .iter()
+            .position(|member| {
+                left -= if member.ready { member.earns() } else { 0 };
+                left < 0
+            })
+            .unwrap_or(0);
+        true
     }
 
     fn find(&self, number: K) -> Result<usize, usize> {

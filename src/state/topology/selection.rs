@@ -1,10 +1,12 @@
 //! Chooses the connection for a call: finds the suitable members in the table, and picks the next one by
 //! weight.
 
-use super::routing::{Destination, Fitness, Selection, Target};
+use super::routing::{Balancing, Destination, Fitness, Selection, Target};
 use super::{Topologies, TopologyEnd};
-use crate::error::SendError;
+use crate::error::{NoRoute, SendError};
 use crate::name::{ChannelName, Generation, MeshName, Rid};
+use crate::requests::outgoing::Requests;
+use crate::rng::{Draws, fnv1a};
 use crate::state::connection::Connection;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::ids::{ConnectionIx, IntentIx};
@@ -12,29 +14,114 @@ use crate::state::peer::Evidence;
 use crate::state::table::Table;
 
 /// Returns where a call goes, or an error if this engine has no such client or node. A call by channel passes
-/// over the ready members for which `has_room` is false.
+/// over the members for which `has_room` is false.
 pub(crate) fn select(
     topologies: &mut Topologies,
     table: &Table,
+    requests: &Requests,
     to: Target<'_>,
-    mut has_room: impl FnMut(&Connection) -> bool,
+    has_room: impl Fn(&Connection) -> bool,
 ) -> Result<Destination, SendError> {
+    let (topology, channel) = match to {
+        Target::Channel(channel) | Target::Keyed(channel, _) => {
+            (topologies.called(channel).ok_or(SendError::UnknownChannel)?, channel)
+        }
+        Target::MeshChannel(mesh, channel) | Target::MeshKeyed(mesh, channel, _) => {
+            (topologies.get_mut(topologies.mesh(mesh).ok_or(SendError::UnknownMesh)?), channel)
+        }
+        Target::Node(mesh, rid) => return node(topologies, table, mesh, rid).ok_or(SendError::UnknownMesh),
+        Target::Peer(id) => {
+            let connection = table
+                .find(id)
+                .filter(|each| !each.has_ended())
+                .ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
+            return Ok(if connection.takes_work() {
+                Destination::Connection(id.index())
+            } else {
+                Destination::Unavailable
+            });
+        }
+    };
+    let end = &mut topology.end;
+    if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
+        let (key, mix) = (fnv1a(key), |number| Draws::new(number).next());
+        let owner = serving(end, table, channel)
+            .max_by_key(|each| each.peer.as_ref().map(|peer| mix(key ^ mix(fnv1a(peer.rid.as_bytes())))));
+        if let Some(owner) = owner {
+            return Ok(Destination::Connection(owner.id.index()));
+        }
+    } else if topology.policy.balancing == Balancing::RoundRobin {
+        // Asking only the member whose turn it is costs less than asking all, and that member is nearly always fit.
+        match in_turn(end, table, channel, |_| true) {
+            Destination::Connection(index)
+                if table.get(index).is_some_and(|it| it.calls.has_missed || !has_room(it)) => {}
+            picked => return Ok(picked),
+        }
+    }
+    let Some(healthiest) = serving(end, table, channel).min_by_key(|each| each.calls.has_missed) else {
+        return Ok(in_turn(end, table, channel, |_| true));
+    };
+    let is_fit =
+        |member: &Connection| member.calls.has_missed == healthiest.calls.has_missed && has_room(member);
+    let counts = topology.policy.balancing == Balancing::FewestPending;
+    let load = |member: &Connection| {
+        if counts { requests.count(member.id.index().number()) + member.calls.timed_out } else { 0 }
+    };
+    Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
+        Some(least) => in_turn(end, table, channel, |member| is_fit(member) && load(member) == least),
+        None => Destination::Full(healthiest.id.index()),
+    })
+}
+
+/// Picks by weight among the members that take calls and are fit.
+fn in_turn(
+    end: &mut TopologyEnd,
+    table: &Table,
+    channel: &ChannelName,
+    is_fit: impl Fn(&Connection) -> bool,
+) -> Destination {
     let fitness = |index: ConnectionIx| {
         let connection = table.get(index);
         match Fitness::of(connection) {
-            Fitness::Ready if !connection.is_some_and(&mut has_room) => Fitness::NotReady,
+            Fitness::Ready if !connection.is_some_and(&is_fit) => Fitness::NotReady,
             fitness => fitness,
         }
     };
-    match to {
-        Target::Channel(channel) => {
-            server(topologies, table, channel, fitness).ok_or(SendError::UnknownChannel)
+    let selector = match end {
+        TopologyEnd::Client { selector } => selector,
+        TopologyEnd::Mesh(mesh) => return mesh.members.route_to_channel(channel, fitness),
+        _ => return Destination::NotFound,
+    };
+    let picked = selector.pick(|intent| match table.intent(intent).phase {
+        IntentPhase::NotRequired | IntentPhase::Retired | IntentPhase::Off => Fitness::NotServing,
+        IntentPhase::Waiting { .. } | IntentPhase::Covered { .. } => Fitness::NotReady,
+        IntentPhase::Connected { connection } => fitness(connection),
+    });
+    match picked {
+        Selection::Member(intent) => {
+            connected(table, intent).map_or(Destination::Unavailable, Destination::Connection)
         }
-        Target::MeshChannel(mesh, channel) => {
-            mesh_member(topologies, mesh, channel, fitness).ok_or(SendError::UnknownMesh)
-        }
-        Target::Node(mesh, rid) => node(topologies, table, mesh, rid).ok_or(SendError::UnknownMesh),
+        Selection::Unavailable => Destination::Unavailable,
+        Selection::NotFound => Destination::NotFound,
     }
+}
+
+/// Returns the members of a channel that take calls.
+fn serving<'t>(
+    end: &TopologyEnd,
+    table: &'t Table,
+    channel: &ChannelName,
+) -> impl Iterator<Item = &'t Connection> {
+    let (servers, nodes) = match end {
+        TopologyEnd::Client { selector } => (Some(selector.members()), None),
+        TopologyEnd::Mesh(mesh) => (None, Some(mesh.members.connections_of(channel))),
+        _ => (None, None),
+    };
+    let servers = servers.into_iter().flatten().filter_map(|intent| connected(table, intent));
+    servers
+        .chain(nodes.into_iter().flatten())
+        .filter_map(|index| table.get(index))
+        .filter(|each| each.takes_work())
 }
 
 /// Returns the connection for a call of a client with one server, if that server takes calls. This costs much
@@ -46,64 +133,21 @@ pub(crate) fn only_server<'t>(
     to: Target<'_>,
 ) -> Option<&'t Connection> {
     let Target::Channel(channel) = to else { return None };
-    table
-        .get(connected(table, topologies.called(channel)?.only()?)?)
-        .filter(|connection| connection.takes_work())
+    let TopologyEnd::Client { selector } = &topologies.called(channel)?.end else { return None };
+    table.get(connected(table, selector.only()?)?).filter(|connection| connection.takes_work())
 }
 
-/// Returns the server for the next call on a channel; `None` if no client of the channel is registered here.
-fn server(
-    topologies: &mut Topologies,
-    table: &Table,
-    channel: &ChannelName,
-    mut fitness: impl FnMut(ConnectionIx) -> Fitness,
-) -> Option<Destination> {
-    let selector = topologies.called(channel)?;
-    let picked = selector.pick(|intent| match table.intent(intent).phase {
-        IntentPhase::NotRequired | IntentPhase::Retired | IntentPhase::Off => Fitness::NotServing,
-        IntentPhase::Waiting { .. } | IntentPhase::Covered { .. } => Fitness::NotReady,
-        IntentPhase::Connected { connection } => fitness(connection),
-    });
-    Some(match picked {
-        Selection::Member(intent) => {
-            connected(table, intent).map_or(Destination::Unavailable, Destination::Connection)
-        }
-        Selection::Unavailable => Destination::Unavailable,
-        Selection::NotFound => Destination::NotFound,
-    })
-}
-
-/// Returns the node for the next call on a channel of a mesh; `None` if this engine has no node of that mesh.
-fn mesh_member(
-    topologies: &mut Topologies,
-    mesh: &MeshName,
-    channel: &ChannelName,
-    fitness: impl FnMut(ConnectionIx) -> Fitness,
-) -> Option<Destination> {
-    let index = topologies.mesh(mesh)?;
-    let members = &mut topologies.node_mut(index)?.members;
-    Some(members.route_to_channel(channel, fitness))
-}
-
-/// Returns whether a channel has members that take calls, and `is_full` is true of all of them.
+/// Returns whether a channel has members that take calls, and `is_full` is true of all that a call may pick.
 pub(crate) fn are_all(
     end: &TopologyEnd,
     table: &Table,
     channel: &ChannelName,
     is_full: impl Fn(&Connection) -> bool,
 ) -> bool {
-    let all = |members: &mut dyn Iterator<Item = ConnectionIx>| {
-        let mut ready =
-            members.filter_map(|index| table.get(index)).filter(|each| each.takes_work()).peekable();
-        ready.peek().is_some() && ready.all(&is_full)
-    };
-    match end {
-        TopologyEnd::Client { selector } => {
-            all(&mut selector.members().filter_map(|intent| connected(table, intent)))
-        }
-        TopologyEnd::Mesh(mesh) => all(&mut mesh.members.connections_of(channel)),
-        _ => false,
-    }
+    serving(end, table, channel)
+        .map(|each| (each.calls.has_missed, is_full(each)))
+        .min()
+        .is_some_and(|(_, is_full)| is_full)
 }
 
 #[inline]

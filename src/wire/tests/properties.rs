@@ -101,6 +101,12 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
                     handled: reason.into(),
                     discarded: id.get() / 3,
                 }),
+                Command::Cancel => Record::Cancel(&[7; 16]),
+                Command::TimedRequest => Record::TimedRequest {
+                    correlation,
+                    millis: reason,
+                    channel: (reason % 2 == 0).then_some(channel),
+                },
                 Command::Piece => Record::Piece,
                 Command::Closing => Record::Closing,
                 Command::LastCall => Record::LastCall { revision: correlation.get(), records: id.get() },

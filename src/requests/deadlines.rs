@@ -1,0 +1,100 @@
+//! What one connection knows of the callers' patience: when held records arrived, and which requests were given up.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::clock::ClockTime;
+use crate::wire::calls::GivenUp;
+
+/// The most given-up requests that a connection remembers in each direction. Forgetting one costs needless work.
+pub(crate) const GIVEN_UP_MAX: usize = 16_384;
+/// Frames that arrive within this time share one entry, and so do all beyond the most entries.
+const ARRIVALS_APART: Duration = Duration::from_millis(1);
+const ARRIVALS_MAX: usize = 4_096;
+
+/// Whether the caller of a request still waits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RequestStatus {
+    /// How long the caller waits at most. Zero if its time-out has passed. `None` if the caller has not said it,
+    /// like older peers and sessions. The time in the caller's own queue and in the network is not subtracted.
+    pub time_left: Option<Duration>,
+    /// Whether the caller has cancelled the request.
+    pub is_cancelled: bool,
+    /// The time since this engine read the request.
+    pub waited: Duration,
+}
+
+impl RequestStatus {
+    /// Returns whether the caller has given up, so that it would drop an answer.
+    pub fn is_expired(self) -> bool {
+        self.is_cancelled || self.time_left == Some(Duration::ZERO)
+    }
+}
+
+/// A request as it arrived.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Asked {
+    /// Its number among the records of its lane.
+    pub(crate) record: u64,
+    pub(crate) arrived: ClockTime,
+    pub(crate) deadline: Option<ClockTime>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines {
+    /// The place of the end of a held frame in the stream of records, and when that frame was read.
+    arrivals: VecDeque<(u64, ClockTime)>,
+    /// Requests of the peer, by ascending record. Some may not have arrived yet.
+    given_up: VecDeque<GivenUp>,
+}
+
+impl Deadlines {
+    /// Notes that the records up to the place `last` are held, and those up to `taken` are gone.
+    pub(crate) fn note_held(&mut self, last: u64, taken: u64, now: ClockTime) {
+        self.arrival(taken + 1);
+        let is_full = self.arrivals.len() >= ARRIVALS_MAX;
+        match self.arrivals.back_mut() {
+            Some(newest) if is_full => *newest = (last, now),
+            Some((until, at)) if now.since(*at) < ARRIVALS_APART => *until = last,
+            _ => self.arrivals.push_back((last, now)),
+        }
+    }
+
+    /// Returns when the record that ends at this place was read, if it was held. Forgets all earlier ones.
+    pub(crate) fn arrival(&mut self, place: u64) -> Option<ClockTime> {
+        while self.arrivals.front()?.0 < place {
+            self.arrivals.pop_front();
+        }
+        self.arrivals.front().map(|(_, at)| *at)
+    }
+
+    /// Notes that the peer has given up a request. No request before the record `oldest` is open or to come.
+    pub(crate) fn give_up(&mut self, request: GivenUp, oldest: u64) {
+        while self.given_up.len() >= GIVEN_UP_MAX
+            || self.given_up.front().is_some_and(|first| first.record() < oldest)
+        {
+            self.given_up.pop_front();
+        }
+        if let Err(at) = self.find(request.record()) {
+            self.given_up.insert(at, request);
+        }
+    }
+
+    pub(crate) fn status(&self, asked: &Asked, now: ClockTime) -> RequestStatus {
+        let has_timed_out = self.find(asked.record).ok().map(|at| self.given_up[at].has_timed_out());
+        RequestStatus {
+            time_left: if has_timed_out == Some(true) {
+                Some(Duration::ZERO)
+            } else {
+                asked.deadline.map(|at| at.since(now))
+            },
+            is_cancelled: has_timed_out == Some(false),
+            waited: now.since(asked.arrived),
+        }
+    }
+
+    fn find(&self, record: u64) -> Result<usize, usize> {
+        self.given_up.binary_search_by_key(&record, |each| each.record())
+    }
+}
