@@ -72,7 +72,7 @@ impl Engine {
     fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
         config.check()?;
         tuning.check()?;
-        let limits = Limits { published_hwm: config.published_records_max, hwm: config.queue_frames_max };
+        let limits = Limits { hwm: config.queue_frames_max };
         let io = Io::new(limits)?;
         let clock = Clock::start();
         let core = Core::new(config, tuning, clock, Watch::start(clock.now().as_clock()), io);

@@ -8,6 +8,7 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::IoError;
 use crate::keys::PublicKey;
 use crate::name::{ChannelName, MeshName, Rid, TopologyName};
+use crate::wire::numbered::{TOPIC_BYTES_MAX, TOPICS_MAX};
 use crate::wire::session::PacketError;
 use crate::wire::{HostState, PARTS_MAX};
 
@@ -310,6 +311,9 @@ pub enum SendError {
     /// a message only if it has announced that.
     #[error("the other end does not take this kind of call")]
     Unsupported,
+    /// A topic of a numbered channel is longer than [`TOPIC_BYTES_MAX`], or there are [`TOPICS_MAX`] others.
+    #[error("a numbered publisher has at most {TOPICS_MAX} topics, each of at most {TOPIC_BYTES_MAX} bytes")]
+    TopicLimit,
 }
 
 /// The reason why no connection leads to the target.

@@ -221,6 +221,7 @@ pub use state::topology::allowed::AllowedKey;
 pub use state::topology::registry::Descriptors;
 pub use state::topology::routing::{Balancing, Target};
 pub use turn::{DueReason, NextDue, Report, StopReason};
+pub use wire::numbered::{TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 

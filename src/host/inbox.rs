@@ -115,6 +115,17 @@ pub enum OwnedEvent {
         peer: Option<Peer>,
     },
     Session(OwnedSessionEvent),
+    #[non_exhaustive]
+    Gap {
+        publisher: PublisherInfo,
+        topic: Vec<u8>,
+        missed: u64,
+    },
+    #[non_exhaustive]
+    Subscribers {
+        channel: ChannelName,
+        count: usize,
+    },
 }
 
 impl Inbox {
@@ -174,6 +185,10 @@ impl From<Event<'_>> for OwnedEvent {
             Event::Writable { topology, channel, peer } => {
                 Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
             }
+            Event::Gap { publisher, topic, missed } => {
+                Self::Gap { publisher: publisher.clone(), topic: topic.to_vec(), missed }
+            }
+            Event::Subscribers { channel, count } => Self::Subscribers { channel: channel.clone(), count },
             Event::Session(event) => Self::Session(event.into()),
             Event::Stalled { unwatched } => Self::Stalled { unwatched },
             Event::Stopped { unfinished } => Self::Stopped { unfinished },

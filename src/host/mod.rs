@@ -220,6 +220,26 @@ pub enum Event<'a> {
     },
     /// An event of a STREAM session.
     Session(SessionEvent<'a>),
+    /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
+    /// publisher's next beacon. A topic is followed from its first record that arrives.
+    #[non_exhaustive]
+    Gap {
+        /// The publisher.
+        publisher: &'a PublisherInfo,
+        /// The topic.
+        topic: &'a [u8],
+        /// The number of records.
+        missed: u64,
+    },
+    /// The number of connected subscribers has changed. Only a publisher that
+    /// [asks](crate::Publisher::report_subscribers) gets this.
+    #[non_exhaustive]
+    Subscribers {
+        /// The channel.
+        channel: &'a ChannelName,
+        /// The new number.
+        count: usize,
+    },
 }
 
 /// The right to answer the request in the current [`Event::Request`]. Pass it to [`Outbox::reply`] or

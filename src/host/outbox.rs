@@ -289,13 +289,14 @@ impl<'a> Outbox<'a> {
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
     /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
-    /// not connected, its record is dropped. No event reports that (contract §4).
+    /// not connected, its record is dropped. Only the subscriber of a numbered channel learns that.
     ///
     /// # Errors
     ///
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
+    /// `TooLarge` above the limit of the publisher, and `TopicLimit` on a numbered channel.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
-        protocol::fanout::publish(self.core, channel, topic, parts)
+        protocol::publishing::publish(self.core, channel, topic, parts)
     }
 
     /// Adds a filter for all present and future publishers of a channel. Returns whether the filter is new.

@@ -176,6 +176,12 @@ impl Inbound {
         self.rest.is_some()
     }
 
+    /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
+    /// has checked them.
+    pub(crate) fn open_batch(&mut self, at: usize, records: u32) {
+        self.rest = Some(Rest { at, records, bytes: (self.pack().len() - at) as u64 });
+    }
+
     /// Walks through the remainder of an opened pack, or through the single plain record.
     #[inline]
     pub(crate) fn walk(&self) -> Walk<'_> {
@@ -247,7 +253,7 @@ impl Inbound {
         if !self.copies.is_empty() {
             return &self.copies;
         }
-        self.messages[..self.len].get(usize::from(self.routed)).map_or(&[], |frame| frame)
+        self.messages[..self.len].last().map_or(&[], |frame| frame)
     }
 
     /// Returns the file descriptor of the record's connection. The monitor's `Accepted` and `Disconnected`

@@ -24,10 +24,7 @@ pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
 /// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
 /// connections that nothing waits for.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The most filters of one subscriber that a publisher queues. libzmq reads them on the caller's thread until
-/// none is left. A short queue limits how long this takes. With a shorter queue than this, a subscriber with
-/// many filters takes too long to register.
-const FILTERS_QUEUED_MAX: i32 = 16;
+
 /// The most connections that may wait to be accepted. After a restart, all peers of a process reconnect at
 /// once.
 const BACKLOG: i32 = 1024;
@@ -49,9 +46,7 @@ const CURVE_BYTES: i64 = 33;
 /// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// For a lane that carries published records.
-    pub(crate) published_hwm: u16,
-    /// For any other lane.
+    /// For every lane but those of fanout.
     pub(crate) hwm: u16,
 }
 
@@ -63,8 +58,8 @@ pub(crate) enum Dial {
     /// A mesh node's lane to one bound ROUTER. After `Connected`, the lane addresses that ROUTER by its
     /// identity.
     Router,
-    /// A subscriber's lane to one publisher.
-    Sub,
+    /// A subscriber's lane to one publisher, which queues this many frames.
+    Sub(u32),
 }
 
 /// The encryption of a lane.
@@ -87,8 +82,8 @@ pub(crate) enum Listen {
         /// The identity by which a dialling ROUTER addresses this one: one byte, not zero (WIRE.md).
         identity: u8,
     },
-    /// A publisher's lane.
-    Pub,
+    /// A publisher's lane, which queues this many frames to each subscriber, and this many filters from it.
+    Pub(u32, u32),
 }
 
 /// The fate of records that were sent but have not left when a lane is closed.
@@ -119,6 +114,8 @@ pub(super) struct Plan<'k> {
     pub(super) identity: Option<u8>,
     pub(super) ipv6: bool,
     pub(super) frame_bytes_max: u32,
+    /// The high-water marks for sending and receiving, if the lane has its own.
+    marks: Option<(u32, u32)>,
     pub(super) owner: u32,
     pub(super) curve: Curve<'k>,
 }
@@ -134,10 +131,12 @@ impl<'k> Plan<'k> {
         let socket = match kind {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
-            Dial::Sub => zmq::SUB,
+            Dial::Sub(_) => zmq::SUB,
         };
         let ipv6 = endpoint.is_ipv6();
-        Self { socket, dialled: true, identity: None, ipv6, frame_bytes_max, owner, curve }
+        // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
+        let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
+        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, curve }
     }
 
     pub(super) fn listen(
@@ -149,10 +148,11 @@ impl<'k> Plan<'k> {
     ) -> Self {
         let (socket, identity) = match kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
-            Listen::Pub => (zmq::PUB, None),
+            Listen::Pub(..) => (zmq::PUB, None),
         };
         let ipv6 = endpoint.is_ipv6();
-        Self { socket, dialled: false, identity, ipv6, frame_bytes_max, owner, curve }
+        let marks = if let Listen::Pub(frames, filters) = kind { Some((frames, filters)) } else { None };
+        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, curve }
     }
 
     /// Returns whether clients of this lane must pass authentication.
@@ -162,14 +162,9 @@ impl<'k> Plan<'k> {
 
     fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
         socket.set_linger(0)?;
-        let (send_hwm, receive_hwm) = match self.socket {
-            // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
-            zmq::SUB => (0, limits.published_hwm.into()),
-            zmq::PUB => (limits.published_hwm.into(), FILTERS_QUEUED_MAX),
-            _ => (limits.hwm.into(), limits.hwm.into()),
-        };
-        socket.set_sndhwm(send_hwm)?;
-        socket.set_rcvhwm(receive_hwm)?;
+        let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
+        socket.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
+        socket.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
         let added = if matches!(self.curve, Curve::Plain) { 0 } else { CURVE_BYTES };
         let unlimited = self.frame_bytes_max == 0;
         socket.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;

@@ -569,6 +569,10 @@ impl Io {
             let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at(index)) else { return true };
             let Some(event) = monitor::read(&lane.reader, lane.dialled) else { return true };
             let id = LaneId(key);
+            // Of the listeners, only a publisher counts its handshakes.
+            if event == LaneEvent::Connected && !lane.dialled && lane.routed {
+                continue;
+            }
             if lane.known {
                 self.heard.push_back((id, event));
             }

@@ -84,7 +84,7 @@ pub(super) fn read(reader: &zmq::Socket, dialled: bool) -> Option<LaneEvent> {
 
 fn translate(kind: u16, value: i32, dialled: bool) -> Option<LaneEvent> {
     match kind {
-        SUCCEEDED if dialled => Some(LaneEvent::Connected),
+        SUCCEEDED => Some(LaneEvent::Connected),
         // A listening socket reports this only for itself, when it closes.
         CLOSED if dialled => Some(LaneEvent::Unreachable),
         ACCEPTED => Some(LaneEvent::Accepted { fd: value }),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::*;
 use crate::clock::Clock;
 
-const LIMITS: Limits = Limits { published_hwm: 1000, hwm: 1000 };
+const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn io() -> Io {

@@ -432,6 +432,16 @@ pub(super) static FAMILIES: &[Family] = &[
             );
         },
     ),
+    topology(
+        gauge("wakeful_subscribers", "Connected subscribers of a publisher"),
+        |end| !connects(end),
+        |row, emit| number(emit, row.status.ready),
+    ),
+    topology(
+        counter("wakeful_published_missed", "Records of a numbered channel that never arrived"),
+        |end| !sends(end),
+        |row, emit| count(emit, row.totals.missed_records),
+    ),
     sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
     sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
         count(emit, group.opened);

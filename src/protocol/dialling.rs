@@ -282,13 +282,13 @@ fn dial_lane(
     let lane = core.table.next_lane();
     let registered = core.topologies.get(topology);
     let (kind, traffic) = match (&registered.end, pair_lane) {
-        (TopologyEnd::Subscriber(_), _) => (Dial::Sub, Traffic::Published),
+        (TopologyEnd::Subscriber(state), _) => (Dial::Sub(state.frames_max), Traffic::Published),
         (TopologyEnd::Mesh(_), PairLane::Application) => (Dial::Router, Traffic::Application),
         (TopologyEnd::Mesh(_), PairLane::Completion) => (Dial::Router, Traffic::Completion),
         _ => (Dial::Dealer, Traffic::Application),
     };
     let frame_bytes_max = match kind {
-        Dial::Sub => fanout::frame_bytes_max(registered.bytes_max),
+        Dial::Sub(_) => fanout::frame_bytes_max(registered),
         Dial::Dealer | Dial::Router => registered.bytes_max,
     };
     let bound_as = (kind == Dial::Router).then_some([pair_lane.bound_identity()]);

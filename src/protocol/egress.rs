@@ -1,4 +1,4 @@
-//! Every send of the engine: joins the send queue of a connection to its socket, and writes the control records.
+//! Every send to a peer: joins the send queue of a connection to its socket, and writes the control records.
 //! This file changes no phase. It returns [`TransportLost`] to its caller.
 
 use crate::clock::Moment;
@@ -290,22 +290,6 @@ pub(super) fn send_reject_to_route(core: &mut Core, lane: LaneIx, route: &[u8], 
     let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
     write_head(core, &Record::Reject(reason));
     let _ = core.io.send(id, Some(route), &core.head, &[]);
-}
-
-/// Sends one record of a publisher to all its subscribers. With `refresh`, libzmq first processes the credit
-/// that subscribers have returned.
-pub(super) fn send_published(
-    core: &mut Core,
-    lane: LaneIx,
-    topic: &[u8],
-    parts: &[&[u8]],
-    refresh: bool,
-) -> Result<(), SendRefused> {
-    let id = core.table.lane(lane).ok_or(SendRefused::NoLane)?.id;
-    if refresh {
-        core.io.refresh(id);
-    }
-    core.io.send(id, None, topic, parts)
 }
 
 /// Writes the head of a record into `core.head`, the buffer that every send uses. No other file touches that

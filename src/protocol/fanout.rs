@@ -1,36 +1,29 @@
-//! Classic fanout: sends and receives beacons and published records (contract §4).
-//!
-//! A subscriber has one SUB lane, one connection and one deadline for each publisher. So one publisher's
-//! silence never counts against another publisher. The engine sends nothing to a publisher.
+//! What a subscriber does with the records of a publisher: readiness, filters, and on a numbered channel the gaps.
 
 use std::sync::Arc;
 
-use super::{egress, lifecycle};
-use crate::error::{NoRoute, SendError};
+use super::lifecycle;
 use crate::io::Received;
-use crate::logs::{About, Level};
-use crate::name::ChannelName;
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::events::HostEvent;
-use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
+use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
-use crate::wire::{BEACON_PAYLOAD, FanoutRecord, HostState, PARTS_MAX, RESERVED_TOPIC, classify};
-
-/// The most parts of a published record, without its topic.
-pub(crate) const PUBLISHED_PARTS_MAX: usize = PARTS_MAX - 1;
-/// After how many published records at most the engine makes libzmq process the credit that subscribers have
-/// returned. With a short queue it does so after a quarter of the queue. `send` alone does this too seldom. A
-/// subscriber's queue can then count as full although it has room, and libzmq drops the record for that
-/// subscriber.
-const RECORDS_PER_REFRESH: u32 = 32;
+use crate::state::topology::subscribing::Gap;
+use crate::wire::RejectReason;
+use crate::wire::numbered::{self, BATCH_BYTES_MAX, Content, EnvelopeError};
+use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
 
 /// Returns the size of the largest frame that libzmq accepts for a subscriber with this limit: twice the
 /// limit. If a frame is larger, libzmq ends the connection and reports no reason. A record between the limit
 /// and this size still reaches [`take`], which reports the reason.
-pub(crate) fn frame_bytes_max(bytes_max: u32) -> u32 {
-    bytes_max.saturating_mul(2)
+pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
+    let has_batches = topology.bytes_max > 0
+        && matches!(&topology.end, TopologyEnd::Subscriber(state) if state.channel.is_some());
+    topology.bytes_max.saturating_mul(2).max(if has_batches { BATCH_BYTES_MAX as u32 } else { 0 })
 }
 
 /// Subscribes a fresh lane to the application's filters, and then to the beacon's topic. Because of this
@@ -38,37 +31,111 @@ pub(crate) fn frame_bytes_max(bytes_max: u32) -> u32 {
 /// publisher knows one filter.
 pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
-    let TopologyEnd::Subscriber(filters) = &core.topologies.get(connection.topology).end else { return };
+    let TopologyEnd::Subscriber(state) = &core.topologies.get(connection.topology).end else { return };
     let Some(lane) = core.table.lane(connection.lane) else { return };
-    for filter in filters.iter() {
+    for filter in state.filters.iter() {
         core.io.filter(lane.id, filter, true);
     }
     core.io.filter(lane.id, &RESERVED_TOPIC, true);
 }
 
-/// Handles one record of a publisher. Returns whether it is an application record.
-pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> bool {
+/// What a frame has for the host.
+pub(crate) enum Published {
+    Record,
+    Batch { records: u32 },
+}
+
+/// Handles one record or envelope of a publisher.
+pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> Option<Published> {
     let moment = core.watch.moment();
-    let Some(connection) = core.table.get_mut(index) else { return false };
+    let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
     if let Phase::Closing(_) = connection.phase() {
         core.counters.unadmitted += 1;
-        return false;
+        return None;
     }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
     let Received { head, parts, .. } = *received;
-    let record = classify(head, parts.len() + 1, parts.get(0));
-    if received.exceeds(bytes_max) || record == FanoutRecord::Malformed {
-        core.counters.protocol_errors += 1;
-        lifecycle::end_as(core, index, LostReason::Protocol, Failure::Protocol);
-        return false;
-    }
-    match (connection.phase(), connection.check) {
-        (Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
-        (Phase::Dialling | Phase::HelloSent, _) => lifecycle::publisher_ready(core, index),
+    let (record, channel) = (
+        classify(head, parts.len() + 1, parts.get(0)),
+        core.topologies.subscribing(connection.topology)?.channel,
+    );
+    let checked = match (record, channel) {
+        (FanoutRecord::Malformed, _) => Err(Failure::Protocol),
+        (_, None) if received.exceeds(bytes_max) => Err(Failure::Protocol),
+        // A numbered publisher sends its counts before each beacon.
+        (FanoutRecord::Beacon, Some(_)) if connection.run.is_none() => Err(Failure::NotNumbered),
+        (_, None) | (FanoutRecord::Beacon, _) => Ok(None),
+        (FanoutRecord::Application, Some(channel)) => match numbered::parse(
+            head,
+            parts.get(0).filter(|_| parts.len() == 1).unwrap_or_default(),
+            bytes_max,
+        ) {
+            Err(EnvelopeError::NotNumbered) => Err(Failure::NotNumbered),
+            Ok((source, _)) if source.channel != channel => {
+                Err(Failure::Unexpected(RejectReason::ChannelMismatch))
+            }
+            Ok((source, content)) if *connection.run.get_or_insert(source.run) == source.run => {
+                Ok(Some(content))
+            }
+            _ => Err(Failure::Protocol),
+        },
+    };
+    match (checked, connection.phase(), connection.check) {
+        (Err(failure), ..) => {
+            core.counters.protocol_errors +=
+                u64::from(failure == Failure::Protocol || connection.may_deliver());
+            lifecycle::end_as(core, index, LostReason::Protocol, failure);
+        }
+        (_, Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
+        (_, Phase::Dialling | Phase::HelloSent, _) => lifecycle::publisher_ready(core, index),
         _ => {}
     }
-    record == FanoutRecord::Application
+    match checked.ok()? {
+        Some(content) => follow(core, index, head, content),
+        None => (record == FanoutRecord::Application).then_some(Published::Record),
+    }
+}
+
+/// Compares an envelope with the numbers that are expected, and reports each gap.
+fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
+    if content == Content::Stopped {
+        lifecycle::end(core, index, End::Lost(LostReason::Orderly));
+        return None;
+    }
+    let Core { table, topologies, events, watch, .. } = core;
+    let connection = table.get(index)?;
+    let (source, Topology { end: TopologyEnd::Subscriber(state), totals, .. }) =
+        (connection.source.as_ref()?, topologies.get_mut(connection.topology))
+    else {
+        return None;
+    };
+    let at = state.run_on(connection.run?, connection.id, watch.moment().watched, |id| {
+        table.find(id).is_some_and(Connection::may_deliver)
+    })?;
+    let report = |(topic, missed): Gap| {
+        totals.missed_records = totals.missed_records.saturating_add(missed);
+        core.counters.published_missed = core.counters.published_missed.saturating_add(missed);
+        events.push_back(HostEvent::Gap { source: source.clone(), topic, missed });
+    };
+    match content {
+        Content::Records { topic, first, count } => {
+            let (is_new, gap) =
+                state.runs[at].records(topic, name, first..first + u64::from(count), state.filters.fit(name));
+            gap.map(report);
+            return is_new.then_some(Published::Batch { records: count });
+        }
+        Content::Counts { topic, counts } => {
+            let counts =
+                counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
+            (topic as usize..)
+                .zip(counts)
+                .filter_map(|(topic, count)| state.runs[at].count(topic, count, &state.filters))
+                .for_each(report);
+        }
+        Content::Stopped => {}
+    }
+    None
 }
 
 /// Returns the publisher of a record, if the host should get the record. A filter of the application must
@@ -76,52 +143,12 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
 /// filter for the beacon also brings longer topics that begin with the same bytes.
 pub(crate) fn wanted(core: &mut Core, index: ConnectionIx, topic: &[u8]) -> Option<Arc<PublisherInfo>> {
     let connection = core.table.get(index).filter(|connection| connection.may_deliver())?;
-    let TopologyEnd::Subscriber(filters) = &core.topologies.get(connection.topology).end else { return None };
-    if filters.fit(topic) {
+    let TopologyEnd::Subscriber(state) = &core.topologies.get(connection.topology).end else { return None };
+    if state.filters.fit(topic) {
         return connection.source.clone();
     }
     core.counters.unsubscribed += 1;
     None
-}
-
-/// Sends the beacon of a publisher.
-pub(crate) fn beacon(core: &mut Core, topology: TopologyIx) {
-    let TopologyEnd::Publisher { lane, .. } = core.topologies.get(topology).end else { return };
-    if let Err(error) = egress::send_published(core, lane, &RESERVED_TOPIC, &[&BEACON_PAYLOAD], true) {
-        core.log(About::Host, Level::Error, format_args!("a beacon could not be sent: {error}"));
-    }
-}
-
-/// Publishes one record. A full or absent subscriber never blocks the call: libzmq drops the record for that
-/// subscriber alone.
-pub(crate) fn publish(
-    core: &mut Core,
-    channel: &ChannelName,
-    topic: &[u8],
-    parts: &[&[u8]],
-) -> Result<(), SendError> {
-    if topic == RESERVED_TOPIC {
-        return Err(SendError::ReservedTopic);
-    }
-    if parts.len() > PUBLISHED_PARTS_MAX {
-        return Err(SendError::TooManyParts { parts: parts.len() });
-    }
-    if core.host_state == HostState::Stopped {
-        return Err(SendError::ShuttingDown);
-    }
-    let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
-    let every = (u32::from(core.config.published_records_max) / 4).clamp(1, RECORDS_PER_REFRESH);
-    let TopologyEnd::Publisher { lane, published, .. } = &mut core.topologies.get_mut(index).end else {
-        return Err(SendError::UnknownChannel);
-    };
-    *published = published.wrapping_add(1);
-    let refresh = *published % every == 0;
-    let lane = *lane;
-    egress::send_published(core, lane, topic, parts, refresh)
-        .map_err(|_| SendError::RouteNotConnected(NoRoute::Lost))?;
-    let bytes = topic.len() + parts.iter().map(|part| part.len()).sum::<usize>();
-    core.topologies.get_mut(index).totals.sent.count(bytes);
-    Ok(())
 }
 
 /// Notifies the host that a publisher is lost, if it was ready.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::lifecycle;
 use super::session::output;
+use super::{lifecycle, publishing};
 use crate::clock::{ClockTime, RealTime};
 use crate::state::Core;
 
@@ -26,6 +26,7 @@ pub(crate) fn flush_open(core: &mut Core) {
     }
     core.sending.open.clear();
     output::flush_all(core);
+    publishing::flush(core);
 }
 
 /// Flushes the open queues if the last flush was at least `share_time_max` before `now`. The engine calls this
@@ -33,7 +34,9 @@ pub(crate) fn flush_open(core: &mut Core) {
 /// the lane is done.
 #[inline]
 pub(crate) fn flush_in_time(core: &mut Core, now: RealTime) {
-    if !(core.sending.open.is_empty() && core.sessions.unflushed.is_empty())
+    if !(core.sending.open.is_empty()
+        && core.sending.batches.is_empty()
+        && core.sessions.unflushed.is_empty())
         && now.since(core.sending.flushed_at) >= core.config.share_time_max
     {
         flush_open(core);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::session::closing;
-use super::{flushing, lifecycle, mesh, notice, parting, teardown};
+use super::{flushing, lifecycle, mesh, notice, parting, publishing, teardown};
 use crate::clock::ClockTime;
 use crate::error::StateError;
 use crate::flow::Control;
@@ -82,6 +82,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
 
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
 fn mark_stopped(core: &mut Core, index: TopologyIx) {
+    publishing::stop(core, index);
     let topology = core.topologies.get_mut(index);
     if let Some(body) = &mut topology.body {
         body.set_state(HostState::Stopped);

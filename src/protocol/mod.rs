@@ -21,6 +21,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod mesh;
 pub(crate) mod monitor;
 pub(crate) mod newcomers;
+pub(crate) mod publishing;
 pub(crate) mod records;
 pub(crate) mod replacement;
 pub(crate) mod session;

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::publishing;
 use super::{dialling, lifecycle};
 use crate::io::{Handshake, LaneEvent};
 use crate::state::Core;
@@ -25,7 +26,11 @@ pub(crate) fn drain_events(core: &mut Core) {
                 let Some(lane) = core.io.owner(id).map(LaneIx::of_number) else { continue };
                 match core.table.lane(lane).map(|entry| &entry.attached) {
                     Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
-                    Some(Attached::Listener(_) | Attached::Publisher) => listening(core, lane, event),
+                    Some(Attached::Listener(_)) => listening(core, lane, event),
+                    Some(Attached::Publisher) => {
+                        publishing::note(core, lane, event);
+                        listening(core, lane, event);
+                    }
                     Some(Attached::Closed { .. }) | None => {}
                 }
             }

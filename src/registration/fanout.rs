@@ -4,20 +4,25 @@
 use super::keys::ClientKind;
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
+use crate::config::{MESSAGE_BYTES_MIN, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
-use crate::protocol;
+use crate::protocol::publishing::{self, RECORDS_PER_REFRESH};
+use crate::rng::random;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::TopologyIx;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::filters::Filters;
+use crate::state::topology::publishing::{Numbers, Publishing};
 use crate::state::topology::registry::{Descriptors, Registry};
+use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
+use crate::wire::numbered::{BATCH_BYTES_MAX, Source, channel_id};
 use crate::wire::{HostState, RESERVED_TOPIC};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in
@@ -36,8 +41,8 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// [`FILTER_BYTES_MAX`](crate::FILTER_BYTES_MAX). On two busy cores, the longest call took 10 ms with filters
 /// of 16 bytes, and 0.1 s with filters of 128 bytes.
 ///
-/// No setting of the engine bounds a single record with very many filters. Before filters had a limit on
-/// their length, one record with 335,000 filters of 999 bytes blocked a turn for 40 s. So publish only where
+/// No setting of the engine bounds a single record with very many filters.
+/// So publish only where
 /// you trust every client that can connect.
 ///
 /// ```
@@ -52,12 +57,23 @@ pub struct Publisher {
     bind: BindEndpoint,
     keys: Option<KeyPair>,
     allowed: Option<Vec<AllowedKey>>,
+    queue: Queue,
+    filters_queued_max: u32,
+    reports: bool,
 }
 
 impl Publisher {
     /// Creates a publisher that binds `bind`.
     pub fn new(channel: ChannelName, bind: BindEndpoint) -> Self {
-        Self { channel, bind, keys: None, allowed: None }
+        Self {
+            channel,
+            bind,
+            keys: None,
+            allowed: None,
+            queue: Queue::default(),
+            filters_queued_max: 16,
+            reports: false,
+        }
     }
 
     /// Sets the publisher's own keys. All its connections are then encrypted with CURVE. The linked ZeroMQ
@@ -72,6 +88,21 @@ impl Publisher {
     /// [`Outbox::set_allowed_keys`](crate::Outbox::set_allowed_keys) replaces the list.
     pub fn allowed_keys<K: Into<AllowedKey>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
         self.allowed = Some(keys.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes when the number has not changed for 15 ms,
+    /// so that the first filters of a new subscriber in a local network have arrived.
+    pub fn report_subscribers(mut self) -> Self {
+        self.reports = true;
+        self
+    }
+
+    /// Sets how many filters of one subscriber wait for the next turn. Default 16, 2 to 65,536. A host with a fixed step
+    /// learns at least this many in each step: with 1,024, it takes 20,000 filters in under a second at 60 Hz. But a
+    /// longer queue lets a subscriber that changes its filters without a pause block a call for longer.
+    pub fn filters_queued_max(mut self, filters: u32) -> Self {
+        self.filters_queued_max = filters;
         self
     }
 }
@@ -93,7 +124,7 @@ pub struct Subscriber {
     endpoints: Vec<Endpoint>,
     descriptors: Vec<PublisherDescriptor>,
     filters: Vec<Vec<u8>>,
-    bytes_max: u32,
+    queue: Queue,
     keys: Option<KeyPair>,
 }
 
@@ -107,7 +138,7 @@ impl Subscriber {
             endpoints: Vec::new(),
             descriptors: Vec::new(),
             filters: Vec::new(),
-            bytes_max: 0,
+            queue: Queue::default(),
             keys: None,
         }
     }
@@ -155,14 +186,73 @@ impl Subscriber {
     /// In both cases the engine dials the publisher again, and loses it again at the next record above the
     /// limit.
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.bytes_max = bytes;
+        self.queue.record_bytes_max = bytes;
         self
     }
 }
 
+/// The settings that a publisher and a subscriber have in common.
+#[derive(Debug, Clone, Copy, Default)]
+struct Queue {
+    records_max: Option<u32>,
+    bytes_max: Option<u64>,
+    record_bytes_max: u32,
+    is_numbered: bool,
+}
+
+impl Queue {
+    /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.
+    fn frames(self, core: &Core, slots: u32) -> Result<u32, RegisterError> {
+        client_server::check_limit(self.record_bytes_max)?;
+        let records = self.records_max.unwrap_or(core.config.published_records_max.into());
+        bound("queue_records_max", records.into(), 2..=1_000_000)?;
+        let Some(bytes) = self.bytes_max else { return Ok(records * slots) };
+        bound("record_bytes_max", self.record_bytes_max.into(), MESSAGE_BYTES_MIN.into()..=u32::MAX.into())?;
+        let frame =
+            u64::from(self.record_bytes_max).max(if self.is_numbered { BATCH_BYTES_MAX as u64 } else { 0 });
+        bound("queue_bytes_max", bytes, 4 * frame..=u64::MAX)?;
+        Ok((bytes / frame).min((records * slots).into()) as u32)
+    }
+}
+
+macro_rules! queues {
+    ($($end:ident)+) => {$(
+        impl $end {
+            /// Makes the channel numbered. Both ends must choose this. A subscriber then gets
+            /// [`Event::Gap`](crate::Event::Gap) for what it misses, and no record twice or from another channel.
+            /// Records of one topic that are published together share a frame of up to 32 KiB, which counts as
+            /// one record in a queue.
+            pub fn numbered(mut self) -> Self {
+                self.queue.is_numbered = true;
+                self
+            }
+
+            /// Sets this end's queue for each connection, in place of
+            /// [`Config::published_records_max`](crate::Config::published_records_max). 2 to 1,000,000.
+            pub fn queue_records_max(mut self, records: u32) -> Self {
+                self.queue.records_max = Some(records);
+                self
+            }
+
+            /// Also bounds that queue in bytes, given the largest record with its topic: 4,096 bytes or more. The
+            /// queue must have room for four. A publisher refuses a larger record, and is sure of only half of the
+            /// queue for a burst. A subscriber loses a publisher that sends a larger record.
+            pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {
+                (self.queue.bytes_max, self.queue.record_bytes_max) = (Some(bytes), record_bytes_max);
+                self
+            }
+        }
+    )+};
+}
+
+queues!(Publisher Subscriber);
+
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-    let Publisher { channel, bind, keys, allowed } = publisher;
+    let Publisher { channel, bind, keys, allowed, queue, filters_queued_max, reports } = publisher;
+    bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
+    // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
+    let frames = queue.frames(core, 2)?;
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
@@ -177,7 +267,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     let (id, bound) = core
         .io
         .listen(
-            Listen::Pub,
+            Listen::Pub(frames, filters_queued_max),
             &bind,
             lane.number(),
             frame_bytes_max,
@@ -188,19 +278,30 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     core.add_lane(LaneEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published });
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
-    let end = TopologyEnd::Publisher { lane, bound: bound.clone(), check, published: 0 };
-    core.add_topology(index, Topology::new(topology, None, 0, None, end).under(keys).with_allowed(allowed));
-    protocol::fanout::beacon(core, index);
+    let state = Box::new(Publishing {
+        refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
+        reported: reports.then_some(0),
+        numbers: queue
+            .is_numbered
+            .then(|| Numbers::new(Source { channel: channel_id(&channel), run: random() })),
+        ..Publishing::default()
+    });
+    let end = TopologyEnd::Publisher { lane, bound: bound.clone(), check, state };
+    core.add_topology(
+        index,
+        Topology::new(topology, None, queue.record_bytes_max, None, end).under(keys).with_allowed(allowed),
+    );
+    publishing::beacon(core, index);
     Ok(bound)
 }
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, bytes_max, keys } = subscriber;
+    let Subscriber { channel, endpoints, descriptors, filters, queue, keys } = subscriber;
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    client_server::check_limit(bytes_max)?;
+    let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
     }
@@ -216,7 +317,13 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let keys = keys::settle(keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
     // once, so one removal is enough.
-    let end = TopologyEnd::Subscriber(Filters::new(filters));
+    let end = TopologyEnd::Subscriber(Subscribing {
+        filters: Filters::new(filters),
+        frames_max,
+        channel: queue.is_numbered.then(|| channel_id(&channel)),
+        runs: Vec::new(),
+        removals: 0,
+    });
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
     core.add_topology(index, Topology::new(topology, None, bytes_max, registry, end).under(keys));
@@ -271,8 +378,8 @@ pub(crate) fn set_filter(
     wanted: bool,
 ) -> Result<bool, RegisterError> {
     check_filter(prefix)?;
-    let (index, filters) = subscription(core, channel)?;
-    let is_changed = if wanted { filters.add(prefix) } else { filters.remove(prefix) };
+    let (index, state) = subscription(core, channel)?;
+    let is_changed = if wanted { state.filters.add(prefix) } else { state.remove_filter(prefix) };
     if !is_changed {
         return Ok(false);
     }
@@ -303,14 +410,14 @@ fn check_filter(prefix: &[u8]) -> Result<(), RegisterError> {
 fn subscription<'a>(
     core: &'a mut Core,
     channel: &ChannelName,
-) -> Result<(TopologyIx, &'a mut Filters), RegisterError> {
+) -> Result<(TopologyIx, &'a mut Subscribing), RegisterError> {
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let unknown = || RegisterError::UnknownChannel { channel: channel.clone() };
     let index = core.topologies.subscriber(channel).ok_or_else(unknown)?;
     match &mut core.topologies.get_mut(index).end {
-        TopologyEnd::Subscriber(filters) => Ok((index, filters)),
+        TopologyEnd::Subscriber(state) => Ok((index, state)),
         _ => Err(unknown()),
     }
 }

@@ -146,8 +146,7 @@ pub struct TopologyStatus {
     pub registration: Registration,
     /// The state of the topology.
     pub state: TopologyState,
-    /// The number of ready connections, including accepted ones. For a subscriber, the number of ready
-    /// publishers.
+    /// Its ready peers or publishers. For a publisher, its connected subscribers.
     pub ready: usize,
     /// The number of ready connections that are late: for 6 s of watched time the peer answered no probe, or
     /// the publisher sent no record. If this goes on, the connection is lost 15 s after the last answer or

@@ -98,7 +98,11 @@ impl Snapshot {
             self.topologies.push(TopologyStatus {
                 registration,
                 state: TopologyState::Ready,
-                ready: 0,
+                ready: if let TopologyEnd::Publisher { state, .. } = &topology.end {
+                    state.audience.count
+                } else {
+                    0
+                },
                 late: 0,
                 not_connected: 0,
                 not_required: 0,

@@ -67,6 +67,8 @@ pub(crate) enum HostEvent {
     Missed { peer: Arc<Peer>, asks: u8 },
     Lost { peer: Arc<Peer>, reason: LostReason },
     Session(SessionNews),
+    Gap { source: Arc<PublisherInfo>, topic: Arc<[u8]>, missed: u64 },
+    Subscribers(ChannelName, usize),
     PeerWritable(Arc<Peer>),
     ChannelWritable(TopologyName, ChannelName),
     DescriptorsExhausted,
@@ -184,6 +186,8 @@ pub struct Counters {
     pub requests_expired: u64,
     /// Requests that were declined, because they had waited too long (`request_wait_max`).
     pub requests_shed: u64,
+    /// Records of numbered channels that never arrived here.
+    pub published_missed: u64,
 }
 
 impl Counters {

@@ -190,6 +190,8 @@ pub enum Failure {
     Protocol,
     /// The engine could not open a socket for the attempt.
     NoSocket,
+    /// The subscriber is numbered, and the publisher is not.
+    NotNumbered,
 }
 
 impl LostReason {
@@ -294,7 +296,7 @@ impl Failure {
     }
 
     /// The names of all failures.
-    pub(crate) const NAMES: [&'static str; 11] = [
+    pub(crate) const NAMES: [&'static str; 12] = [
         "unreachable",
         "notZeroMq",
         "keyRefused",
@@ -306,6 +308,7 @@ impl Failure {
         "unexpected",
         "protocol",
         "noSocket",
+        "notNumbered",
     ];
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
@@ -322,6 +325,7 @@ impl Failure {
             Self::Unexpected(_) => "unexpected",
             Self::Protocol => "protocol",
             Self::NoSocket => "noSocket",
+            Self::NotNumbered => "notNumbered",
         }
     }
 }
@@ -341,6 +345,7 @@ impl fmt::Display for Failure {
             Self::Refused(reason) => return write!(f, "refused: {reason}"),
             Self::Unexpected(reason) => return write!(f, "the other side is not the expected one: {reason}"),
             Self::Protocol => "the other side broke the protocol",
+            Self::NotNumbered => "the publisher does not number its records",
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }

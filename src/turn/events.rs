@@ -34,6 +34,8 @@ fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
 fn event_of(news: &HostEvent) -> Event<'_> {
     match news {
         HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
+        HostEvent::Gap { source, topic, missed } => Event::Gap { publisher: source, topic, missed: *missed },
+        HostEvent::Subscribers(channel, count) => Event::Subscribers { channel, count: *count },
         HostEvent::Admitted(peer) => Event::Admitted { peer },
         HostEvent::Ready(peer) => Event::Ready { peer },
         HostEvent::StateChanged { peer, state } => Event::StateChanged { peer, state: *state },

@@ -3,6 +3,7 @@
 //! each received record, and after the monitor events, the timed work and the ended connections.
 
 mod events;
+mod published;
 mod receive;
 mod sessions;
 mod timers;
@@ -14,7 +15,7 @@ use crate::host::Host;
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
-use crate::protocol::{authentication, calls, credit, flushing, notice, parting, session};
+use crate::protocol::{authentication, calls, credit, flushing, notice, parting, publishing, session};
 use crate::protocol::{host_state, monitor, teardown};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
@@ -237,6 +238,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
             .map(|at| (at, DueReason::Descriptors)),
         core.sending.confirmations.front().map(|&(at, _)| (at, DueReason::Confirmation)),
         session::timers::due_at(core).map(|at| (at, DueReason::Session)),
+        publishing::settles_at(core).map(|at| (at, DueReason::Probe)),
         parting::due_at(core).map(|at| (at, DueReason::Closing)),
         host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
     ]

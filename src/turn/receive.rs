@@ -5,18 +5,18 @@ use std::time::Duration;
 use crate::clock::RealTime;
 use crate::flow::Assembly;
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
-use crate::io::{Inbound, LaneId, Reading, Received, Records, Walk};
+use crate::io::{Inbound, Received, Records, Walk};
 use crate::name::TopologyName;
 use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
 use crate::protocol::records::{self, Step};
-use crate::protocol::{calls, deadlines, fanout, flushing, half_close};
+use crate::protocol::{calls, deadlines, flushing, half_close};
 use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::Peer;
 use crate::state::sessions::FIRST_OWNER;
-use crate::state::table::{Attached, Traffic};
+use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::wire::{Name, Outcome, Record, pack};
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
@@ -117,41 +117,27 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
 
 /// Serves one lane: first the held records of its peers, then its socket.
 fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut Records, host: &mut H) {
-    while let Some(held) = core.rotation.next_held() {
-        serve_held(core, held, records, host);
-        step_done(core);
-    }
     let index = LaneIx::of_number(service.owner);
-    match core.table.lane(index) {
-        _ if service.owner >= FIRST_OWNER => super::sessions::serve(core, service.owner - FIRST_OWNER, host),
-        Some(entry) if entry.traffic == Traffic::Published => {
-            let from = match entry.attached {
-                Attached::Dialled { connection } => Some(connection),
-                _ => None,
-            };
-            read_published(core, entry.id, from, &mut records.inbound, host);
+    if let Some(&LaneEntry {
+        id,
+        traffic: Traffic::Published,
+        attached: Attached::Dialled { connection },
+        ..
+    }) = core.table.lane(index)
+    {
+        super::published::serve(core, id, connection, records, host);
+    } else {
+        while let Some(held) = core.rotation.next_held() {
+            serve_held(core, held, records, host);
+            step_done(core);
         }
-        _ => intake::read(core, index, records, &mut ToHost(host)),
+        match service.owner.checked_sub(FIRST_OWNER) {
+            Some(session) => super::sessions::serve(core, session, host),
+            None => intake::read(core, index, records, &mut ToHost(host)),
+        }
     }
     let clock = core.clock;
     core.rotation.leave(|| clock.now());
-}
-
-fn read_published<H: Host + ?Sized>(
-    core: &mut Core,
-    lane: LaneId,
-    from: Option<ConnectionIx>,
-    inbound: &mut Inbound,
-    host: &mut H,
-) {
-    while core.rotation.may_read() {
-        match core.io.receive(lane, inbound) {
-            Reading::Record => handle_published(core, from, inbound, host),
-            Reading::PassedOver => core.rotation.passed_over(),
-            Reading::Nothing => core.rotation.emptied(),
-        }
-        step_done(core);
-    }
 }
 
 /// Handles one held piece: a record, or the rest of a pack. If the peer's share ends within the pack, the
@@ -224,32 +210,6 @@ fn channel_name<'a>(peer: &'a Peer, channel: Option<Name<'a>>) -> Option<&'a str
         // check.
         TopologyName::ClientServer(name) => channel.map(|_| name.as_str()),
         _ => channel.map(Name::as_str),
-    }
-}
-
-/// Handles one record of a publisher. Such a record is never held. Each publisher has its own socket here, so
-/// records beyond its share stay unread in that socket.
-fn handle_published<H: Host + ?Sized>(
-    core: &mut Core,
-    from: Option<ConnectionIx>,
-    inbound: &Inbound,
-    host: &mut H,
-) {
-    let Some(index) = from else { return };
-    let Some(connection) = core.table.get(index) else { return };
-    let received = inbound.look();
-    let _ = core.rotation.offer(connection.account, received.bytes as u64, true);
-    let is_application = fanout::take(core, index, &received);
-    // The host gets the waiting events before this record. During these events it may close this publisher,
-    // or remove the filter that matches the record.
-    super::events::deliver(core, host);
-    if !is_application {
-        return;
-    }
-    let topic = received.head;
-    if let Some(publisher) = fanout::wanted(core, index, topic) {
-        let event = Event::Published { publisher: &publisher, topic, parts: received.parts };
-        host.on_event(event, &mut Outbox::in_turn(core));
     }
 }
 

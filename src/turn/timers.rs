@@ -4,7 +4,7 @@
 use crate::clock::Moment;
 use crate::liveness::{Due, Look, Verdict};
 
-use crate::protocol::{deadlines, dialling, fanout, lifecycle, teardown};
+use crate::protocol::{deadlines, dialling, lifecycle, publishing, teardown};
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, Unanswered};
@@ -40,7 +40,7 @@ pub(super) fn probes(core: &mut Core, moment: &Moment) {
         let (owner, id, missed) = match due {
             Due::Probe { owner, id, missed, .. } => (owner, id, missed),
             Due::Beacon { owner } => {
-                fanout::beacon(core, TopologyIx::of_number(owner));
+                publishing::beacon(core, TopologyIx::of_number(owner));
                 continue;
             }
         };
@@ -90,6 +90,7 @@ pub(super) fn time_outs(core: &mut Core, moment: &Moment) {
         deadlines::give_up(core, request, Unanswered::TimedOut);
     }
     deadlines::tell_peers(core);
+    publishing::settle(core, moment.now);
     for _ in 0..TIME_OUTS_PER_TURN_MAX {
         let Some(id) = core.timers.next_handshake(moment) else { break };
         teardown::handshake_over(core, id);

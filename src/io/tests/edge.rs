@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn reading_a_backlog_in_batches_of_64_loses_no_record() {
-    let io = &mut Io::new(Limits { published_hwm: 20_000, hwm: 20_000 }).unwrap();
+    let io = &mut Io::new(Limits { hwm: 20_000 }).unwrap();
     let (router, dealer, _) = pair(io);
     for number in 0..10_000u32 {
         io.send(dealer, None, &number.to_be_bytes(), &[b"payload"]).unwrap();

@@ -59,7 +59,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             std::fs::remove_file(bound.as_str().strip_prefix("ipc://").unwrap()).unwrap();
         }
     }
-    let (_, bound) = io.listen(Listen::Pub, &text("tcp://*:0"), 0, 0, Curve::Plain).unwrap();
+    let (_, bound) = io.listen(Listen::Pub(1000, 16), &text("tcp://*:0"), 0, 0, Curve::Plain).unwrap();
     assert!(bound.is_wildcard() && bound.as_str() != "tcp://0.0.0.0:0");
 }
 
@@ -96,7 +96,7 @@ fn a_path_left_behind_by_a_dead_process_is_taken_over() {
     let io = &mut io();
     let path = Path::new("left");
     drop(std::os::unix::net::UnixListener::bind(&path.0).unwrap());
-    io.listen(Listen::Pub, &text(&path.endpoint()), 0, 0, Curve::Plain).unwrap();
+    io.listen(Listen::Pub(1000, 16), &text(&path.endpoint()), 0, 0, Curve::Plain).unwrap();
 }
 
 #[test]

@@ -89,8 +89,10 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
 #[test]
 fn a_subscriber_receives_only_topics_that_match_its_filters() {
     let io = &mut io();
-    let (publisher, bound) = io.listen(Listen::Pub, &text("tcp://127.0.0.1:*"), 0, 0, Curve::Plain).unwrap();
-    let subscriber = io.dial(Dial::Sub, &Endpoint::try_from(&bound).unwrap(), 0, 0, Curve::Plain).unwrap();
+    let (publisher, bound) =
+        io.listen(Listen::Pub(1000, 16), &text("tcp://127.0.0.1:*"), 0, 0, Curve::Plain).unwrap();
+    let subscriber =
+        io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), 0, 0, Curve::Plain).unwrap();
     assert!(io.filter(subscriber, b"a", true));
     let mut record = Inbound::default();
     wait(io, "a published record", |io| {
@@ -156,7 +158,7 @@ fn a_frame_above_the_limit_ends_only_its_own_connection() {
 
 #[test]
 fn a_full_pipe_refuses_a_record_as_a_whole() {
-    let io = &mut Io::new(Limits { published_hwm: 10, hwm: 10 }).unwrap();
+    let io = &mut Io::new(Limits { hwm: 10 }).unwrap();
     let (router, dealer, _) = pair(io);
     let big = vec![7; 100_000];
     let mut sent = 0;

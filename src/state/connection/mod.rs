@@ -159,6 +159,8 @@ pub(crate) struct Connection {
     pub(crate) assembly: Option<Assembly>,
     pub(crate) ledger: Ledger,
     pub(crate) calls: Calls,
+    /// The run of a numbered publisher, from its first envelope on.
+    pub(crate) run: Option<u64>,
     /// The address that an accepted connection comes from.
     pub(crate) remote: Option<IpAddr>,
     /// Both lanes of a pair have the same value.
@@ -230,6 +232,7 @@ impl Connection {
             ledger: Ledger::default(),
             calls: Calls::default(),
             remote: None,
+            run: None,
             parting: None,
             notice: None,
             sent: Sent::default(),

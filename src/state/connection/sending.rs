@@ -31,6 +31,10 @@ pub(crate) struct Sending {
     pub(crate) full_channels: Vec<(TopologyIx, ChannelName)>,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Vec<ConnectionId>,
+    /// Publishers whose open batch will be sent soon.
+    pub(crate) batches: Vec<TopologyIx>,
+    /// Publishers whose subscribers have changed lately.
+    pub(crate) changed: Vec<TopologyIx>,
     pub(crate) buffers: Buffers,
 }
 
@@ -47,6 +51,8 @@ impl Default for Sending {
             confirmations: VecDeque::new(),
             full_channels: Vec::new(),
             cancelling: Vec::new(),
+            batches: Vec::new(),
+            changed: Vec::new(),
             buffers: Buffers::default(),
         }
     }

@@ -33,7 +33,7 @@ pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, c
 /// attempt.
 fn place(event: &HostEvent) -> Option<(About, Level)> {
     Some(match event {
-        HostEvent::Admitted(_) => (About::Connection, Level::Debug),
+        HostEvent::Subscribers(..) | HostEvent::Admitted(_) => (About::Connection, Level::Debug),
         HostEvent::Ready(_) | HostEvent::StateChanged { .. } | HostEvent::PublisherReady(_) => {
             (About::Connection, Level::Info)
         }
@@ -44,6 +44,7 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         HostEvent::Failed { failure: Failure::NoSocket, .. }
         | HostEvent::Ended { .. }
         | HostEvent::Session(SessionNews::Writable(_) | SessionNews::Ended(..))
+        | HostEvent::Gap { .. }
         | HostEvent::PeerWritable(_)
         | HostEvent::ChannelWritable(..) => return None,
         HostEvent::Failed { .. } => (About::Intent, Level::Warn),
@@ -137,6 +138,8 @@ impl fmt::Display for LogText<'_> {
             HostEvent::Stalled { unwatched } => {
                 write!(f, "the host turned too late: {unwatched:.1?} unwatched, not held against any peer")
             }
+            HostEvent::Gap { missed, .. } => write!(f, "{missed} records are missing"),
+            HostEvent::Subscribers(channel, count) => write!(f, "Fanout {channel}: {count} subscribers"),
             HostEvent::Stopped(left) => {
                 write!(f, "stopped; {} replies and {} requests were left undone", left.replies, left.requests)
             }

@@ -17,7 +17,7 @@ pub(crate) struct Totals {
     pub(crate) missed: u64,
     pub(crate) lost: Tally<17>,
     /// Failed attempts to connect.
-    pub(crate) failed: Tally<11>,
+    pub(crate) failed: Tally<{ Failure::NAMES.len() }>,
     /// Refused hellos.
     pub(crate) refused: Tally<15>,
     /// Completed requests of this host.
@@ -29,6 +29,8 @@ pub(crate) struct Totals {
     pub(crate) round_trips: Histogram,
     /// Messages that were not confirmed as handled when their connection ended.
     pub(crate) unconfirmed: u64,
+    /// Records of a numbered channel that never arrived.
+    pub(crate) missed_records: u64,
 }
 
 /// Counts by kind. Each kind has a name.
@@ -46,6 +48,7 @@ impl Totals {
             opened: 0,
             missed: 0,
             unconfirmed: 0,
+            missed_records: 0,
             lost: Tally::of(LostReason::NAMES),
             failed: Tally::of(Failure::NAMES),
             refused: Tally::of(RejectReason::NAMES),

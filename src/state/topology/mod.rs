@@ -3,18 +3,21 @@
 pub(crate) mod allowed;
 pub(crate) mod filters;
 pub(crate) mod members;
+pub(crate) mod publishing;
 pub(crate) mod registry;
 pub(crate) mod routing;
 pub(crate) mod selection;
+pub(crate) mod subscribing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::allowed::Allowed;
-use self::filters::Filters;
 use self::members::Members;
+use self::publishing::Publishing;
 use self::registry::Registry;
 use self::routing::{Balancing, Selector};
+use self::subscribing::Subscribing;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::endpoint::{BindEndpoint, Lanes};
@@ -135,10 +138,10 @@ pub(crate) enum TopologyEnd {
     Server { lane: LaneIx, bound: BindEndpoint },
     /// Dials servers, and picks one of them for each call. The members of the selector are intents.
     Client { selector: Selector<IntentIx> },
-    /// Publishes records. `published` counts them.
-    Publisher { lane: LaneIx, bound: BindEndpoint, check: CheckKey, published: u32 },
+    /// Publishes records.
+    Publisher { lane: LaneIx, bound: BindEndpoint, check: CheckKey, state: Box<Publishing> },
     /// Receives from each publisher on a separate lane. The filters say which records the host wants.
-    Subscriber(Filters),
+    Subscriber(Subscribing),
     /// Dials other nodes of its mesh, and accepts connections from them.
     Mesh(Box<Mesh>),
     /// Unregistered. Its place is free when none of its connections and lanes is left.
@@ -369,6 +372,22 @@ impl Topologies {
     pub(crate) fn node(&self, index: TopologyIx) -> Option<&Mesh> {
         match &self.get(index).end {
             TopologyEnd::Mesh(mesh) => Some(mesh),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn subscribing(&mut self, index: TopologyIx) -> Option<&mut Subscribing> {
+        match &mut self.get_mut(index).end {
+            TopologyEnd::Subscriber(state) => Some(state),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn publishing(&mut self, index: TopologyIx) -> Option<(LaneIx, &mut Publishing)> {
+        match &mut self.get_mut(index).end {
+            TopologyEnd::Publisher { lane, state, .. } => Some((*lane, state)),
             _ => None,
         }
     }

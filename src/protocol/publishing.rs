@@ -1,0 +1,246 @@
+//! What a publisher sends: records, beacons, and on a numbered channel its counts. It also follows how many
+//! subscribers are connected.
+
+use std::time::Duration;
+
+use crate::clock::ClockTime;
+use crate::error::{NoRoute, SendError};
+use crate::io::{Io, LaneEvent};
+use crate::logs::{About, Level};
+use crate::name::{ChannelName, TopologyName};
+use crate::state::Core;
+use crate::state::events::HostEvent;
+use crate::state::ids::{LaneIx, TopologyIx};
+use crate::state::table::Table;
+use crate::state::topology::TopologyEnd;
+use crate::state::topology::publishing::{Numbers, Publishing};
+use crate::wire::numbered::{BATCH_BYTES_MAX, RECORDS_AT, STATUS_TOPIC};
+use crate::wire::{BEACON_PAYLOAD, HostState, PARTS_MAX, RESERVED_TOPIC, pack};
+
+/// The most parts of a published record, without its topic.
+pub(crate) const PUBLISHED_PARTS_MAX: usize = PARTS_MAX - 1;
+/// After how many published records at most the engine makes libzmq process the credit that subscribers have
+/// returned. With a short queue it does so after a quarter of the queue. `send` alone does this too seldom. A
+/// subscriber's queue can then count as full although it has room, and libzmq drops the record for that
+/// subscriber.
+pub(crate) const RECORDS_PER_REFRESH: u32 = 32;
+/// A PUB socket does not say when the filters of a new subscriber arrive. So a publisher acts this long after a
+/// change, and again at growing distances until the second time is over.
+const SETTLING: (Duration, Duration) = (Duration::from_millis(15), Duration::from_secs(3));
+
+/// Publishes one record.
+#[inline]
+pub(crate) fn publish(
+    core: &mut Core,
+    channel: &ChannelName,
+    topic: &[u8],
+    parts: &[&[u8]],
+) -> Result<(), SendError> {
+    if topic == RESERVED_TOPIC {
+        return Err(SendError::ReservedTopic);
+    }
+    if parts.len() > PUBLISHED_PARTS_MAX {
+        return Err(SendError::TooManyParts { parts: parts.len() });
+    }
+    if core.host_state == HostState::Stopped {
+        return Err(SendError::ShuttingDown);
+    }
+    let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
+    let Core { topologies, io, table, sending, .. } = core;
+    let topology = topologies.get_mut(index);
+    let TopologyEnd::Publisher { lane, state, .. } = &mut topology.end else {
+        return Err(SendError::UnknownChannel);
+    };
+    let bytes = topic.len() + parts.iter().map(|part| part.len()).sum::<usize>();
+    let bytes_max = if topology.bytes_max == 0 { u32::MAX } else { topology.bytes_max };
+    if bytes > bytes_max as usize {
+        return Err(SendError::TooLarge { bytes, bytes_max });
+    }
+    match Socket::of(io, table, *lane, state) {
+        (mut socket, None) => socket.send(topic, parts)?,
+        (mut socket, Some(numbers)) => {
+            let size = numbers.batch.len();
+            if size == 0
+                || numbers.topic != topic
+                || size + pack::packed_bytes(bytes, parts.len()) > BATCH_BYTES_MAX
+            {
+                if topic == STATUS_TOPIC {
+                    return Err(SendError::ReservedTopic);
+                }
+                socket.send_batch(numbers);
+                if !numbers.begin(topic) {
+                    return Err(SendError::TopicLimit);
+                }
+                if size == 0 {
+                    sending.batches.push(index);
+                }
+            }
+            pack::put(&mut numbers.batch, &[], parts);
+            numbers.counts[numbers.index as usize] += 1;
+        }
+    }
+    topology.totals.sent.count(bytes);
+    Ok(())
+}
+
+/// Sends the open batches.
+#[inline]
+pub(super) fn flush(core: &mut Core) {
+    while let Some(index) = core.sending.batches.pop() {
+        if let Some((mut socket, Some(numbers))) = socket(core, index) {
+            socket.send_batch(numbers);
+        }
+    }
+}
+
+/// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
+pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
+    let Some((mut socket, numbers)) = socket(core, index) else { return };
+    socket.refresh_next();
+    if let Some(numbers) = numbers {
+        socket.send_counts(numbers);
+    }
+    if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD]) {
+        core.log(About::Host, Level::Error, format_args!("a beacon could not be sent: {error}"));
+    }
+}
+
+/// Tells the subscribers of a numbered channel that the publisher stops.
+pub(super) fn stop(core: &mut Core, index: TopologyIx) {
+    core.sending.changed.retain(|each| *each != index);
+    if let Some((_, state)) = core.topologies.publishing(index) {
+        state.audience.count = 0;
+    }
+    let Some((mut socket, Some(numbers))) = socket(core, index) else { return };
+    socket.refresh_next();
+    socket.send_counts(numbers);
+    numbers.source.emit_stopped(&mut numbers.batch);
+    socket.send_status(&mut numbers.batch);
+}
+
+/// Counts a subscriber that comes or goes.
+pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
+    let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(lane));
+    let Some(index) = found.map(|(index, _)| index) else { return };
+    let Some((_, state)) = core.topologies.publishing(index) else { return };
+    let (now, before) = (core.watch.moment().now, state.audience.count);
+    match event {
+        LaneEvent::Accepted { fd } => state.audience.accepted(fd),
+        LaneEvent::Connected => state.audience.succeeded(),
+        LaneEvent::HandshakeFailed(_) => state.audience.failed(),
+        LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
+        LaneEvent::Unreachable | LaneEvent::Stopped => {}
+    }
+    if state.audience.count != before && (state.reported.is_some() || state.numbers.is_some()) {
+        let next = now.plus(SETTLING.0);
+        if state.changed.is_none() {
+            core.sending.changed.push(index);
+        }
+        state.changed = Some((now, state.changed.map_or(next, |(_, earlier)| earlier.min(next))));
+    }
+}
+
+/// Reports the number of subscribers, and lets the new ones of a numbered channel become ready.
+pub(crate) fn settle(core: &mut Core, now: ClockTime) {
+    let mut changed = std::mem::take(&mut core.sending.changed);
+    changed.retain(|&index| {
+        let Some((lane, state)) = core.topologies.publishing(index) else { return false };
+        let Some((since, _)) = state.changed.take_if(|(_, next)| *next <= now) else { return true };
+        let (count, age) = (state.audience.count, now.since(since));
+        // The newest subscriber gets its time, too, before the host counts on it.
+        let is_news = age >= SETTLING.0
+            && state.reported.as_mut().is_some_and(|known| std::mem::replace(known, count) != count);
+        let goes_on = age < if state.numbers.is_some() { SETTLING.1 } else { SETTLING.0 };
+        state.changed = goes_on.then(|| (since, now.plus(SETTLING.0.max(age / 2))));
+        let (mut socket, numbers) = Socket::of(&mut core.io, &core.table, lane, state);
+        socket.refresh_next();
+        if let Some(numbers) = numbers {
+            socket.send_batch(numbers);
+            socket.send_some_counts(numbers, 0..0);
+        }
+        if let (true, TopologyName::Fanout(channel)) = (is_news, &core.topologies.get(index).name) {
+            core.tell(HostEvent::Subscribers(channel.clone(), count));
+        }
+        goes_on
+    });
+    core.sending.changed = changed;
+}
+
+pub(crate) fn settles_at(core: &Core) -> Option<ClockTime> {
+    let next = |&index| match &core.topologies.get(index).end {
+        TopologyEnd::Publisher { state, .. } => Some(state.changed?.1),
+        _ => None,
+    };
+    core.sending.changed.iter().filter_map(next).min()
+}
+
+fn socket(core: &mut Core, index: TopologyIx) -> Option<(Socket<'_>, Option<&mut Numbers>)> {
+    let (lane, state) = core.topologies.publishing(index)?;
+    Some(Socket::of(&mut core.io, &core.table, lane, state))
+}
+
+/// The socket of a publisher.
+struct Socket<'a> {
+    io: &'a mut Io,
+    table: &'a Table,
+    lane: LaneIx,
+    frames: &'a mut u32,
+    refresh_every: u32,
+}
+
+impl<'a> Socket<'a> {
+    #[inline]
+    fn of(
+        io: &'a mut Io,
+        table: &'a Table,
+        lane: LaneIx,
+        state: &'a mut Publishing,
+    ) -> (Self, Option<&'a mut Numbers>) {
+        (
+            Self { io, table, lane, frames: &mut state.frames, refresh_every: state.refresh_every },
+            state.numbers.as_mut(),
+        )
+    }
+
+    /// Makes libzmq look for free slots and new filters before the next frame.
+    fn refresh_next(&mut self) {
+        *self.frames = self.refresh_every;
+    }
+
+    fn send(&mut self, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
+        let lost = SendError::RouteNotConnected(NoRoute::Lost);
+        let lane = self.table.lane(self.lane).ok_or(lost)?.id;
+        *self.frames += 1;
+        if *self.frames >= self.refresh_every {
+            *self.frames = 0;
+            self.io.refresh(lane);
+        }
+        self.io.send(lane, None, topic, parts).map_err(|_| lost)
+    }
+
+    fn send_batch(&mut self, numbers: &mut Numbers) {
+        if !numbers.batch.is_empty() {
+            let _ = self.send(&numbers.topic, &[&numbers.batch]);
+            numbers.batch.clear();
+        }
+    }
+
+    fn send_counts(&mut self, numbers: &mut Numbers) {
+        const EACH: usize = (BATCH_BYTES_MAX - RECORDS_AT) / 8;
+        self.send_batch(numbers);
+        let topics = numbers.counts.len();
+        for first in (0..topics.max(1)).step_by(EACH) {
+            self.send_some_counts(numbers, first..topics.min(first + EACH));
+        }
+    }
+
+    fn send_some_counts(&mut self, numbers: &mut Numbers, topics: std::ops::Range<usize>) {
+        numbers.source.emit_counts(topics.start as u32, &numbers.counts[topics], &mut numbers.batch);
+        self.send_status(&mut numbers.batch);
+    }
+
+    fn send_status(&mut self, envelope: &mut Vec<u8>) {
+        let _ = self.send(&STATUS_TOPIC, &[envelope]);
+        envelope.clear();
+    }
+}

@@ -1,0 +1,103 @@
+//! The state of a publisher: its subscribers, and on a numbered channel its topics.
+
+use std::collections::HashMap;
+
+use crate::clock::ClockTime;
+use crate::collections::route_hash::RouteHashes;
+use crate::wire::numbered::{Source, TOPIC_BYTES_MAX, TOPICS_MAX};
+
+#[derive(Debug, Default)]
+pub(crate) struct Publishing {
+    /// The frames since libzmq last looked for free slots, and after how many it must look again.
+    pub(crate) frames: u32,
+    pub(crate) refresh_every: u32,
+    pub(crate) audience: Audience,
+    /// The number of subscribers that the host knows; `None` if it wants no events.
+    pub(crate) reported: Option<usize>,
+    /// When the subscribers last changed, and when the publisher next acts on that.
+    pub(crate) changed: Option<(ClockTime, ClockTime)>,
+    pub(crate) numbers: Option<Numbers>,
+}
+
+/// Counts the connections of a listening socket that have completed ZeroMQ's handshake. The monitor does not say
+/// which connection a handshake belongs to. A stranger lingers and a subscriber is quick, so it is taken for the
+/// newest.
+#[derive(Debug, Default)]
+pub(crate) struct Audience {
+    pub(crate) count: usize,
+    /// The file descriptors of the other connections, the newest last.
+    shaking: Vec<i32>,
+    /// Whether the last event was a failed handshake. The end of that connection follows at once.
+    has_failed: bool,
+}
+
+impl Audience {
+    pub(crate) fn accepted(&mut self, fd: i32) {
+        self.shaking.push(fd);
+    }
+
+    pub(crate) fn succeeded(&mut self) {
+        self.count += usize::from(self.shaking.pop().is_some());
+    }
+
+    pub(crate) fn failed(&mut self) {
+        self.has_failed = true;
+    }
+
+    pub(crate) fn disconnected(&mut self, fd: i32) {
+        let is_stranger = std::mem::take(&mut self.has_failed) || self.count == 0;
+        match self.shaking.iter().position(|each| *each == fd).or(self
+            .shaking
+            .len()
+            .checked_sub(1)
+            .filter(|_| is_stranger))
+        {
+            Some(at) => drop(self.shaking.remove(at)),
+            None => self.count = self.count.saturating_sub(1),
+        }
+    }
+}
+
+/// The topics of a numbered publisher, and the records that will share the next frame.
+#[derive(Debug)]
+pub(crate) struct Numbers {
+    pub(crate) source: Source,
+    indexes: HashMap<Box<[u8]>, u32, RouteHashes>,
+    /// How many records were published on each topic.
+    pub(crate) counts: Vec<u64>,
+    /// The topic of `batch`, and its index.
+    pub(crate) topic: Vec<u8>,
+    pub(crate) index: u32,
+    /// An envelope, or nothing.
+    pub(crate) batch: Vec<u8>,
+}
+
+impl Numbers {
+    pub(crate) fn new(source: Source) -> Self {
+        Self {
+            source,
+            indexes: HashMap::default(),
+            counts: Vec::new(),
+            topic: Vec::new(),
+            index: 0,
+            batch: Vec::new(),
+        }
+    }
+
+    /// Begins a batch. Returns false if the topic is too long, or one too many.
+    #[inline]
+    pub(crate) fn begin(&mut self, topic: &[u8]) -> bool {
+        if let Some(index) = self.indexes.get(topic) {
+            self.index = *index;
+        } else if self.counts.len() < TOPICS_MAX && topic.len() <= TOPIC_BYTES_MAX {
+            self.index = self.counts.len() as u32;
+            self.indexes.insert(topic.into(), self.index);
+            self.counts.push(0);
+        } else {
+            return false;
+        }
+        topic.clone_into(&mut self.topic);
+        self.source.begin_records(self.index, self.counts[self.index as usize], &mut self.batch);
+        true
+    }
+}

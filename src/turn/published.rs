@@ -1,0 +1,103 @@
+//! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
+//! unread in that socket. Only the rest of a batch is held.
+
+use std::sync::Arc;
+
+use crate::host::{Event, Host, Outbox};
+use crate::io::{Inbound, LaneId, Reading, Records, Rest};
+use crate::protocol::fanout::{self, Published};
+use crate::protocol::intake::{load_of, pack_step_done, step_done};
+use crate::rotation::Offer;
+use crate::state::Core;
+use crate::state::ids::ConnectionIx;
+use crate::state::peer::PublisherInfo;
+use crate::wire::numbered::RECORDS_AT;
+
+pub(super) fn serve<H: Host + ?Sized>(
+    core: &mut Core,
+    lane: LaneId,
+    index: ConnectionIx,
+    records: &mut Records,
+    host: &mut H,
+) {
+    while let Some(held) = core.rotation.next_held() {
+        let mut batch = held.record;
+        match deliver_batch(core, index, &batch, host, |core, bytes| core.rotation.may_go_on(bytes)) {
+            Some((bytes, rest)) => {
+                batch.keep(rest);
+                drop(core.rotation.give_back(batch, bytes, load_of(rest)));
+            }
+            None => records.give_back(batch),
+        }
+        step_done(core);
+    }
+    while core.rotation.may_read() {
+        match core.io.receive(lane, &mut records.inbound) {
+            Reading::Record => handle(core, index, records, host),
+            Reading::PassedOver => core.rotation.passed_over(),
+            Reading::Nothing => core.rotation.emptied(),
+        }
+        step_done(core);
+    }
+}
+
+fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
+    let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
+    let received = records.inbound.look();
+    let published = fanout::take(core, index, &received);
+    let Some(Published::Batch { records: count }) = published else {
+        let _ = core.rotation.offer(account, received.bytes as u64, true);
+        // During the waiting events, the host may close this publisher or remove the filter.
+        super::events::deliver(core, host);
+        if let Some(publisher) = published.and_then(|_| fanout::wanted(core, index, received.head)) {
+            host.on_event(
+                Event::Published { publisher: &publisher, topic: received.head, parts: received.parts },
+                &mut Outbox::in_turn(core),
+            );
+        }
+        return;
+    };
+    records.inbound.open_batch(RECORDS_AT, count);
+    let _ = core.rotation.offer(account, records.inbound.walk().record().bytes as u64, true);
+    let may_go_on = |core: &mut Core, bytes| core.rotation.offer_more(account, bytes, true) == Offer::Deliver;
+    if let Some((_, rest)) = deliver_batch(core, index, &records.inbound, host, may_go_on) {
+        records.inbound.keep(rest);
+        drop(core.rotation.hold_piece(records.take(), load_of(rest)));
+    }
+}
+
+/// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns the size of the
+/// next record, and the rest.
+fn deliver_batch<H: Host + ?Sized>(
+    core: &mut Core,
+    index: ConnectionIx,
+    batch: &Inbound,
+    host: &mut H,
+    may_go_on: impl Fn(&mut Core, u64) -> bool,
+) -> Option<(u64, Rest)> {
+    let (topic, mut walk) = (batch.look().head, batch.walk());
+    let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
+    loop {
+        super::events::deliver(core, host);
+        // The answer changes only if the host ends the connection or removes a filter.
+        let topology = core.table.get(index).filter(|connection| connection.may_deliver())?.topology;
+        let removals = core.topologies.subscribing(topology)?.removals;
+        if checked.replace(removals) != Some(removals) || publisher.is_none() {
+            publisher = fanout::wanted(core, index, topic);
+        }
+        if let Some(publisher) = &publisher {
+            host.on_event(
+                Event::Published { publisher, topic, parts: walk.record().parts },
+                &mut Outbox::in_turn(core),
+            );
+        }
+        if !walk.go_on() {
+            return None;
+        }
+        pack_step_done(core);
+        let bytes = walk.record().bytes as u64;
+        if !may_go_on(core, bytes) {
+            return Some((bytes, walk.rest()));
+        }
+    }
+}

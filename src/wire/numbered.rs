@@ -1,0 +1,124 @@
+//! The records of a numbered fanout channel (WIRE.md). Each has two frames: the topic, and an envelope.
+
+use super::beacon::RESERVED_TOPIC;
+use super::pack;
+use crate::name::ChannelName;
+use crate::rng::fnv1a;
+
+/// The topic of a publisher's own records. The filter for the beacon matches it.
+pub(crate) const STATUS_TOPIC: [u8; 6] = {
+    let [a, b, c, d, last] = RESERVED_TOPIC;
+    [a, b, c, d, last, 0x4E]
+};
+/// The most topics of one run of a numbered publisher.
+pub const TOPICS_MAX: usize = 1 << 18;
+/// The longest topic of a numbered channel, in bytes.
+pub const TOPIC_BYTES_MAX: usize = 255;
+/// The largest envelope with more than one record.
+pub(crate) const BATCH_BYTES_MAX: usize = 32 << 10;
+/// The position of the first record in an envelope.
+pub(crate) const RECORDS_AT: usize = 27;
+
+const MAGIC: [u8; 2] = [0x5A, 0x4E];
+const RECORDS: u8 = 1;
+const COUNTS: u8 = 2;
+const STOPPED: u8 = 3;
+
+/// The channel and the run of a publisher.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) channel: u32,
+    pub(crate) run: u64,
+}
+
+/// Returns the number that stands for a channel.
+pub(crate) fn channel_id(channel: &ChannelName) -> u32 {
+    fnv1a(channel.as_str().as_bytes()) as u32
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content<'a> {
+    /// Records of the topic with this index. `first` records were published on it before.
+    Records {
+        topic: u32,
+        first: u64,
+        count: u32,
+    },
+    /// How many records were published on each topic from this index on, in eight bytes each.
+    Counts {
+        topic: u32,
+        counts: &'a [u8],
+    },
+    Stopped,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EnvelopeError {
+    NotNumbered,
+    Malformed,
+}
+
+/// Checks a whole envelope. `bytes_max` limits each record with its topic (0: no limit).
+#[inline]
+pub(crate) fn parse<'a>(
+    topic: &[u8],
+    envelope: &'a [u8],
+    bytes_max: usize,
+) -> Result<(Source, Content<'a>), EnvelopeError> {
+    let rest = envelope.strip_prefix(&MAGIC).ok_or(EnvelopeError::NotNumbered)?;
+    let read = || {
+        let (&[kind, channel @ ..], rest) = rest.split_first_chunk::<5>()?;
+        let (run, rest) = rest.split_first_chunk()?;
+        let (index, rest) = rest.split_first_chunk()?;
+        let index = Some(u32::from_be_bytes(*index)).filter(|index| (*index as usize) < TOPICS_MAX)?;
+        let content = match (kind, topic == STATUS_TOPIC) {
+            (RECORDS, false) if topic.len() <= TOPIC_BYTES_MAX => {
+                let first =
+                    Some(u64::from_be_bytes(*rest.first_chunk()?)).filter(|first| *first < 1 << 63)?;
+                let (mut at, mut count) = (RECORDS_AT, 0);
+                while at < envelope.len() || count == 0 {
+                    let fits = |record: &pack::Packed<'_>| {
+                        record.head.is_empty()
+                            && (bytes_max == 0 || topic.len() + record.parts.len() <= bytes_max)
+                            && (count == 0 || envelope.len() <= BATCH_BYTES_MAX)
+                    };
+                    (at, count) = (pack::cut(envelope, at).filter(fits)?.end, count + 1);
+                }
+                Content::Records { topic: index, first, count }
+            }
+            (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= BATCH_BYTES_MAX => {
+                Content::Counts { topic: index, counts: rest }
+            }
+            (STOPPED, true) if rest.is_empty() => Content::Stopped,
+            _ => return None,
+        };
+        Some((Source { channel: u32::from_be_bytes(channel), run: u64::from_be_bytes(*run) }, content))
+    };
+    read().ok_or(EnvelopeError::Malformed)
+}
+
+impl Source {
+    /// Begins an envelope. [`pack::put`] with an empty head adds each record.
+    #[inline]
+    pub(crate) fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {
+        self.begin(RECORDS, topic, out);
+        out.extend_from_slice(&first.to_be_bytes());
+    }
+
+    pub(crate) fn emit_counts(self, topic: u32, counts: &[u64], out: &mut Vec<u8>) {
+        self.begin(COUNTS, topic, out);
+        out.extend(counts.iter().flat_map(|count| count.to_be_bytes()));
+    }
+
+    pub(crate) fn emit_stopped(self, out: &mut Vec<u8>) {
+        self.begin(STOPPED, 0, out);
+    }
+
+    #[inline]
+    fn begin(self, kind: u8, topic: u32, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[MAGIC[0], MAGIC[1], kind]);
+        out.extend_from_slice(&self.channel.to_be_bytes());
+        out.extend_from_slice(&self.run.to_be_bytes());
+        out.extend_from_slice(&topic.to_be_bytes());
+    }
+}
