@@ -230,6 +230,12 @@ pub enum RegisterError {
     /// Sessions use plain TCP. Their endpoint can have neither an `ipc://` path nor a key.
     #[error("sessions need a tcp:// endpoint without a key")]
     NotPlainTcp,
+    /// A registration has either keys or a secret.
+    #[error("a registration can have keys or a secret, but not both")]
+    SecretWithKeys,
+    /// The registration listens without a secret, and ZeroMQ cannot add one to a bound socket.
+    #[error("a listener without a secret cannot get one; unregister it, then register it again")]
+    ListenerWithoutSecret,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

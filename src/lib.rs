@@ -177,6 +177,7 @@ mod requests;
 mod resolve;
 mod rng;
 mod rotation;
+mod secret;
 mod snapshot;
 mod state;
 mod turn;
@@ -207,6 +208,7 @@ pub use registration::session::{SessionDialler, SessionListener};
 pub use requests::deadlines::RequestStatus;
 pub use requests::{ReplyError, ReplyToken, RequestId};
 pub use resolve::{ADDRESSES_MAX, HOST_BYTES_MAX, ResolveError, check_name, resolve};
+pub use secret::{SECRET_BYTES_MAX, Secret, SecretError};
 pub use snapshot::{
     Capped, ConnectionStatus, Degraded, FlowStatus, IntentStatus, LastFailure, LeftOut, ListenerStatus,
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,

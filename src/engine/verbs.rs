@@ -14,6 +14,7 @@ use crate::registration::Registration;
 use crate::registration::mesh::NodeEndpoint;
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::{ReplyError, ReplyToken, RequestId};
+use crate::secret::Secret;
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::Pressure;
 use crate::state::peer::ConnectionId;
@@ -295,6 +296,15 @@ impl Engine {
     /// The errors of [`Outbox::set_keys`](crate::Outbox::set_keys).
     pub fn set_keys(&mut self, end: &Registration, keys: KeyPair) -> Result<(), RegisterError> {
         self.outbox().set_keys(end, keys)
+    }
+
+    /// Replaces the secret of a registration, as [`Outbox::set_secret`](crate::Outbox::set_secret).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::set_secret`](crate::Outbox::set_secret).
+    pub fn set_secret(&mut self, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
+        self.outbox().set_secret(end, secret)
     }
 
     /// Sets whether the host takes application records, as

@@ -18,6 +18,7 @@ use crate::registration::{self, Registration};
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::incoming::{ReplyError, ReplyToken};
 use crate::requests::outgoing::RequestId;
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
@@ -483,6 +484,15 @@ impl<'a> Outbox<'a> {
     /// `UnknownChannel`, `UnknownMesh` and `ShuttingDown`.
     pub fn set_keys(&mut self, end: &Registration, keys: KeyPair) -> Result<(), RegisterError> {
         registration::set_keys(self.core, end, keys)
+    }
+
+    /// Replaces the secret of a registration, for all later connections. Existing connections stay.
+    ///
+    /// # Errors
+    ///
+    /// `ListenerWithoutSecret`, `SecretWithKeys`, `UnknownChannel`, `UnknownMesh` and `ShuttingDown`.
+    pub fn set_secret(&mut self, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
+        registration::set_secret(self.core, end, secret)
     }
 
     /// Sets whether the host takes application records now (contract §9). The last call counts, for every present

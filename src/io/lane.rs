@@ -17,6 +17,7 @@ use super::zap::ZapSocket;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::keys::{KeyPair, PublicKey};
+use crate::secret::Secret;
 
 /// The time that an orderly close gives the last records to leave.
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
@@ -62,16 +63,20 @@ pub(crate) enum Dial {
     Sub(u32),
 }
 
-/// The encryption of a lane.
+/// The security mechanism of a lane.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Curve<'k> {
-    /// The lane is not encrypted.
-    Plain,
+pub(crate) enum Mechanism<'k> {
+    /// The lane admits everybody.
+    Null,
+    /// The lane listens, and accepts only connections whose secret authentication admits.
+    PlainListener,
+    /// The lane dials, and presents this secret.
+    PlainDialler(&'k Secret),
     /// The lane listens under this key pair. It accepts only encrypted connections that authentication
     /// admits.
-    Listener(&'k KeyPair),
+    CurveListener(&'k KeyPair),
     /// The lane dials under this key pair. It accepts only a listener that owns the given public key.
-    Dialler(&'k KeyPair, &'k PublicKey),
+    CurveDialler(&'k KeyPair, &'k PublicKey),
 }
 
 /// The kind of socket that listens.
@@ -117,7 +122,7 @@ pub(super) struct Plan<'k> {
     /// The high-water marks for sending and receiving, if the lane has its own.
     marks: Option<(u32, u32)>,
     pub(super) owner: u32,
-    pub(super) curve: Curve<'k>,
+    pub(super) mechanism: Mechanism<'k>,
 }
 
 impl<'k> Plan<'k> {
@@ -126,7 +131,7 @@ impl<'k> Plan<'k> {
         endpoint: &Endpoint,
         owner: u32,
         frame_bytes_max: u32,
-        curve: Curve<'k>,
+        mechanism: Mechanism<'k>,
     ) -> Self {
         let socket = match kind {
             Dial::Dealer => zmq::DEALER,
@@ -136,7 +141,7 @@ impl<'k> Plan<'k> {
         let ipv6 = endpoint.is_ipv6();
         // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
         let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
-        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, curve }
+        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, mechanism }
     }
 
     pub(super) fn listen(
@@ -144,7 +149,7 @@ impl<'k> Plan<'k> {
         endpoint: &BindEndpoint,
         owner: u32,
         frame_bytes_max: u32,
-        curve: Curve<'k>,
+        mechanism: Mechanism<'k>,
     ) -> Self {
         let (socket, identity) = match kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
@@ -152,12 +157,12 @@ impl<'k> Plan<'k> {
         };
         let ipv6 = endpoint.is_ipv6();
         let marks = if let Listen::Pub(frames, filters) = kind { Some((frames, filters)) } else { None };
-        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, curve }
+        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, mechanism }
     }
 
     /// Returns whether clients of this lane must pass authentication.
     pub(super) fn needs_zap(&self) -> bool {
-        matches!(self.curve, Curve::Listener(_))
+        matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
     }
 
     fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
@@ -165,7 +170,11 @@ impl<'k> Plan<'k> {
         let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
         socket.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
         socket.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
-        let added = if matches!(self.curve, Curve::Plain) { 0 } else { CURVE_BYTES };
+        let added = if matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
+            CURVE_BYTES
+        } else {
+            0
+        };
         let unlimited = self.frame_bytes_max == 0;
         socket.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
         // The engine reconnects by itself. If libzmq reconnected, it would send queued records to whichever
@@ -181,14 +190,22 @@ impl<'k> Plan<'k> {
         socket.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
         socket.set_tcp_keepalive_cnt(tries)?;
         socket.set_ipv6(self.ipv6)?;
-        match self.curve {
-            Curve::Plain => {}
-            Curve::Listener(own) => {
+        match self.mechanism {
+            Mechanism::Null => {}
+            Mechanism::PlainListener => {
+                socket.set_plain_server(true)?;
+                socket.set_zap_domain(&ZapSocket::domain(key))?;
+            }
+            Mechanism::PlainDialler(secret) => {
+                socket.set_plain_username(Some("wakeful"))?;
+                socket.set_plain_password(Some(secret.presented()))?;
+            }
+            Mechanism::CurveListener(own) => {
                 socket.set_curve_server(true)?;
                 socket.set_zap_domain(&ZapSocket::domain(key))?;
                 socket.set_curve_secretkey(own.secret.expose())?;
             }
-            Curve::Dialler(own, other) => {
+            Mechanism::CurveDialler(own, other) => {
                 socket.set_curve_serverkey(other.as_bytes())?;
                 socket.set_curve_publickey(own.public.as_bytes())?;
                 socket.set_curve_secretkey(own.secret.expose())?;

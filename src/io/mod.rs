@@ -45,7 +45,6 @@ use self::lane::{Input, Lane, Plan};
 use self::zap::ZapSocket;
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
-use crate::keys::PublicKey;
 use crate::logs::{self, About, Level};
 
 pub(crate) use self::curve::{generate_keys, has_curve};
@@ -53,10 +52,10 @@ pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 pub use self::inbound::{Parts, PartsIter, Slices};
-pub(crate) use self::lane::{Curve, Dial, KEEP_ALIVE_PATIENCE, Limits, Linger, Listen, ORDERLY};
+pub(crate) use self::lane::{Dial, KEEP_ALIVE_PATIENCE, Limits, Linger, Listen, Mechanism, ORDERLY};
 pub(crate) use self::monitor::{Handshake, LaneEvent};
 pub(crate) use self::records::Records;
-pub(crate) use self::zap::Answered;
+pub(crate) use self::zap::{Answered, Credential};
 
 /// File descriptors that a lane takes until it is connected: two each for its socket, its monitor and the
 /// monitor's reader, and one for the connection.
@@ -146,9 +145,9 @@ impl Io {
         endpoint: &Endpoint,
         owner: u32,
         frame_bytes_max: u32,
-        curve: Curve<'_>,
+        mechanism: Mechanism<'_>,
     ) -> Result<LaneId, IoError> {
-        let key = self.open(&Plan::dial(kind, endpoint, owner, frame_bytes_max, curve))?;
+        let key = self.open(&Plan::dial(kind, endpoint, owner, frame_bytes_max, mechanism))?;
         let begun = self.lanes[key.index()].connect(endpoint);
         Ok(self.hand_out(key, begun)?.0)
     }
@@ -162,10 +161,10 @@ impl Io {
         endpoint: &BindEndpoint,
         owner: u32,
         frame_bytes_max: u32,
-        curve: Curve<'_>,
+        mechanism: Mechanism<'_>,
     ) -> Result<(LaneId, BindEndpoint), IoError> {
         lane::check_path(endpoint)?;
-        let key = self.open(&Plan::listen(kind, endpoint, owner, frame_bytes_max, curve))?;
+        let key = self.open(&Plan::listen(kind, endpoint, owner, frame_bytes_max, mechanism))?;
         let bound = self.lanes[key.index()].bind(endpoint);
         self.hand_out(key, bound)
     }
@@ -427,22 +426,23 @@ impl Io {
 }
 
 impl Io {
-    /// Answers the next authentication request. `is_let_in` gets the owner of the lane and the client's
-    /// public key; the client has proved that it has the secret key. Returns `None` if there is no request.
+    /// Answers the next authentication request. `is_let_in` gets the owner of the lane and what the client
+    /// has shown. Returns `None` if there is no request.
     pub(crate) fn answer_authentication(
         &mut self,
-        is_let_in: impl FnOnce(u32, &PublicKey) -> bool,
+        is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
         let authentication = self.contexts.next_request()?;
-        let client_key = authentication.client_key();
-        let let_in = client_key.filter(|(lane, key)| {
+        let credential = authentication.credential();
+        let let_in = credential.filter(|(lane, key)| {
             let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
             lane.is_some_and(|lane| is_let_in(lane.owner, key))
         });
         authentication.answer(let_in.map(|(_, key)| key));
-        Some(match (let_in, client_key) {
+        Some(match (let_in, credential) {
             (Some(_), _) => Answered::Allowed,
-            (None, Some((_, key))) => Answered::Refused(key),
+            (None, Some((_, Credential::Secret(_)))) => Answered::WrongSecret,
+            (None, Some((_, Credential::Key(key)))) => Answered::Refused(key),
             (None, None) => Answered::Malformed,
         })
     }

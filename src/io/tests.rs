@@ -60,7 +60,7 @@ fn text<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 
 fn listen(io: &mut Io, identity: u8) -> (LaneId, Endpoint) {
     let (lane, bound) =
-        io.listen(Listen::Router { identity }, &text("tcp://127.0.0.1:0"), 1, 0, Curve::Plain).unwrap();
+        io.listen(Listen::Router { identity }, &text("tcp://127.0.0.1:0"), 1, 0, Mechanism::Null).unwrap();
     (lane, Endpoint::try_from(&bound).unwrap())
 }
 
@@ -68,7 +68,7 @@ fn listen(io: &mut Io, identity: u8) -> (LaneId, Endpoint) {
 /// from a hello.
 fn pair(io: &mut Io) -> (LaneId, LaneId, Vec<u8>) {
     let (router, endpoint) = listen(io, b'A');
-    let dealer = io.dial(Dial::Dealer, &endpoint, 2, 0, Curve::Plain).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, 2, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, dealer), LaneEvent::Connected);
     io.send(dealer, None, b"hello", &[]).unwrap();
     let peer = record_of(io, router).peer().to_vec();

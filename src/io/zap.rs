@@ -1,5 +1,5 @@
 //! Authentication requests of ZeroMQ (ZAP, ZeroMQ RFC 27). Before a client may connect to a lane that listens
-//! under keys, libzmq sends a request here. The client waits for the answer. This module knows lanes and
+//! under keys or a secret, libzmq sends a request here. The client waits for the answer. This module knows lanes and
 //! keys. It must not know who owns a key.
 //!
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
@@ -14,7 +14,6 @@ use crate::keys::{KEY_CHARS, PublicKey};
 /// The address that libzmq sends its requests to.
 const ADDRESS: &str = "inproc://zeromq.zap.01";
 const VERSION: &[u8] = b"1.0";
-const MECHANISM: &[u8] = b"CURVE";
 
 /// The parts of a request after the empty frame, by index.
 const REQUEST: usize = 1;
@@ -22,12 +21,22 @@ const DOMAIN: usize = 2;
 const ASKED_FOR: usize = 5;
 const CREDENTIALS: usize = 6;
 
+/// What a client has shown.
+#[derive(Clone, Copy)]
+pub(crate) enum Credential<'a> {
+    /// The client has proved that it has the secret key for this one.
+    Key(PublicKey),
+    Secret(&'a [u8]),
+}
+
 /// The result of an authentication request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answered {
     Allowed,
     /// The client with this key was refused.
     Refused(PublicKey),
+    /// The client has shown a wrong secret.
+    WrongSecret,
     /// The client was refused, because libzmq's request had an unexpected form.
     Malformed,
 }
@@ -74,30 +83,35 @@ impl ZapSocket {
         self.is_listed
     }
 
-    /// Returns the lane of the request, and the client's public key. The client has proved that it has the
-    /// secret key. Returns `None` if the request has an unexpected form.
-    pub(super) fn client_key(&self) -> Option<(Key, PublicKey)> {
+    /// Returns the lane of the request, and what the client has shown. Returns `None` if the request has an unexpected
+    /// form.
+    pub(super) fn credential(&self) -> Option<(Key, Credential<'_>)> {
         let parts = self.question.look().parts;
-        if parts.get(0)? != VERSION || parts.get(ASKED_FOR)? != MECHANISM {
-            return None;
-        }
+        let credential = match (parts.get(0)?, parts.get(ASKED_FOR)?) {
+            (VERSION, b"CURVE") => {
+                Credential::Key(PublicKey::from_bytes(parts.get(CREDENTIALS)?.try_into().ok()?))
+            }
+            // The user name comes first, and means nothing.
+            (VERSION, b"PLAIN") => Credential::Secret(parts.get(CREDENTIALS + 1)?),
+            _ => return None,
+        };
         let domain = std::str::from_utf8(parts.get(DOMAIN)?).ok()?.parse().ok()?;
-        let key = PublicKey::from_bytes(parts.get(CREDENTIALS)?.try_into().ok()?);
-        Some((Key::from_u64(domain)?, key))
+        Some((Key::from_u64(domain)?, credential))
     }
 
     /// Answers the last request: admits the owner of this key, or refuses the client. Every later record of
     /// an admitted client carries its key. A client that has gone gets no answer.
-    pub(super) fn answer(&self, let_in: Option<PublicKey>) {
+    pub(super) fn answer(&self, let_in: Option<Credential<'_>>) {
         let question = self.question.look();
         let request = question.parts.get(REQUEST).unwrap_or_default();
         let key: [u8; KEY_CHARS];
         let (status, text, user): (&[u8], &[u8], &[u8]) = match let_in {
-            Some(known) => {
+            Some(Credential::Secret(_)) => (b"200", b"OK", b""),
+            Some(Credential::Key(known)) => {
                 key = known.to_z85();
                 (b"200", b"OK", &key)
             }
-            None => (b"400", b"no such key", b""),
+            None => (b"400", b"not allowed", b""),
         };
         let answer: [&[u8]; 6] = [VERSION, request, status, text, user, b""];
         let _ = send_whole(&self.socket, Some(self.question.peer()), b"", &answer);

@@ -442,6 +442,10 @@ pub(super) static FAMILIES: &[Family] = &[
         |end| !sends(end),
         |row, emit| count(emit, row.totals.missed_records),
     ),
+    engine(
+        counter("wakeful_secrets_refused", "Connection attempts with a wrong secret, or without one"),
+        |all, emit| count(emit, all.snapshot.counters.secrets_refused),
+    ),
     sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
     sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
         count(emit, group.opened);

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::clock::WATCH_STEP;
-use crate::io::Answered;
+use crate::io::{Answered, Credential};
 use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -25,13 +25,21 @@ pub(crate) fn answer_requests(core: &mut Core) {
     let slices = core.watch.moment().gap.min(WATCH_STEP).as_millis() / SLICE.as_millis();
     for _ in 0..REQUESTS_PER_SLICE * (1 + slices as usize) {
         let Core { io, topologies, .. } = core;
-        let answered = io.answer_authentication(|owner, key| {
+        let answered = io.answer_authentication(|owner, credential| {
             let topology = topologies.listening_on(LaneIx::of_number(owner));
-            topology.is_some_and(|topology| topology.allowed.as_ref().is_none_or(|list| list.allows(key)))
+            topology.is_some_and(|topology| match credential {
+                Credential::Key(key) => {
+                    topology.keys.is_some() && topology.allowed.as_ref().is_none_or(|list| list.allows(key))
+                }
+                Credential::Secret(shown) => {
+                    topology.secret.as_ref().is_some_and(|secret| secret.accepts(shown))
+                }
+            })
         });
         match answered {
             None => return,
             Some(Answered::Allowed) => {}
+            Some(Answered::WrongSecret) => core.counters.secrets_refused += 1,
             Some(Answered::Refused(key)) => {
                 core.counters.keys_refused += 1;
                 core.log(About::Connection, Level::Debug, format_args!("refused: key {key} is not allowed"));

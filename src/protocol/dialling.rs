@@ -295,8 +295,8 @@ fn dial_lane(
     // The endpoint of the completion lane comes from the peer's admit record. The key always comes from the
     // intent.
     let key = core.table.intent(intent).endpoint.key().copied();
-    let curve = registered.curve_to(key.as_ref())?;
-    let lane_id = match core.io.dial(kind, endpoint, lane.number(), frame_bytes_max, curve) {
+    let mechanism = registered.mechanism_to(key.as_ref())?;
+    let lane_id = match core.io.dial(kind, endpoint, lane.number(), frame_bytes_max, mechanism) {
         Ok(lane_id) => lane_id,
         Err(IoError::TooManySockets) => {
             core.file_descriptors.note_missed();

@@ -45,7 +45,11 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
             let Some(dialled) = core.table.get(connection) else { return };
             let now = core.watch.moment().now;
             let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
-            let failure = failure_of(how, dialled.key.is_some(), took);
+            let failure = match (how, &core.topologies.get(dialled.topology).secret) {
+                (Handshake::KeyRefused, Some(_)) => Failure::SecretRefused,
+                (Handshake::Mechanism, Some(_)) => Failure::NoSecret,
+                _ => failure_of(how, dialled.key.is_some(), took),
+            };
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
         LaneEvent::Unreachable | LaneEvent::Disconnected { .. } => {
@@ -84,6 +88,8 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         }
         LaneEvent::HandshakeFailed(Handshake::Mechanism | Handshake::CutOff | Handshake::Broken) => {
             core.counters.failed_handshakes += 1;
+            core.counters.secrets_refused +=
+                u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));
         }
         // The authentication in `authentication.rs` has already counted a refused key.
         LaneEvent::HandshakeFailed(Handshake::KeyRefused)

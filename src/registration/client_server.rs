@@ -12,6 +12,7 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
 use crate::protocol::credit;
 use crate::rng::random;
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::listener::Listener;
 use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
@@ -79,13 +80,14 @@ struct Node {
     security: SecurityId,
     bytes_max: u32,
     keys: Option<KeyPair>,
+    secret: Option<Secret>,
 }
 
 impl Node {
     fn new(rid: Rid) -> Self {
         // The draw is zero once in 2^64 times. Zero is not a valid generation, so `FIRST` replaces it.
         let generation = Generation::new(random()).unwrap_or(Generation::FIRST);
-        Self { rid, generation, security: SecurityId::default(), bytes_max: 0, keys: None }
+        Self { rid, generation, security: SecurityId::default(), bytes_max: 0, keys: None, secret: None }
     }
 }
 
@@ -109,6 +111,12 @@ macro_rules! says_of_itself {
             /// must have CURVE.
             pub fn keys(mut self, keys: KeyPair) -> Self {
                 self.node.keys = Some(keys);
+                self
+            }
+
+            /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+            pub fn secret(mut self, secret: Secret) -> Self {
+                self.node.secret = Some(secret);
                 self
             }
 
@@ -259,12 +267,19 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     }
     let topology = core.topologies.client_server(&channel)?;
     let keys = keys::settle_listener(node.keys.clone(), std::iter::once(&bind))?;
+    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
     let lane = core.table.next_lane();
     let kind = Listen::Router { identity: PairLane::Application.bound_identity() };
     let (id, bound) = core
         .io
-        .listen(kind, &bind, lane.number(), node.bytes_max, Topology::curve_of_listener(keys.as_ref()))
+        .listen(
+            kind,
+            &bind,
+            lane.number(),
+            node.bytes_max,
+            Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
+        )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
     let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
@@ -273,7 +288,8 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let end = TopologyEnd::Server { lane, bound: bound.clone() };
     let index = core.next_topology();
     let (body, bytes_max) = (Some(body), node.bytes_max);
-    let topology = Topology::new(topology, body, bytes_max, None, end).under(keys).with_allowed(allowed);
+    let topology =
+        Topology::new(topology, body, bytes_max, None, end).under(keys, node.secret).with_allowed(allowed);
     core.add_topology(index, Topology { policy, ..topology });
     let attached = Attached::Listener(Listener::new(index));
     core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application });
@@ -298,6 +314,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
     let keys = keys::settle(node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
     let body = body(core, service, &node, None, Vec::new());
     let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
@@ -305,7 +322,10 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     let (body, bytes_max, is_described) = (Some(body), node.bytes_max, registry.is_some());
     core.add_topology(
         index,
-        Topology { policy, ..Topology::new(topology, body, bytes_max, registry, end).under(keys) },
+        Topology {
+            policy,
+            ..Topology::new(topology, body, bytes_max, registry, end).under(keys, node.secret)
+        },
     );
     replace_servers(core, index, wanted, is_described);
     Ok(())

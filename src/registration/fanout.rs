@@ -12,6 +12,7 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::publishing::{self, RECORDS_PER_REFRESH};
 use crate::rng::random;
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::TopologyIx;
@@ -29,7 +30,7 @@ use crate::wire::{HostState, RESERVED_TOPIC};
 /// one frame, after the name of a ZeroMQ command such as `SUBSCRIBE`.
 const FILTER_FRAME_BYTES_MAX: u32 = FILTER_BYTES_MAX as u32 + 16;
 
-/// The largest frame that the socket of a publisher with keys accepts. The frames of CURVE's handshake are
+/// The largest frame that the socket of a publisher with keys or a secret accepts. The frames of their handshake are
 /// larger than those of filters.
 const KEYED_FRAME_BYTES_MAX: u32 = 512;
 
@@ -56,6 +57,7 @@ pub struct Publisher {
     channel: ChannelName,
     bind: BindEndpoint,
     keys: Option<KeyPair>,
+    secret: Option<Secret>,
     allowed: Option<Vec<AllowedKey>>,
     queue: Queue,
     filters_queued_max: u32,
@@ -69,6 +71,7 @@ impl Publisher {
             channel,
             bind,
             keys: None,
+            secret: None,
             allowed: None,
             queue: Queue::default(),
             filters_queued_max: 16,
@@ -126,6 +129,7 @@ pub struct Subscriber {
     filters: Vec<Vec<u8>>,
     queue: Queue,
     keys: Option<KeyPair>,
+    secret: Option<Secret>,
 }
 
 impl Subscriber {
@@ -140,6 +144,7 @@ impl Subscriber {
             filters: Vec::new(),
             queue: Queue::default(),
             keys: None,
+            secret: None,
         }
     }
 
@@ -227,6 +232,12 @@ macro_rules! queues {
                 self
             }
 
+            /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+            pub fn secret(mut self, secret: Secret) -> Self {
+                self.secret = Some(secret);
+                self
+            }
+
             /// Sets this end's queue for each connection, in place of
             /// [`Config::published_records_max`](crate::Config::published_records_max). 2 to 1,000,000.
             pub fn queue_records_max(mut self, records: u32) -> Self {
@@ -249,7 +260,7 @@ queues!(Publisher Subscriber);
 
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-    let Publisher { channel, bind, keys, allowed, queue, filters_queued_max, reports } = publisher;
+    let Publisher { channel, bind, secret, keys, allowed, queue, filters_queued_max, reports } = publisher;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
@@ -261,9 +272,11 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     }
     let topology = core.topologies.fanout(&channel)?;
     let keys = keys::settle_listener(keys, std::iter::once(&bind))?;
+    keys::check_alone(keys.as_ref(), secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
     let lane = core.table.next_lane();
-    let frame_bytes_max = if keys.is_some() { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
+    let frame_bytes_max =
+        if keys.is_some() || secret.is_some() { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
     let (id, bound) = core
         .io
         .listen(
@@ -271,7 +284,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
             &bind,
             lane.number(),
             frame_bytes_max,
-            Topology::curve_of_listener(keys.as_ref()),
+            Topology::mechanism_of_listener(keys.as_ref(), secret.is_some()),
         )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let key = core.rotation.add_shared(lane.number());
@@ -289,7 +302,9 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     let end = TopologyEnd::Publisher { lane, bound: bound.clone(), check, state };
     core.add_topology(
         index,
-        Topology::new(topology, None, queue.record_bytes_max, None, end).under(keys).with_allowed(allowed),
+        Topology::new(topology, None, queue.record_bytes_max, None, end)
+            .under(keys, secret)
+            .with_allowed(allowed),
     );
     publishing::beacon(core, index);
     Ok(bound)
@@ -297,7 +312,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, queue, keys } = subscriber;
+    let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret } = subscriber;
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
@@ -315,6 +330,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
     let keys = keys::settle(keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    keys::check_alone(keys.as_ref(), secret.as_ref())?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
     // once, so one removal is enough.
     let end = TopologyEnd::Subscriber(Subscribing {
@@ -326,7 +342,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     });
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
-    core.add_topology(index, Topology::new(topology, None, bytes_max, registry, end).under(keys));
+    core.add_topology(index, Topology::new(topology, None, bytes_max, registry, end).under(keys, secret));
     intents::replace(core, index, wanted, is_described);
     Ok(())
 }

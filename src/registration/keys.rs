@@ -7,6 +7,7 @@ use crate::error::RegisterError;
 use crate::io;
 use crate::keys::{KeyPair, PublicKey};
 use crate::protocol::{authentication, lifecycle};
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::dial::descriptor::Wanted;
@@ -83,6 +84,7 @@ pub(super) fn settle_again(
     let all = wanted.iter().map(|(endpoint, _)| endpoint).chain(others.iter().copied());
     let listens = topology.end.listening()[0].is_some();
     let keys = settle(topology.keys.clone(), listens, all)?;
+    check_alone(keys.as_ref(), topology.secret.as_ref())?;
     core.topologies.get_mut(index).keys = keys;
     Ok(())
 }
@@ -157,6 +159,7 @@ pub(super) fn set_own(core: &mut Core, index: TopologyIx, own: KeyPair) -> Resul
     if ClientKind::at(&topology.end) != ClientKind::Nobody {
         return Err(RegisterError::ListenerKeysFixed);
     }
+    check_alone(Some(&own), topology.secret.as_ref())?;
     let wanted = endpoints(core, index, |_| true);
     let keys = settle(Some(own), false, wanted.iter().copied())?;
     let topology = core.topologies.get_mut(index);
@@ -171,5 +174,20 @@ pub(super) fn set_own(core: &mut Core, index: TopologyIx, own: KeyPair) -> Resul
             lifecycle::end_locally(core, connection, LostReason::Retired);
         }
     }
+    Ok(())
+}
+
+/// Refuses keys beside a secret.
+pub(super) fn check_alone(keys: Option<&KeyPair>, secret: Option<&Secret>) -> Result<(), RegisterError> {
+    if keys.is_some() && secret.is_some() { Err(RegisterError::SecretWithKeys) } else { Ok(()) }
+}
+
+pub(super) fn set_secret(core: &mut Core, index: TopologyIx, secret: Secret) -> Result<(), RegisterError> {
+    let topology = core.topologies.get_mut(index);
+    check_alone(topology.keys.as_ref(), Some(&secret))?;
+    if topology.secret.is_none() && ClientKind::at(&topology.end) != ClientKind::Nobody {
+        return Err(RegisterError::ListenerWithoutSecret);
+    }
+    topology.secret = Some(secret);
     Ok(())
 }

@@ -8,13 +8,14 @@ use super::{intents, keys, registry, verify};
 use crate::config::SERVES_MAX;
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
-use crate::io::{Linger, Listen};
+use crate::io::{Linger, Listen, Mechanism};
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, TopologyName, Weight};
 use crate::protocol::credit;
 use crate::protocol::{self, dialling};
 use crate::rng::random;
 use crate::rotation::AccountKey;
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::listener::Listener;
 use crate::state::connection::phase::{End, Phase};
@@ -77,6 +78,7 @@ pub struct MeshNode {
     advertised: Option<Lanes<Endpoint>>,
     peers: Vec<NodeEndpoint>,
     keys: Option<KeyPair>,
+    secret: Option<Secret>,
     allowed: Option<Vec<AllowedKey>>,
     policy: Policy,
 }
@@ -107,6 +109,7 @@ impl MeshNode {
             advertised: None,
             peers: Vec::new(),
             keys: None,
+            secret: None,
             allowed: None,
             policy: Policy::default(),
         }
@@ -168,6 +171,12 @@ impl MeshNode {
         self
     }
 
+    /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+    pub fn secret(mut self, secret: Secret) -> Self {
+        self.secret = Some(secret);
+        self
+    }
+
     /// Allows connections only with the owners of these keys, whichever node dials. If a key is bound to a
     /// RID or a security identity, its owner must use that name. Without a list, every node that knows this
     /// node's public key may connect. [`Outbox::set_allowed_keys`](crate::Outbox::set_allowed_keys) replaces
@@ -224,11 +233,17 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let wanted = wanted_of(&name, &node.rid, &node.peers)?;
     let own = keys::settle_listener(node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
     let keys = keys::settle(own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
+    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let enters = if node.bind.is_some() { ClientKind::AsPeer } else { ClientKind::Nobody };
     let allowed = keys::settle_allowed(keys.as_ref(), enters, node.allowed.as_deref())?;
     let index = core.next_topology();
     let listening = match &node.bind {
-        Some(bind) => Some(listen(core, bind, index, keys.as_ref())?),
+        Some(bind) => Some(listen(
+            core,
+            bind,
+            index,
+            Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
+        )?),
         None => None,
     };
     let reached = [0, 1].map(|lane: usize| {
@@ -253,7 +268,8 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let mut members = Members::new(core.first_pick);
     members.arrived(&node.rid, loopback, None, node.serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
-    let topology = Topology::new(name, Some(body), 0, None, end).under(keys).with_allowed(allowed);
+    let topology =
+        Topology::new(name, Some(body), 0, None, end).under(keys, node.secret).with_allowed(allowed);
     core.add_topology(index, Topology { policy: node.policy, ..topology });
     core.add_intents(index, wanted, false);
     Ok(bound)
@@ -294,7 +310,7 @@ fn listen(
     core: &mut Core,
     bind: &Lanes<BindEndpoint>,
     topology: TopologyIx,
-    keys: Option<&KeyPair>,
+    mechanism: Mechanism<'_>,
 ) -> Result<Listening, RegisterError> {
     let mut opened = Vec::new();
     let mut bound = Vec::new();
@@ -303,7 +319,7 @@ fn listen(
     {
         let lane = core.table.next_lane();
         let kind = Listen::Router { identity: pair_lane.bound_identity() };
-        match core.io.listen(kind, endpoint, lane.number(), 0, Topology::curve_of_listener(keys)) {
+        match core.io.listen(kind, endpoint, lane.number(), 0, mechanism) {
             Ok((id, at)) => {
                 let key = core.rotation.add_shared(lane.number());
                 let attached = Attached::Listener(Listener::new(topology));

@@ -16,6 +16,7 @@ use crate::error::RegisterError;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName};
 use crate::protocol::host_state;
+use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
 use crate::state::topology::allowed::AllowedKey;
@@ -72,6 +73,11 @@ pub(crate) fn set_allowed_keys(
 pub(crate) fn set_keys(core: &mut Core, end: &Registration, own: KeyPair) -> Result<(), RegisterError> {
     let index = registered(core, end)?;
     keys::set_own(core, index, own)
+}
+
+pub(crate) fn set_secret(core: &mut Core, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
+    let index = registered(core, end)?;
+    keys::set_secret(core, index, secret)
 }
 
 fn registered(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {

@@ -188,6 +188,8 @@ pub struct Counters {
     pub requests_shed: u64,
     /// Records of numbered channels that never arrived here.
     pub published_missed: u64,
+    /// Connections to a listener with a secret that showed a wrong one, or none.
+    pub secrets_refused: u64,
 }
 
 impl Counters {

@@ -192,6 +192,10 @@ pub enum Failure {
     NoSocket,
     /// The subscriber is numbered, and the publisher is not.
     NotNumbered,
+    /// The other side does not accept this side's secret.
+    SecretRefused,
+    /// This side has a secret, and the other side takes none.
+    NoSecret,
 }
 
 impl LostReason {
@@ -296,7 +300,7 @@ impl Failure {
     }
 
     /// The names of all failures.
-    pub(crate) const NAMES: [&'static str; 12] = [
+    pub(crate) const NAMES: [&'static str; 14] = [
         "unreachable",
         "notZeroMq",
         "keyRefused",
@@ -309,6 +313,8 @@ impl Failure {
         "protocol",
         "noSocket",
         "notNumbered",
+        "secretRefused",
+        "noSecret",
     ];
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
@@ -325,6 +331,8 @@ impl Failure {
             Self::Unexpected(_) => "unexpected",
             Self::Protocol => "protocol",
             Self::NoSocket => "noSocket",
+            Self::NoSecret => "noSecret",
+            Self::SecretRefused => "secretRefused",
             Self::NotNumbered => "notNumbered",
         }
     }
@@ -340,12 +348,14 @@ impl fmt::Display for Failure {
             Self::KeyRefused => "the other side does not allow this side's key",
             Self::WrongKey => "the other side has a different key, or does not speak ZeroMQ",
             Self::NoKeys => "this side requires keys, and the other side has none",
-            Self::KeysWanted => "the other side requires keys, and this side has none",
+            Self::KeysWanted => "the other side requires keys or a secret, and this side has none",
             Self::TimedOut => "no admission or first record arrived in time",
             Self::Refused(reason) => return write!(f, "refused: {reason}"),
             Self::Unexpected(reason) => return write!(f, "the other side is not the expected one: {reason}"),
             Self::Protocol => "the other side broke the protocol",
             Self::NotNumbered => "the publisher does not number its records",
+            Self::SecretRefused => "the other side does not accept this side's secret",
+            Self::NoSecret => "this side has a secret, and the other side takes none",
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }

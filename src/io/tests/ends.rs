@@ -10,7 +10,7 @@ fn a_dial_to_a_closed_port_fails() {
     let io = &mut io();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for endpoint in [format!("tcp://{free}"), Path::new("nobody").endpoint()] {
-        let lane = io.dial(Dial::Dealer, &text(&endpoint), 0, 0, Curve::Plain).unwrap();
+        let lane = io.dial(Dial::Dealer, &text(&endpoint), 0, 0, Mechanism::Null).unwrap();
         assert_eq!(event_of(io, lane), LaneEvent::Unreachable);
         io.close(lane, Linger::None);
         assert_eq!(event_of(io, lane), LaneEvent::Stopped);
@@ -34,7 +34,7 @@ fn a_failed_zeromq_handshake_does_not_affect_other_clients() {
         last = event_of(io, router);
     }
     assert_eq!(last, LaneEvent::Disconnected { fd });
-    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, dealer), LaneEvent::Connected);
 }
 
@@ -84,7 +84,7 @@ fn a_closed_lane_stops_once_and_its_endpoint_can_be_dialled_again() {
     let endpoint = Endpoint::try_from(&endpoint_of(io, router)).unwrap();
     let mut told = Vec::new();
     for _ in 0..3 {
-        let lane = io.dial(Dial::Dealer, &endpoint, 7, 0, Curve::Plain).unwrap();
+        let lane = io.dial(Dial::Dealer, &endpoint, 7, 0, Mechanism::Null).unwrap();
         assert_eq!(event_of(io, lane), LaneEvent::Connected);
         io.close(lane, Linger::None);
         io.close(lane, Linger::Orderly);
@@ -108,11 +108,11 @@ fn a_closed_lane_stops_once_and_its_endpoint_can_be_dialled_again() {
 fn calls_with_the_id_of_a_closed_lane_change_nothing() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
-    let stale = io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let stale = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, stale), LaneEvent::Connected);
     io.close(stale, Linger::None);
     assert_eq!(event_of(io, stale), LaneEvent::Stopped);
-    let fresh = io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let fresh = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!((fresh.0.index(), fresh == stale), (stale.0.index(), false));
 
     let mut record = Inbound::default();
@@ -135,8 +135,9 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
     let path = Path::new("described");
     for open in ["tcp://127.0.0.1:0", &path.endpoint()] {
         let (router, bound) =
-            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Curve::Plain).unwrap();
-        let dealer = io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Curve::Plain).unwrap();
+            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Mechanism::Null).unwrap();
+        let dealer =
+            io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
         io.send(dealer, None, b"hello", &[b"part"]).unwrap();
         let mut hello = record_of(io, router);
         let fd = hello.fd().unwrap();
@@ -150,7 +151,7 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
 fn drain_monitor_reads_events_without_a_poll() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
-    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     io.send(dealer, None, b"hello", &[]).unwrap();
     let socket = io.lane(router).unwrap().socket.as_ref().unwrap();
     assert_eq!(socket.poll(zmq::POLLIN, 10_000), Ok(1));
@@ -186,7 +187,7 @@ fn dropping_io_amid_traffic_does_not_hang() {
     let mut other = io();
     let (router, endpoint) = listen(&mut one, b'A');
     let dealers: Vec<LaneId> =
-        (0..50).map(|_| other.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap()).collect();
+        (0..50).map(|_| other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
     let big = vec![0; 100_000];
     for &dealer in &dealers {
         other.send(dealer, None, b"hello", &[&big]).unwrap();
@@ -205,7 +206,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
     let (router, endpoint) = listen(one, b'A');
     for _ in 0..20 {
         let mut other = io();
-        let dealer = other.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+        let dealer = other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
         assert_eq!(event_of(&mut other, dealer), LaneEvent::Connected);
         other.send(dealer, None, b"stopped", &[]).unwrap();
         other.close(dealer, Linger::Orderly);
@@ -218,8 +219,9 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
 fn one_poll_reads_a_bounded_number_of_monitor_events() {
     const STRANGERS: usize = 1_200;
     let mut io = io();
-    let (lane, bound) =
-        io.listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 0, Curve::Plain).unwrap();
+    let (lane, bound) = io
+        .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null)
+        .unwrap();
     let at = bound.as_str().strip_prefix("tcp://").unwrap().to_owned();
     for _ in 0..STRANGERS {
         drop(std::net::TcpStream::connect(&at).unwrap());

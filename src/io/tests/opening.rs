@@ -9,7 +9,7 @@ fn four_hundred_lanes_share_two_contexts() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
     let mut connecting: HashSet<LaneId> =
-        (0..400).map(|_| io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap()).collect();
+        (0..400).map(|_| io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
     let lanes: Vec<LaneId> = connecting.iter().copied().collect();
     assert_eq!(io.contexts(), 2);
     wait(io, "400 connections", |io| {
@@ -39,7 +39,7 @@ fn four_hundred_lanes_share_two_contexts() {
         while io.next_event().is_some() {}
         (io.lanes() == 1).then_some(())
     });
-    let again = io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let again = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, again), LaneEvent::Connected);
     assert_eq!(io.contexts(), 2);
 }
@@ -50,8 +50,9 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
     let path = Path::new("named");
     for open in ["tcp://127.0.0.1:0", "ipc://*", &path.endpoint(), "ipc://@wakeful-io"] {
         let (router, bound) =
-            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Curve::Plain).unwrap();
-        let dealer = io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Curve::Plain).unwrap();
+            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Mechanism::Null).unwrap();
+        let dealer =
+            io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
         assert_eq!(event_of(io, dealer), LaneEvent::Connected, "{open}");
         io.send(dealer, None, b"hello", &[]).unwrap();
         assert_eq!(record_of(io, router).look().head, b"hello");
@@ -59,7 +60,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             std::fs::remove_file(bound.as_str().strip_prefix("ipc://").unwrap()).unwrap();
         }
     }
-    let (_, bound) = io.listen(Listen::Pub(1000, 16), &text("tcp://*:0"), 0, 0, Curve::Plain).unwrap();
+    let (_, bound) = io.listen(Listen::Pub(1000, 16), &text("tcp://*:0"), 0, 0, Mechanism::Null).unwrap();
     assert!(bound.is_wildcard() && bound.as_str() != "tcp://0.0.0.0:0");
 }
 
@@ -67,9 +68,9 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
 fn a_failed_listen_returns_a_typed_error_and_leaves_no_lane() {
     let io = &mut io();
     let kind = Listen::Router { identity: b'A' };
-    let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), 0, 0, Curve::Plain).unwrap();
+    let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null).unwrap();
     let (used, file) = (Path::new("used"), Path::new("file"));
-    let (ipc, _) = io.listen(kind, &text(&used.endpoint()), 0, 0, Curve::Plain).unwrap();
+    let (ipc, _) = io.listen(kind, &text(&used.endpoint()), 0, 0, Mechanism::Null).unwrap();
     std::fs::write(&file.0, b"precious").unwrap();
     for (endpoint, error) in [
         (bound.as_str(), IoError::AddressInUse),
@@ -79,7 +80,7 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_lane() {
         ("ipc:///no/such/directory", IoError::NoSuchPath),
         ("tcp://192.0.2.1:0", IoError::AddressUnavailable),
     ] {
-        assert_eq!(io.listen(kind, &text(endpoint), 0, 0, Curve::Plain), Err(error), "{endpoint}");
+        assert_eq!(io.listen(kind, &text(endpoint), 0, 0, Mechanism::Null), Err(error), "{endpoint}");
     }
     assert_eq!(std::fs::read(&file.0).unwrap(), b"precious");
 
@@ -87,7 +88,7 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_lane() {
     while let Some((lane, _)) = io.next_event() {
         assert!(lane == tcp || lane == ipc, "an event came from a lane that failed to open");
     }
-    let dealer = io.dial(Dial::Dealer, &text(&used.endpoint()), 0, 0, Curve::Plain).unwrap();
+    let dealer = io.dial(Dial::Dealer, &text(&used.endpoint()), 0, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, dealer), LaneEvent::Connected, "the check of the path harmed the listener");
 }
 
@@ -96,7 +97,7 @@ fn a_path_left_behind_by_a_dead_process_is_taken_over() {
     let io = &mut io();
     let path = Path::new("left");
     drop(std::os::unix::net::UnixListener::bind(&path.0).unwrap());
-    io.listen(Listen::Pub(1000, 16), &text(&path.endpoint()), 0, 0, Curve::Plain).unwrap();
+    io.listen(Listen::Pub(1000, 16), &text(&path.endpoint()), 0, 0, Mechanism::Null).unwrap();
 }
 
 #[test]

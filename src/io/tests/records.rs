@@ -76,7 +76,7 @@ fn the_last_record_keeps_its_memory_until_the_next_one_unless_it_is_large() {
 fn a_router_addresses_a_bound_router_by_its_identity() {
     let io = &mut io();
     let (bound, endpoint) = listen(io, b'C');
-    let dialled = io.dial(Dial::Router, &endpoint, 0, 0, Curve::Plain).unwrap();
+    let dialled = io.dial(Dial::Router, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(io.send(dialled, Some(b"A"), b"another", &[]), Err(SendRefused::NoRoute));
     assert_eq!(event_of(io, dialled), LaneEvent::Connected);
     io.send(dialled, Some(b"C"), b"hello", &[]).unwrap();
@@ -90,9 +90,9 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
 fn a_subscriber_receives_only_topics_that_match_its_filters() {
     let io = &mut io();
     let (publisher, bound) =
-        io.listen(Listen::Pub(1000, 16), &text("tcp://127.0.0.1:*"), 0, 0, Curve::Plain).unwrap();
+        io.listen(Listen::Pub(1000, 16), &text("tcp://127.0.0.1:*"), 0, 0, Mechanism::Null).unwrap();
     let subscriber =
-        io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), 0, 0, Curve::Plain).unwrap();
+        io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
     assert!(io.filter(subscriber, b"a", true));
     let mut record = Inbound::default();
     wait(io, "a published record", |io| {
@@ -142,12 +142,12 @@ fn excess_frames_are_discarded_in_several_receives_before_the_next_record() {
 fn a_frame_above_the_limit_ends_only_its_own_connection() {
     let io = &mut io();
     let (router, bound) = io
-        .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 1000, Curve::Plain)
+        .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 1000, Mechanism::Null)
         .unwrap();
     let endpoint = Endpoint::try_from(&bound).unwrap();
     let (good, bad) = (
-        io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap(),
-        io.dial(Dial::Dealer, &endpoint, 0, 0, Curve::Plain).unwrap(),
+        io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap(),
+        io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap(),
     );
     io.send(bad, None, &[0; 1001], &[]).unwrap();
     io.send(good, None, &[0; 1000], &[]).unwrap();

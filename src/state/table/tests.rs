@@ -2,7 +2,7 @@
 //! record from it is read.
 
 use super::*;
-use crate::io::{Curve, Io, Limits, Listen};
+use crate::io::{Io, Limits, Listen, Mechanism};
 use crate::rotation::{AccountKey, Caps, Rotation};
 use crate::state::connection::Route;
 use crate::state::connection::phase::Phase;
@@ -11,7 +11,13 @@ use crate::state::connection::phase::Phase;
 fn with_listener() -> (Io, Table, LaneIx, [ConnectionIx; 2]) {
     let mut io = Io::new(Limits { published_hwm: 10, hwm: 10 }).unwrap();
     let (id, _) = io
-        .listen(Listen::Router { identity: b'A' }, &"tcp://127.0.0.1:0".parse().unwrap(), 0, 0, Curve::Plain)
+        .listen(
+            Listen::Router { identity: b'A' },
+            &"tcp://127.0.0.1:0".parse().unwrap(),
+            0,
+            0,
+            Mechanism::Null,
+        )
         .unwrap();
     let key = Rotation::<()>::new(Caps::default()).add_shared(0);
     let mut table = Table::new(EngineNumber::next());

@@ -22,10 +22,11 @@ use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::RegisterError;
-use crate::io::Curve;
+use crate::io::Mechanism;
 use crate::keys::{KeyPair, PublicKey};
 use crate::liveness::CheckKey;
 use crate::name::{ChannelName, MeshName, TopologyName};
+use crate::secret::Secret;
 use crate::wire::{AdmissionBody, Name, Revision};
 
 /// A registered topology: a server, a client, a publisher, a subscriber, or a mesh node.
@@ -47,6 +48,8 @@ pub(crate) struct Topology {
     /// connect.
     pub(crate) allowed: Option<Allowed>,
     pub(crate) policy: Policy,
+    /// A topology with keys has none.
+    pub(crate) secret: Option<Secret>,
 }
 
 /// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
@@ -76,12 +79,13 @@ impl Topology {
             keys: None,
             allowed: None,
             policy: Policy::default(),
+            secret: None,
         }
     }
 
     /// Sets the keys.
-    pub(crate) fn under(self, keys: Option<KeyPair>) -> Self {
-        Self { keys, ..self }
+    pub(crate) fn under(self, keys: Option<KeyPair>, secret: Option<Secret>) -> Self {
+        Self { keys, secret, ..self }
     }
 
     /// Sets the list of keys that may connect.
@@ -90,18 +94,21 @@ impl Topology {
     }
 
     /// Returns the encryption of listening lanes under these keys.
-    pub(crate) fn curve_of_listener(keys: Option<&KeyPair>) -> Curve<'_> {
-        keys.map_or(Curve::Plain, Curve::Listener)
+    pub(crate) fn mechanism_of_listener(keys: Option<&KeyPair>, has_secret: bool) -> Mechanism<'_> {
+        keys.map_or(
+            if has_secret { Mechanism::PlainListener } else { Mechanism::Null },
+            Mechanism::CurveListener,
+        )
     }
 
     /// Returns the encryption for dialling an endpoint whose owner has this key.
     ///
     /// Either both sides have keys, or neither has. In any other case this returns `None`, and the endpoint
     /// is not dialled.
-    pub(crate) fn curve_to<'k>(&'k self, key: Option<&'k PublicKey>) -> Option<Curve<'k>> {
+    pub(crate) fn mechanism_to<'k>(&'k self, key: Option<&'k PublicKey>) -> Option<Mechanism<'k>> {
         match (&self.keys, key) {
-            (Some(own), Some(key)) => Some(Curve::Dialler(own, key)),
-            (None, None) => Some(Curve::Plain),
+            (Some(own), Some(key)) => Some(Mechanism::CurveDialler(own, key)),
+            (None, None) => Some(self.secret.as_ref().map_or(Mechanism::Null, Mechanism::PlainDialler)),
             _ => None,
         }
     }
