@@ -1,11 +1,11 @@
-//! Runs the engine in the loop of a game: 60 fixed steps a second with one turn each. Prints how long the
-//! turns took.
+//! Runs the engine in the loop of a game: 60 fixed steps a second with one `turn_for` each. Prints how long
+//! these calls took.
 //!
 //! `cargo run --release --example game_loop`
 //!
 //! The game serves eight players. The players are clients on another thread. About thirty times a second,
-//! each player sends a move and requests the state of the world. The loop keeps its pace, because a turn
-//! never waits.
+//! each player sends a move and requests the state of the world. The loop keeps its pace, because `turn_for`
+//! never waits, and stops receiving when its budget is spent.
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
 use std::error::Error;
@@ -19,6 +19,8 @@ use wakeful::{
 };
 
 const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
+/// The engine's part of a step. A single `turn` would take at most 64 records from each player.
+const BUDGET: Duration = Duration::from_millis(2);
 const STEPS: u32 = 5 * 60;
 const PLAYERS: usize = 8;
 
@@ -67,13 +69,13 @@ impl Host for Game {
 }
 
 impl Game {
-    /// Runs the loop with fixed steps. Returns the duration of each turn.
+    /// Runs the loop with fixed steps. Returns the engine's time in each step.
     fn run(&mut self, engine: &mut Engine) -> Result<Vec<Duration>, IoError> {
         let mut costs = Vec::with_capacity(STEPS as usize);
         let mut next_step = Instant::now();
         for _ in 0..STEPS {
             let before = Instant::now();
-            engine.turn(self).polled()?;
+            engine.turn_for(BUDGET, self).polled()?;
             costs.push(before.elapsed());
 
             self.tick += 1; // A real game would move and draw its world here.
@@ -93,7 +95,7 @@ impl Game {
         println!("{STEPS} steps at 60 a second, {} of them late", self.late_steps);
         println!("{} moves and {} requests handled for {PLAYERS} players", self.moves, self.answers);
         println!(
-            "a turn took min {}, median {}, p99 {}, max {} microseconds; a step has {}",
+            "the engine took min {}, median {}, p99 {}, max {} microseconds; a step has {}",
             at(0),
             at(50),
             at(99),
@@ -115,7 +117,7 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
     }
     while !over.load(Ordering::Relaxed) {
         for (engine, inbox) in &mut players {
-            engine.turn(inbox).polled()?;
+            engine.turn_for(BUDGET, inbox).polled()?;
             if inbox.drain().any(|event| matches!(event, OwnedEvent::Lost { .. })) {
                 return Err("a player lost the connection to the game".into());
             }
@@ -123,7 +125,7 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
             let sent = outbox.send(&world, &[b"north"]);
             let sent = sent.and_then(|()| outbox.request(&world, &[b"look"], Duration::from_secs(1)));
             match sent {
-                // The client is not connected yet, or its queue is full. It tries again in its next step.
+                // The client is not connected yet, or its queue is full. The next move replaces this one.
                 Err(SendError::RouteNotConnected(_) | SendError::WouldBlock) | Ok(_) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -49,14 +49,44 @@ impl Calls {
     }
 }
 
-/// The host: the channel of the waiting task, for each request.
-#[derive(Default)]
-struct Waiting(HashMap<RequestId, oneshot::Sender<Result<Vec<u8>, String>>>);
+/// The host: the calls that have not ended.
+struct Waiting {
+    channel: ChannelName,
+    /// The channel of the waiting task, for each request.
+    replies: HashMap<RequestId, oneshot::Sender<Result<Vec<u8>, String>>>,
+    /// A call that was refused because no server was ready or the queue was full. Later calls wait behind it.
+    refused: Option<Call>,
+}
+
+impl Waiting {
+    /// Sends the request of a call, or keeps the call until an event says that a server may take it.
+    fn ask(&mut self, call: Call, outbox: &mut Outbox<'_>) {
+        let left = call.end.saturating_duration_since(Instant::now());
+        match outbox.request(&self.channel, &[&call.text], left) {
+            Ok(request) => drop(self.replies.insert(request, call.reply)),
+            Err(SendError::WouldBlock | SendError::RouteNotConnected(_)) if !left.is_zero() => {
+                self.refused = Some(call);
+            }
+            Err(error) => drop(call.reply.send(Err(error.to_string()))),
+        }
+    }
+
+    /// Fails the refused call if its time is over.
+    fn expire(&mut self) {
+        if let Some(call) = self.refused.take_if(|call| call.end <= Instant::now()) {
+            let _ = call.reply.send(Err("no server took the request in time".to_owned()));
+        }
+    }
+}
 
 impl Host for Waiting {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
-        if let Event::Completed { request, outcome } = event {
-            let Some(reply) = self.0.remove(&request) else { return };
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        if let Event::Ready { .. } | Event::StateChanged { .. } | Event::Writable { .. } = event {
+            if let Some(call) = self.refused.take() {
+                self.ask(call, outbox);
+            }
+        } else if let Event::Completed { request, outcome } = event {
+            let Some(reply) = self.replies.remove(&request) else { return };
             // A task that no longer waits has dropped its receiver.
             let _ = reply.send(match outcome {
                 Completion::Reply(parts) => Ok(parts.iter().flatten().copied().collect()),
@@ -75,39 +105,23 @@ async fn drive(engine: Engine, mut calls: mpsc::Receiver<Call>) -> std::io::Resu
     // engine keeps its descriptor for its whole life.
     #[allow(deprecated, reason = "this package has no unsafe code")]
     let mut engine = AsyncFd::with_interest(engine, Interest::READABLE)?;
-    let mut waiting = Waiting::default();
-    // A call that was refused because no server was ready or the queue was full. It is tried again until its
-    // time is over.
-    let mut refused: Option<Call> = None;
+    let mut waiting = Waiting { channel, replies: HashMap::new(), refused: None };
     loop {
-        let again = refused.is_some().then(|| Instant::now() + Duration::from_millis(5));
         let due = engine.get_mut().next_due().map(|due| Instant::from_std(due.at));
-        let wake = due.into_iter().chain(again).min();
-        let call = tokio::select! {
+        let wake = due.into_iter().chain(waiting.refused.as_ref().map(|call| call.end)).min();
+        tokio::select! {
             ready = engine.readable_mut() => {
                 // Clear the flag before the turn. Otherwise input that arrives during the turn would be
                 // missed.
                 ready?.clear_ready();
-                refused.take()
             }
-            () = sleep_until(wake) => refused.take(),
-            call = calls.recv(), if refused.is_none() => match call {
-                Some(call) => Some(call),
+            () = sleep_until(wake) => waiting.expire(),
+            call = calls.recv(), if waiting.refused.is_none() => match call {
+                Some(call) => waiting.ask(call, &mut engine.get_mut().outbox()),
                 None => return Ok(()),
             },
-        };
-        let engine = engine.get_mut();
-        if let Some(call) = call {
-            let left = call.end.saturating_duration_since(Instant::now());
-            match engine.request(&channel, &[&call.text], left) {
-                Ok(request) => drop(waiting.0.insert(request, call.reply)),
-                Err(SendError::WouldBlock | SendError::RouteNotConnected(_)) if !left.is_zero() => {
-                    refused = Some(call);
-                }
-                Err(error) => drop(call.reply.send(Err(error.to_string()))),
-            }
         }
-        engine.turn(&mut waiting).polled().map_err(std::io::Error::other)?;
+        engine.get_mut().turn(&mut waiting).polled().map_err(std::io::Error::other)?;
     }
 }
 

@@ -59,14 +59,44 @@ impl Calls {
     }
 }
 
-/// The host: the channel of the waiting thread, for each request.
-#[derive(Default)]
-struct Waiting(HashMap<RequestId, SyncSender<Reply>>);
+/// The host: the calls that have not ended.
+struct Waiting {
+    channel: ChannelName,
+    /// The channel of the waiting thread, for each request.
+    replies: HashMap<RequestId, SyncSender<Reply>>,
+    /// A call that was refused because no server was ready or the queue was full. Later calls wait behind it.
+    refused: Option<Call>,
+}
+
+impl Waiting {
+    /// Sends the request of a call, or keeps the call until an event says that a server may take it.
+    fn ask(&mut self, call: Call, outbox: &mut Outbox<'_>) {
+        let left = call.end.saturating_duration_since(Instant::now());
+        match outbox.request(&self.channel, &[&call.text], left) {
+            Ok(request) => drop(self.replies.insert(request, call.reply)),
+            Err(SendError::WouldBlock | SendError::RouteNotConnected(_)) if !left.is_zero() => {
+                self.refused = Some(call);
+            }
+            Err(error) => drop(call.reply.send(Err(error.to_string()))),
+        }
+    }
+
+    /// Fails the refused call if its time is over.
+    fn expire(&mut self) {
+        if let Some(call) = self.refused.take_if(|call| call.end <= Instant::now()) {
+            let _ = call.reply.send(Err("no server took the request in time".to_owned()));
+        }
+    }
+}
 
 impl Host for Waiting {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
-        if let Event::Completed { request, outcome } = event {
-            let Some(reply) = self.0.remove(&request) else { return };
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        if let Event::Ready { .. } | Event::StateChanged { .. } | Event::Writable { .. } = event {
+            if let Some(call) = self.refused.take() {
+                self.ask(call, outbox);
+            }
+        } else if let Event::Completed { request, outcome } = event {
+            let Some(reply) = self.replies.remove(&request) else { return };
             let _ = reply.send(match outcome {
                 Completion::Reply(parts) => Ok(parts.iter().flatten().copied().collect()),
                 Completion::Declined(reason) => Err(format!("declined: {reason}")),
@@ -83,39 +113,28 @@ fn drive(
     mut poll: Poll,
     calls: &Receiver<Call>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let echo = ChannelName::new("echo")?;
+    let channel = ChannelName::new("echo")?;
     poll.registry().register(&mut SourceFd(&engine.as_raw_fd()), ENGINE, Interest::READABLE)?;
-    let (mut events, mut waiting) = (Events::with_capacity(8), Waiting::default());
-    // A call that was refused because no server was ready or the queue was full. It is tried again until its
-    // time is over.
-    let mut refused: Option<Call> = None;
+    let mut events = Events::with_capacity(8);
+    let mut waiting = Waiting { channel, replies: HashMap::new(), refused: None };
     loop {
-        let due = engine.next_due().map(|due| due.at.saturating_duration_since(Instant::now()));
-        let again = refused.is_some().then_some(Duration::from_millis(5));
-        match poll.poll(&mut events, due.into_iter().chain(again).min()) {
+        let due = engine.next_due().map(|due| due.at);
+        let wake = due.into_iter().chain(waiting.refused.as_ref().map(|call| call.end)).min();
+        match poll.poll(&mut events, wake.map(|at| at.saturating_duration_since(Instant::now()))) {
             // A signal has ended the wait. So does SIGCONT after the process was stopped.
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             polled => polled?,
         }
+        engine.turn(&mut waiting).polled()?;
+        waiting.expire();
         let mut outbox = engine.outbox();
-        loop {
-            let call = match refused.take().map_or_else(|| calls.try_recv(), Ok) {
-                Ok(call) => call,
+        while waiting.refused.is_none() {
+            match calls.try_recv() {
+                Ok(call) => waiting.ask(call, &mut outbox),
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => return Ok(()),
-            };
-            let left = call.end.saturating_duration_since(Instant::now());
-            match outbox.request(&echo, &[&call.text], left) {
-                Ok(request) => drop(waiting.0.insert(request, call.reply)),
-                Err(SendError::WouldBlock | SendError::RouteNotConnected(_)) if !left.is_zero() => {
-                    refused = Some(call);
-                    break;
-                }
-                Err(error) => drop(call.reply.send(Err(error.to_string()))),
             }
         }
-        drop(outbox);
-        engine.turn(&mut waiting).polled()?;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The guide starts, freezes and kills the other processes, and checks their output.
 
 mod lobby;
+mod pressure;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use wakeful::PEER_DEADLINE;
 
-use crate::{CLIENTS, PUBLISHERS, SERVER, SUBSCRIBER};
+use crate::{CLIENTS, CONSUMER, PUBLISHERS, SERVER, SUBSCRIBER};
 
 /// Leads through the tour. Returns true if every check passed.
 pub fn lead() -> Result<bool, Box<dyn Error>> {
@@ -28,6 +29,7 @@ pub fn lead() -> Result<bool, Box<dyn Error>> {
     guide.kill_a_client()?;
     guide.gather()?;
     guide.freeze_one_and_kill_one()?;
+    guide.outrun_a_consumer()?;
     println!();
     if guide.broken == 0 {
         println!("All checks passed. The tour took {} s.", guide.began.elapsed().as_secs());
@@ -350,7 +352,10 @@ impl Guide {
         let prices: u64 = PUBLISHERS.iter().map(|name| newest(SUBSCRIBER, "heard", name)).sum();
         let seconds = self.act.elapsed().as_secs();
         let shared = self.shared();
-        if shared > 0 {
+        let jobs = newest(CONSUMER, "handled", CONSUMER);
+        if jobs > 0 {
+            println!("  {seconds:>3} s      ... so far {jobs} jobs handled");
+        } else if shared > 0 {
             println!("  {seconds:>3} s      ... so far {shared} requests answered");
         } else if requests == 0 {
             println!("  {seconds:>3} s      ... no output");
@@ -440,6 +445,8 @@ fn narrate(said: &Said) {
         ["lost", whom, "rejected"] => format!("{whom} has dropped this connection; connecting again"),
         ["lost", whom, reason] => format!("{whom} is lost: {reason}"),
         ["stalled", millis] => format!("did not run for {millis} ms, which counts against no peer"),
+        ["full", jobs] => format!("the queue is full after {jobs} jobs; waiting for room"),
+        ["confirmed", jobs] => format!("all {jobs} jobs are confirmed"),
         _ => return,
     };
     println!("  {:>5.1} s  {}: {line}", said.at.as_secs_f64(), said.who);

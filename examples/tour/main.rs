@@ -1,9 +1,9 @@
-//! A tour of what the engine does, in little more than a minute. First a server and four clients, two
+//! A tour of what the engine does, in about a minute and a half. First a server and four clients, two
 //! publishers and a subscriber talk over loopback TCP. Each is a separate process. A client and a publisher
 //! freeze, then the whole machine "sleeps", then a client is killed.
 //!
 //! After that, four equal nodes form a mesh. The last node joins late, another freezes, and a third is killed
-//! and restarted.
+//! and restarted. Last, a slow consumer slows its producer and keeps it.
 //!
 //! `cargo run --release --example tour`
 //!
@@ -16,6 +16,7 @@ mod roles;
 
 use std::env;
 use std::process::ExitCode;
+use std::time::Duration;
 
 const SERVER: &str = "server";
 const CLIENTS: [&str; 4] = ["anna", "ben", "carla", "dora"];
@@ -23,6 +24,11 @@ const PUBLISHERS: [&str; 2] = ["gold", "silver"];
 const SUBSCRIBER: &str = "board";
 /// The nodes of the mesh. The last one joins late.
 const NODES: [&str; 4] = ["north", "east", "south", "west"];
+const PRODUCER: &str = "producer";
+const CONSUMER: &str = "consumer";
+/// How many jobs the producer sends, and how long the consumer needs for each.
+const JOBS: u32 = 800;
+const JOB_TIME: Duration = Duration::from_millis(20);
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -34,6 +40,8 @@ fn main() -> ExitCode {
         ["as-publisher", name] => roles::publisher(name).map(|()| true),
         ["as-node", name, run, bind, ref others @ ..] => roles::node(name, run, bind, others).map(|()| true),
         ["as-subscriber", ref publishers @ ..] => roles::subscriber(publishers).map(|()| true),
+        ["as-consumer"] => roles::consumer().map(|()| true),
+        ["as-producer", endpoint] => roles::producer(endpoint).map(|()| true),
         _ => Err("the tour takes no arguments".into()),
     };
     match outcome {

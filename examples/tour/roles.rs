@@ -9,14 +9,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Client, Completion, Config, Engine, Event, Generation, Lanes, LostReason, MeshName,
-    MeshNode, Outbox, Publisher, PublisherDescriptor, Rid, Server, Subscriber, Weight,
+    ChannelName, Client, Completion, Config, Delivery, Engine, Event, Generation, Lanes, LostReason,
+    MeshName, MeshNode, Outbox, Publisher, PublisherDescriptor, Rid, SendError, Server, Subscriber, Weight,
 };
 
-use crate::SERVER;
+use crate::{CONSUMER, JOB_TIME, JOBS, PRODUCER, SERVER};
 
 const CHANNEL: &str = "prices";
 const MESH: &str = "compass";
+const JOB_CHANNEL: &str = "jobs";
 
 /// Runs a server that answers every request, until standard input ends.
 pub fn server() -> Result<(), Box<dyn Error>> {
@@ -194,6 +195,68 @@ pub fn node(name: &str, run: &str, bind: &str, others: &[&str]) -> Result<(), Bo
     Ok(())
 }
 
+/// Runs a server with a slow handler until standard input ends. It fails if a job is out of order.
+pub fn consumer() -> Result<(), Box<dyn Error>> {
+    let mut engine = Engine::new(Config::default())?;
+    let listening = "tcp://127.0.0.1:0".parse()?;
+    let endpoint =
+        engine.serve(Server::new(ChannelName::new(JOB_CHANNEL)?, Rid::new(CONSUMER)?, listening))?;
+    say(&format!("listens {}", endpoint.as_str()));
+
+    let mut handled = 0_u32;
+    let guide_gone = input_ended();
+    while !guide_gone.load(Ordering::Relaxed) {
+        engine.wait(Some(Duration::from_millis(20)))?;
+        let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
+            Event::Message { parts, .. } => {
+                assert_eq!(parts.get(0), Some(&handled.to_be_bytes()[..]), "jobs arrive once and in order");
+                thread::sleep(JOB_TIME);
+                handled += 1;
+                say(&format!("handled {handled}"));
+            }
+            other => say_who(&other),
+        });
+    }
+    Ok(())
+}
+
+/// Runs a client until standard input ends. It sends numbered jobs as fast as the engine accepts them.
+pub fn producer(endpoint: &str) -> Result<(), Box<dyn Error>> {
+    let channel = ChannelName::new(JOB_CHANNEL)?;
+    let mut engine = Engine::new(Config::default())?;
+    engine.connect(Client::new(channel.clone(), Rid::new(PRODUCER)?).server(endpoint.parse()?))?;
+
+    let (mut sent, mut may_send, mut consumer) = (0, false, None);
+    let guide_gone = input_ended();
+    while !guide_gone.load(Ordering::Relaxed) {
+        engine.wait(Some(Duration::from_millis(20)))?;
+        let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
+            say_who(&event);
+            match event {
+                Event::Ready { peer } => (may_send, consumer) = (true, Some(peer.connection())),
+                Event::Writable { .. } => may_send = true,
+                _ => {}
+            }
+        });
+        while may_send && sent < JOBS {
+            match engine.send(&channel, &[&sent.to_be_bytes(), &[0; 4000]]) {
+                Ok(()) => sent += 1,
+                Err(SendError::WouldBlock) => {
+                    may_send = false;
+                    say(&format!("full {sent}"));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let delivery = consumer.and_then(|connection| engine.delivery_to(connection));
+        if sent == JOBS && delivery.is_some_and(Delivery::is_confirmed) {
+            consumer = None;
+            say(&format!("confirmed {sent}"));
+        }
+    }
+    Ok(())
+}
+
 fn say_who(event: &Event<'_>) {
     match event {
         Event::Ready { peer } => say(&format!("ready {}", peer.rid())),
@@ -201,6 +264,7 @@ fn say_who(event: &Event<'_>) {
         Event::Lost { peer, reason } => say_lost(Some(peer.rid()), *reason),
         Event::PublisherReady { publisher } => say(&format!("ready {}", name(publisher.rid()))),
         Event::PublisherLost { publisher, reason } => say_lost(publisher.rid(), *reason),
+        Event::Writable { .. } => say("writable"),
         Event::Stalled { unwatched } => say(&format!("stalled {}", unwatched.as_millis())),
         _ => {}
     }
