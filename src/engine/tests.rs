@@ -4,21 +4,14 @@
 //!
 //! The last tests are about a stop, and about the cost of a new list of peers.
 
-mod api {
-    pub(super) use crate::{ChannelName, Client, Config, Engine, Event, Outbox, Rid, Subscriber};
-}
-
-#[path = "../../tests/cases/crowding.rs"]
 #[allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
-#[allow(unreachable_pub, reason = "the tests outside share it")]
 mod crowding;
 
 use std::net::TcpListener;
 
-use api::{ChannelName, Config, Engine, Subscriber};
 use crowding::{config, one_flood, starvation, three_floods, unfairness};
 
-use crate::{Endpoint, Inbox};
+use crate::{ChannelName, Config, Endpoint, Engine, Inbox, Subscriber};
 
 fn capped() -> Engine {
     Engine::new(config()).unwrap()

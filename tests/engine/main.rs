@@ -1,13 +1,16 @@
 //! The engine on real sockets, by subject.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
-#[path = "../cases/proxy.rs"]
-#[allow(dead_code, reason = "no test file uses all of it")]
-mod proxy;
-#[path = "../support/mod.rs"]
-mod support;
-
-mod confirmed_close;
-mod credit;
-mod credit_wire;
-mod stream;
+mod backpressure;
+mod client_server;
+mod contract;
+mod fanout;
+mod hostile;
+mod invalid_calls;
+mod keys;
+mod lifecycle;
+mod liveness;
+mod mesh;
+mod observability;
+mod packs;
+mod wakeups;

@@ -1,1 +1,262 @@
-//! The test kit.
+//! Shared parts of the tests with real sockets: engines on loopback, driven in virtual time. Every wait has a
+//! limit.
+#![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
+#![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a helper fails its test")]
+#![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
+
+pub mod bare;
+pub mod example;
+pub mod fanout;
+pub mod keys;
+pub mod mesh;
+pub mod openmetrics;
+pub mod proxy;
+pub mod python;
+pub mod raw;
+pub mod raw_mesh;
+pub mod steps;
+pub mod stream;
+pub mod zmtp;
+
+use std::time::{Duration, Instant};
+
+use wakeful::{
+    BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Generation, Host, KeyPair, Outbox,
+    OwnedEvent, ReplyToken, Report, Rid, Server,
+};
+
+pub const CHANNEL: &str = "orders";
+/// If this variable is set, every server of the usual channel listens under keys, and its clients dial with
+/// its key.
+pub const UNDER_KEYS: &str = "UNDER_KEYS";
+
+pub const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+pub const fn s(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+pub fn channel() -> ChannelName {
+    ChannelName::new(CHANNEL).unwrap()
+}
+
+pub fn rid(name: &str) -> Rid {
+    Rid::new(name).unwrap()
+}
+
+pub fn generation(number: u64) -> Generation {
+    Generation::new(number).unwrap()
+}
+
+/// An engine, its host, and the virtual time of its next turn.
+pub struct Node {
+    pub engine: Engine,
+    pub inbox: Log,
+    pub now: Instant,
+}
+
+/// A host that records every event. With `echo` it answers each request with the request's own parts instead.
+#[derive(Default)]
+pub struct Log {
+    pub events: Vec<OwnedEvent>,
+    pub echo: bool,
+}
+
+/// Removes the first request from these events and returns its token.
+pub fn token_in<T>(events: &mut Vec<(T, OwnedEvent)>) -> Option<ReplyToken> {
+    let is_request = |(_, event): &(T, OwnedEvent)| matches!(event, OwnedEvent::Request { .. });
+    let at = events.iter().position(is_request)?;
+    match events.remove(at).1 {
+        OwnedEvent::Request { token, .. } => Some(token),
+        _ => None,
+    }
+}
+
+impl Host for Log {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        match event {
+            Event::Request { token, parts, .. } if self.echo => {
+                let parts: Vec<&[u8]> = parts.iter().collect();
+                outbox.reply(token, &parts).unwrap();
+            }
+            event => self.events.push(OwnedEvent::from(event)),
+        }
+    }
+}
+
+/// Settings with long time caps. Even a slow build on a busy machine does not reach them, so only the caps on
+/// count and bytes end a share.
+pub fn unhurried() -> Config {
+    let (share_time_max, receiving_time_max) = (ms(10), ms(100));
+    Config { share_time_max, receiving_time_max, seed: Some(7), ..Config::default() }
+}
+
+impl Node {
+    pub fn new() -> Self {
+        Self::with(Config { seed: Some(7), ..Config::default() })
+    }
+
+    pub fn with(config: Config) -> Self {
+        Self::of(Engine::new(config).unwrap())
+    }
+
+    /// Makes a node that offers no flow control, like a peer of an earlier release.
+    pub fn without_credit() -> Self {
+        Self::of(
+            Engine::builder(Config { seed: Some(7), ..Config::default() })
+                .flow_control(false)
+                .build()
+                .unwrap(),
+        )
+    }
+
+    pub fn of(engine: Engine) -> Self {
+        Self { engine, inbox: Log::default(), now: Instant::now() }
+    }
+
+    /// Registers this node as a client of one server.
+    pub fn dialling(mut self, name: &str, server: &Endpoint) -> Self {
+        self.engine.connect(Client::new(channel(), rid(name)).server(server.clone())).unwrap();
+        self
+    }
+
+    /// Starts a server of the usual channel and returns its endpoint.
+    pub fn server(name: &str) -> (Self, Endpoint) {
+        Self::server_with(Config { seed: Some(7), ..Config::default() }, name)
+    }
+
+    /// Starts a server of the usual channel with the test's own settings.
+    pub fn server_with(config: Config, name: &str) -> (Self, Endpoint) {
+        let mut node = Self::with(config);
+        let server = Server::new(channel(), rid(name), "tcp://127.0.0.1:0".parse().unwrap());
+        let endpoint = node.serve(server);
+        (node, endpoint)
+    }
+
+    /// Registers a server, under keys if the test runs [`UNDER_KEYS`]. Returns where clients reach the server.
+    pub fn serve(&mut self, server: Server) -> Endpoint {
+        let keys = std::env::var_os(UNDER_KEYS).map(|_| KeyPair::generate().unwrap());
+        let server = keys.iter().fold(server, |server, keys| server.keys(keys.clone()));
+        let endpoint = Endpoint::try_from(&self.engine.serve(server).unwrap()).unwrap();
+        keys.map_or(endpoint.clone(), |keys| endpoint.with_key(keys.public))
+    }
+
+    /// Creates a client of the usual channel.
+    pub fn client(name: &str, server: &Endpoint) -> Self {
+        Self::new().dialling(name, server)
+    }
+
+    /// Turns the engine once. No virtual time passes.
+    pub fn turn(&mut self) -> Report {
+        self.engine.turn_at(self.now, &mut self.inbox)
+    }
+
+    /// Turns the engine once, `span` later.
+    pub fn pass(&mut self, span: Duration) -> Report {
+        self.now += span;
+        self.turn()
+    }
+
+    pub fn send(&mut self, text: &str) {
+        self.engine.outbox().send(&channel(), &[text.as_bytes()]).unwrap();
+    }
+
+    /// Takes the recorded events.
+    pub fn events(&mut self) -> Vec<OwnedEvent> {
+        std::mem::take(&mut self.inbox.events)
+    }
+
+    pub fn ready_peers(&self) -> usize {
+        let snapshot = self.engine.snapshot();
+        snapshot.connections.iter().filter(|each| each.state == wakeful::RouteState::Ready).count()
+    }
+}
+
+/// Turns all nodes until `done`. No virtual time passes. Panics after 10 s of real time.
+pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mut Node]) -> bool) {
+    let begin = Instant::now();
+    loop {
+        for node in nodes.iter_mut() {
+            let _ = node.turn();
+        }
+        if done(nodes) {
+            return;
+        }
+        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+        // Real sockets need real time. The wait ends as soon as a socket has input.
+        nodes[0].engine.wait(Some(ms(1))).unwrap();
+    }
+}
+
+/// Waits until `done`. Panics after 10 s of real time.
+pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let begin = Instant::now();
+    while !done() {
+        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+        std::thread::yield_now();
+    }
+}
+
+/// Turns all nodes until records on their way have arrived. No virtual time passes.
+///
+/// The first node must find nothing to do in 30 waits of 1 ms. Waits are counted, not time: on a loaded
+/// machine each wait takes longer and gives libzmq's threads more time. If a node always has work, this ends
+/// after 300 ms.
+pub fn settle(nodes: &mut [&mut Node]) {
+    let begin = Instant::now();
+    let mut idle = 0;
+    while idle < 30 && begin.elapsed() < ms(300) {
+        for node in nodes.iter_mut() {
+            let _ = node.turn();
+        }
+        let waits = Instant::now();
+        nodes[0].engine.wait(Some(ms(1))).unwrap();
+        idle += u32::from(waits.elapsed() >= ms(1));
+    }
+}
+
+/// Lets virtual time pass for all nodes in steps of `step`. After each step the nodes get real time to
+/// exchange records.
+pub fn pass_all(nodes: &mut [&mut Node], span: Duration, step: Duration) {
+    let mut left = span;
+    while !left.is_zero() {
+        let step = step.min(left);
+        left -= step;
+        for node in nodes.iter_mut() {
+            let _ = node.pass(step);
+        }
+        settle(nodes);
+    }
+}
+
+/// Opens a TCP port that accepts connections and never sends anything.
+pub fn mute() -> (std::net::TcpListener, Endpoint) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
+    (listener, at)
+}
+
+/// Creates a connected server and client. Both are ready, and each has answered the other's first probe.
+pub fn pair() -> (Node, Node) {
+    pair_with(Node::new())
+}
+
+/// Does the same as [`pair`], with this node as the client.
+pub fn pair_with(client: Node) -> (Node, Node) {
+    let (mut server, endpoint) = Node::server("server");
+    let mut client = client.dialling("client", &endpoint);
+    until(&mut [&mut server, &mut client], "both ready", |nodes| {
+        nodes.iter().all(|node| node.ready_peers() == 1)
+    });
+    settle(&mut [&mut server, &mut client]);
+    server.events();
+    client.events();
+    (server, client)
+}
+
+/// Returns the endpoint that binds any free port on loopback.
+pub fn any() -> BindEndpoint {
+    "tcp://127.0.0.1:0".parse().unwrap()
+}

@@ -1,0 +1,99 @@
+//! Helpers that let virtual time pass and read a host's events.
+
+use std::time::{Duration, Instant};
+
+use wakeful::{LostReason, OwnedEvent};
+
+use crate::*;
+
+/// Turns a node exactly when `next_due` says, until `span` has passed or `done` returns true. After each
+/// turn, `meanwhile` lets the other nodes act and the real sockets deliver.
+pub fn follow(
+    node: &mut Node,
+    span: Duration,
+    mut meanwhile: impl FnMut(&mut Node),
+    mut done: impl FnMut(&Node) -> bool,
+) {
+    let end = node.now + span;
+    while node.now < end && !done(node) {
+        let due = node.engine.next_due().map_or(end, |next| next.at);
+        node.now = due.clamp(node.now, end);
+        let _ = node.turn();
+        meanwhile(node);
+    }
+}
+
+/// Turns a node for 10 ms of real time, without virtual time, so that pending records arrive.
+pub fn arrive(node: &mut Node, mut others: impl FnMut()) {
+    let begin = Instant::now();
+    while begin.elapsed() < ms(10) {
+        let _ = node.turn();
+        others();
+        node.engine.wait(Some(ms(1))).unwrap();
+    }
+}
+
+/// Waits until `done` returns true, without turning any node. Panics after 10 s.
+pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
+    let begin = Instant::now();
+    while !done() {
+        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+        std::thread::yield_now();
+    }
+}
+
+/// Returns the lost peers in order, each with the reason.
+pub fn lost(events: &[OwnedEvent]) -> Vec<(String, LostReason)> {
+    let lost = |event: &OwnedEvent| match event {
+        OwnedEvent::Lost { peer, reason } => {
+            Some((String::from_utf8_lossy(peer.rid().as_bytes()).into_owned(), *reason))
+        }
+        _ => None,
+    };
+    events.iter().filter_map(lost).collect()
+}
+
+/// Counts the `Ready` events.
+pub fn became_ready(events: &[OwnedEvent]) -> usize {
+    events.iter().filter(|event| matches!(event, OwnedEvent::Ready { .. })).count()
+}
+
+/// Returns the first part of each message, in order.
+pub fn texts(events: &[OwnedEvent]) -> Vec<String> {
+    let text = |event: &OwnedEvent| match event {
+        OwnedEvent::Message { parts, .. } => Some(String::from_utf8_lossy(&parts[0]).into_owned()),
+        _ => None,
+    };
+    events.iter().filter_map(text).collect()
+}
+
+/// Returns the index of the first event that fits.
+pub fn position(events: &[OwnedEvent], fits: impl Fn(&OwnedEvent) -> bool) -> usize {
+    events.iter().position(fits).unwrap_or_else(|| panic!("no such event: {events:?}"))
+}
+
+/// Returns how many records of this peer the node has handled.
+pub fn served(node: &Node, name: &str) -> u64 {
+    let snapshot = node.engine.snapshot();
+    snapshot
+        .connections
+        .iter()
+        .find(|each| *each.peer.rid() == rid(name))
+        .map_or(0, |each| each.received.records)
+}
+
+/// Returns whether there are `peers` connections and each has delivered at least `records` records. With
+/// three records, a connection is ready and has answered its first probe: a hello or admit, a probe, an ACK.
+pub fn all_served(node: &Node, peers: usize, records: u64) -> bool {
+    let connections = node.engine.snapshot().connections;
+    connections.len() == peers && connections.iter().all(|each| each.received.records >= records)
+}
+
+/// Waits until both nodes are ready and have answered each other's first probe.
+pub fn meet(server: &mut Node, client: &mut Node) {
+    until(&mut [server, client], "ready and answered", |nodes| {
+        nodes.iter().all(|node| node.ready_peers() == 1 && all_served(node, 1, 3))
+    });
+    server.events();
+    client.events();
+}

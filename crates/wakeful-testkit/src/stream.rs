@@ -1,0 +1,238 @@
+//! Engines that exchange numbered records, over ClientServer or RouteMesh. Each host checks that they arrive once
+//! and in order.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use wakeful::{
+    BindEndpoint, Client, Completion, Config, ConnectionId, ConnectionStatus, Delivery, Endpoint, Engine,
+    Event, Host, Lanes, LostReason, NodeEndpoint, Outbox, ReplyToken, SendError, Server, Target,
+};
+
+use crate::mesh::{mesh, plain, weight};
+use crate::{channel, ms, rid, s};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Way {
+    pub is_mesh: bool,
+    pub is_ipc: bool,
+}
+
+pub const TCP: [Way; 2] = [Way { is_mesh: false, is_ipc: false }, Way { is_mesh: true, is_ipc: false }];
+pub const ALL: [Way; 4] = [TCP[0], TCP[1], Way { is_ipc: true, ..TCP[0] }, Way { is_ipc: true, ..TCP[1] }];
+pub const STEP: Duration = Duration::from_micros(16_667);
+
+#[derive(Default)]
+pub struct Tally {
+    pub ready: usize,
+    pub messages: u64,
+    pub bytes: usize,
+    pub replies: u64,
+    pub failed: u64,
+    pub writable: usize,
+    pub tokens: Vec<ReplyToken>,
+    pub lost: Vec<(LostReason, Delivery)>,
+    pub has_stopped: bool,
+    /// The real time that each message takes.
+    pub cost: Duration,
+    last: HashMap<ConnectionId, u64>,
+}
+
+impl Host for Tally {
+    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
+        match event {
+            Event::Message { peer, parts, .. } => {
+                let (begin, part) = (Instant::now(), parts.get(0).unwrap());
+                let number = u64::from_be_bytes(*part.first_chunk().unwrap());
+                assert!(
+                    self.last.insert(peer.connection(), number) < Some(number),
+                    "{number} is out of order"
+                );
+                assert!(part == numbered(number, part.len()), "{number} is damaged");
+                (self.messages, self.bytes) = (self.messages + 1, self.bytes + part.len());
+                while begin.elapsed() < self.cost {}
+            }
+            Event::Request { token, .. } => self.tokens.push(token.claim()),
+            Event::Completed { outcome: Completion::Reply(_), .. } => self.replies += 1,
+            Event::Completed { .. } => self.failed += 1,
+            Event::Ready { .. } => self.ready += 1,
+            Event::Writable { .. } => self.writable += 1,
+            Event::Lost { peer, reason } => self.lost.push((reason, peer.delivery().unwrap())),
+            Event::Stopped { .. } => self.has_stopped = true,
+            _ => {}
+        }
+    }
+}
+
+fn numbered(number: u64, bytes: usize) -> Vec<u8> {
+    number.to_be_bytes().repeat(bytes / 8)
+}
+
+fn unique() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    format!("wakeful-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
+}
+
+/// One engine in virtual time.
+pub struct End {
+    pub engine: Engine,
+    pub host: Tally,
+    pub now: Instant,
+    pub sent: u64,
+    way: Way,
+}
+
+impl Way {
+    pub fn end(self, engine: Engine) -> End {
+        End { engine, host: Tally::default(), now: Instant::now(), sent: 0, way: self }
+    }
+
+    pub fn receiver(self) -> (End, Endpoint) {
+        self.end(Engine::new(Config::default()).unwrap()).listening()
+    }
+
+    pub fn sender(self, to: &[Endpoint]) -> End {
+        self.end(Engine::new(Config::default()).unwrap()).dialling(to)
+    }
+
+    /// Returns a receiver and its sender, both ready.
+    pub fn pair(self) -> [End; 2] {
+        let (receiver, at) = self.receiver();
+        ready([receiver, self.sender(&[at])])
+    }
+
+    pub fn bind(self) -> BindEndpoint {
+        if self.is_ipc { format!("ipc://@{}", unique()) } else { "tcp://127.0.0.1:0".into() }.parse().unwrap()
+    }
+}
+
+impl End {
+    pub fn listening(mut self) -> (Self, Endpoint) {
+        let bound = if self.way.is_mesh {
+            let lanes = Lanes { application: self.way.bind(), completion: self.way.bind() };
+            self.engine
+                .join(plain(&unique()).listen(lanes).serve(channel(), weight(100)))
+                .unwrap()
+                .unwrap()
+                .application
+        } else {
+            self.engine.serve(Server::new(channel(), rid(&unique()), self.way.bind())).unwrap()
+        };
+        (self, Endpoint::try_from(&bound).unwrap())
+    }
+
+    pub fn dialling(mut self, to: &[Endpoint]) -> Self {
+        if self.way.is_mesh {
+            self.engine.join(plain(&unique())).unwrap();
+        } else {
+            self.engine.connect(Client::new(channel(), rid(&unique())).server(to[0].clone())).unwrap();
+        }
+        self.set_list(to);
+        self
+    }
+
+    pub fn set_list(&mut self, to: &[Endpoint]) {
+        let nodes: Vec<_> = to.iter().map(|at| NodeEndpoint { endpoint: at.clone(), rid: None }).collect();
+        if self.way.is_mesh {
+            self.engine.set_endpoints(&mesh(), 0, &nodes)
+        } else {
+            self.engine.set_servers(&channel(), to)
+        }
+        .unwrap();
+    }
+
+    fn call<T>(&mut self, call: impl FnOnce(&mut Engine, Target<'_>) -> T) -> T {
+        let (mesh, channel) = (mesh(), channel());
+        call(&mut self.engine, if self.way.is_mesh { (&mesh, &channel).into() } else { (&channel).into() })
+    }
+
+    pub fn send(&mut self, bytes: usize) -> Result<(), SendError> {
+        let part = numbered(self.sent, bytes);
+        self.call(|engine, to| engine.send(to, &[&part])).map(|()| self.sent += 1)
+    }
+
+    /// Sends until `total` messages are accepted, or until `WouldBlock`.
+    pub fn fill(&mut self, total: u64, bytes: usize) {
+        while self.sent < total {
+            if let Err(error) = self.send(bytes) {
+                return assert_eq!(error, SendError::WouldBlock);
+            }
+        }
+    }
+
+    pub fn ask(&mut self, count: usize) {
+        for _ in 0..count {
+            self.call(|engine, to| engine.request(to, &[b"?"], s(600))).unwrap();
+        }
+    }
+
+    /// Answers requests until `WouldBlock`.
+    pub fn answer(&mut self, bytes: usize) {
+        while let Some(token) = self.host.tokens.pop() {
+            if let Err(refused) = self.engine.reply(token, &[&vec![0; bytes]]) {
+                assert_eq!(refused.error, SendError::WouldBlock);
+                return self.host.tokens.push(refused.token);
+            }
+        }
+    }
+
+    pub fn turn(&mut self) {
+        self.engine.turn_at(self.now, &mut self.host).polled().unwrap();
+    }
+
+    pub fn status(&self) -> ConnectionStatus {
+        self.engine.snapshot().connections.remove(0)
+    }
+}
+
+/// Turns all ends until `done`. Virtual time passes only if `done` lets it.
+#[track_caller]
+pub fn run<const N: usize>(ends: &mut [End; N], mut done: impl FnMut(&mut [End; N]) -> bool) {
+    let begin = Instant::now();
+    while !done(ends) {
+        assert!(
+            begin.elapsed() < s(60),
+            "not in 60 s: {:#?}",
+            ends.each_ref().map(|end| end.engine.snapshot().to_string())
+        );
+        if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {
+            ends[0].engine.wait(Some(ms(1))).unwrap();
+        }
+        ends.iter_mut().for_each(End::turn);
+    }
+}
+
+/// Waits until the first end is connected to all others.
+pub fn ready<const N: usize>(mut ends: [End; N]) -> [End; N] {
+    run(&mut ends, |ends| {
+        ends.iter().map(|end| end.host.ready).sum::<usize>() == 2 * (N - 1) && is_answered(ends)
+    });
+    ends
+}
+
+pub fn pass(ends: &mut [End], time: Duration) {
+    for end in ends {
+        end.now += time;
+    }
+}
+
+/// Lets whole seconds pass, and waits for the answer to each probe.
+pub fn pass_seconds<const N: usize>(ends: &mut [End; N], seconds: u32) {
+    for _ in 0..seconds {
+        pass(ends, s(1));
+        ends.iter_mut().for_each(End::turn);
+        run(ends, |ends| is_answered(ends));
+    }
+}
+
+fn is_answered(ends: &[End]) -> bool {
+    ends.iter().all(|end| end.engine.snapshot().connections.iter().all(|each| each.asks == 0))
+}
+
+#[track_caller]
+pub fn assert_no_loss(ends: &[End]) {
+    for end in ends {
+        assert_eq!(end.host.lost, [], "{:?}", end.way);
+    }
+}

@@ -1,0 +1,117 @@
+//! The bytes of flow control, from raw peers.
+
+use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
+
+use wakeful_testkit::mesh::{kinds, plain};
+use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_send, head};
+use wakeful_testkit::stream::TCP;
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, until};
+
+const GRANT: u8 = 8;
+const PIECE: u8 = 9;
+
+fn server() -> (Node, Endpoint) {
+    let mut node = Node::new();
+    let at = node.serve(Server::new(channel(), rid("server"), TCP[0].bind()).message_bytes_max(100_000));
+    (node, at)
+}
+
+fn join(name: &str, at: &Endpoint, node: &mut Node) -> Raw {
+    let mut raw = Raw::client(name, at);
+    raw.admission.extensions = vec![2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0];
+    raw.greet(node);
+    node.events();
+    raw
+}
+
+fn grant(numbers: [u64; 4]) -> Vec<u8> {
+    head(GRANT, numbers.map(u64::to_be_bytes).as_flattened())
+}
+
+fn preamble(head: &[u8], bytes: u32) -> Vec<u8> {
+    [&[0, head.len() as u8, 1][..], &bytes.to_be_bytes(), head].concat()
+}
+
+#[test]
+fn a_grant_returns_the_cost_of_handled_and_discarded_messages() {
+    let (mut node, at) = server();
+    let mut raw = join("raw", &at, &mut node);
+    raw.send(&channel_send("others"), &[b"no"]);
+    raw.send(&channel_send(CHANNEL), &[b"hi"]);
+    until(&mut [&mut node], "the message", |nodes| !nodes[0].events().is_empty());
+    let _ = node.pass(ms(50));
+    let cost = 2 * (512 + 32 + 3 + 4 + 12 + 2);
+    assert_eq!(raw.wait(&mut node, GRANT).frames, [grant([cost + 65_536, cost, 1, 1])]);
+}
+
+#[test]
+fn a_probe_passes_between_pieces_and_the_host_gets_one_message() {
+    let (mut node, at) = server();
+    let mut raw = join("raw", &at, &mut node);
+    for piece in [&preamble(&channel_send(CHANNEL), 5)[..], b"hel", b"lo"] {
+        assert_eq!(node.events(), []);
+        raw.send(&head(PIECE, &[]), &[piece]);
+        raw.sync(&mut node);
+    }
+    until(&mut [&mut node], "the message", |nodes| !nodes[0].inbox.events.is_empty());
+    assert!(matches!(&node.events()[..], [OwnedEvent::Message { parts, .. }] if parts == &[b"hello"]));
+}
+
+#[test]
+fn a_peer_that_breaks_a_rule_of_credit_is_lost_alone() {
+    let (mut node, at) = server();
+    let mut neighbour = join("neighbour", &at, &mut node);
+    let send = channel_send(CHANNEL);
+    let piece = |bytes: Vec<u8>| (head(PIECE, &[]), Some(bytes));
+    let cases = [
+        ("beyond the credit", vec![(send.clone(), Some(vec![0; 65_536]))]),
+        ("a lower limit", vec![(grant([1, 0, 0, 0]), None)]),
+        ("more consumed than sent", vec![(grant([1 << 20, 1, 0, 0]), None)]),
+        ("more handled than sent", vec![(grant([1 << 20, 0, u64::MAX, 1]), None)]),
+        ("announced beyond the limit", vec![piece(preamble(&send, 100_000))]),
+        ("no preamble", vec![piece(vec![9; 40])]),
+        ("a piece in pieces", vec![piece(preamble(&head(PIECE, &[]), 4))]),
+        ("more than announced", vec![piece(preamble(&send, 4)), piece(vec![0; 5])]),
+        ("an empty piece", vec![piece(preamble(&send, 4)), piece(vec![])]),
+        ("a record between pieces", vec![piece(preamble(&send, 4)), (send.clone(), Some(vec![0]))]),
+    ];
+    for (name, records) in cases {
+        let mut raw = join(name, &at, &mut node);
+        for (head, part) in records {
+            raw.send(&head, part.as_deref().as_slice());
+        }
+        raw.wait(&mut node, REJECT);
+        neighbour.sync(&mut node);
+        assert_eq!(kinds(&node.events()), [LostReason::Protocol.name()], "{name}");
+    }
+}
+
+#[test]
+fn a_reject_that_passes_held_records_loses_none_of_them() {
+    let (mut node, at) = server();
+    let raw = join("raw", &at, &mut node);
+    node.engine.set_pressure(Pressure::Paused);
+    raw.send(&channel_send(CHANNEL), &[b"last"]);
+    raw.send(&head(REJECT, &14_u32.to_be_bytes()), &[]);
+    until(&mut [&mut node], "the reject", |nodes| nodes[0].ready_peers() == 0);
+    node.engine.set_pressure(Pressure::Running);
+    until(&mut [&mut node], "the loss", |nodes| nodes[0].inbox.events.len() == 2);
+    assert_eq!(kinds(&node.events()), ["message", "rejected"]);
+}
+
+#[test]
+fn a_listener_can_refuse_peers_without_credit() {
+    let mut node = Node::new();
+    let at = node.serve(Server::new(channel(), rid("server"), TCP[0].bind()).require_flow_control());
+    join("new", &at, &mut node);
+    let mut old = Raw::client("old", &at);
+    old.send(&head(HELLO, &old.admission.bytes()), &[]);
+    assert_eq!(old.wait(&mut node, REJECT).reason(), 8);
+
+    let lanes = Lanes { application: TCP[1].bind(), completion: TCP[1].bind() };
+    let (mut node, at) = Node::listens(plain("node").listen(lanes).require_flow_control());
+    let mut old = Node::without_credit();
+    old.engine.join(plain("old").peer(at)).unwrap();
+    until(&mut [&mut old, &mut node], "the refusal", |nodes| !nodes[0].inbox.events.is_empty());
+    assert!(format!("{:?}", old.events()).contains("Refused(CapabilityMismatch)"));
+}

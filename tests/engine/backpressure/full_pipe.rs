@@ -1,0 +1,184 @@
+//! A host keeps its pipe to a peer full. While the peer drains the pipe, it must still get its probes. These
+//! tests also measure how fast the peer must drain, in virtual time and with the kernel's buffers.
+
+use std::time::{Duration, Instant};
+
+use wakeful::{Config, LostReason, OwnedEvent, SendError, Silence};
+
+use wakeful_testkit::*;
+
+/// A client that fills its pipe in every turn, and a server that handles a set number of records a second.
+/// Each record has 64 bytes of payload.
+struct Flood {
+    server: Node,
+    client: Node,
+    payload: [u8; 64],
+    sent: u64,
+    blocked: u64,
+    handled: u64,
+}
+
+impl Flood {
+    fn new() -> Self {
+        // Only the record cap may end a share, so that one turn of the server handles 64 records.
+        let config =
+            Config { share_time_max: ms(10), receiving_time_max: ms(20), seed: Some(7), ..Config::default() };
+        let mut server = Node::with(config);
+        let bind = "tcp://127.0.0.1:0".parse().unwrap();
+        let bound = server.engine.serve(wakeful::Server::new(channel(), rid("server"), bind)).unwrap();
+        let mut client =
+            Node::without_credit().dialling("client", &wakeful::Endpoint::try_from(&bound).unwrap());
+        until(&mut [&mut server, &mut client], "both ready", |nodes| {
+            nodes.iter().all(|node| node.ready_peers() == 1)
+        });
+        settle(&mut [&mut server, &mut client]);
+        server.events();
+        client.events();
+        Self { server, client, payload: [7; 64], sent: 0, blocked: 0, handled: 0 }
+    }
+
+    /// Sends until the engine returns `WouldBlock`.
+    fn fill(&mut self) {
+        let mut outbox = self.client.engine.outbox();
+        loop {
+            match outbox.send(&channel(), &[&self.payload]) {
+                Ok(()) => self.sent += 1,
+                Err(SendError::WouldBlock) => break self.blocked += 1,
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+
+    /// Fills the pipe and the kernel's buffers. The server reads nothing meanwhile, and no virtual time
+    /// passes.
+    fn fill_up(&mut self) {
+        let mut quiet_since = Instant::now();
+        while quiet_since.elapsed() < ms(100) {
+            let before = self.sent;
+            self.fill();
+            let _ = self.client.turn();
+            if self.sent > before {
+                quiet_since = Instant::now();
+            }
+        }
+    }
+
+    /// Advances both nodes by `step`. Then the server handles `records` records, and the client turns once
+    /// and fills its pipe. Returns the reason if either has lost the other.
+    fn step(&mut self, records: u64, step: Duration) -> Option<LostReason> {
+        self.client.now += step;
+        self.server.now += step;
+        let enough = self.handled + records;
+        // libzmq's threads deliver the records in real time. Virtual time waits for them.
+        let begin = Instant::now();
+        while self.handled < enough {
+            self.read();
+            assert!(begin.elapsed() < s(10), "no record in 10 s: the pipe is empty");
+        }
+        let _ = self.client.turn();
+        if let Some(lost) = lost(&self.server.events()).or_else(|| lost(&self.client.events())) {
+            return Some(lost);
+        }
+        self.fill();
+        self.client.engine.wait(Some(Duration::from_micros(100))).unwrap();
+        None
+    }
+
+    /// Turns the server once. It handles the records that have arrived, up to 64.
+    fn read(&mut self) {
+        self.handled += u64::from(self.server.turn().records);
+        self.server.inbox.events.retain(|event| !matches!(event, OwnedEvent::Message { .. }));
+    }
+
+    /// Drains `rate` records a second for `span` of virtual time. Returns the reason if either node has lost
+    /// the other.
+    fn drain(&mut self, rate: u32, span: Duration) -> Option<LostReason> {
+        // A step must not exceed 1 s: a turn counts at most 1 s as watched.
+        let batches = (rate / 640).max(1);
+        let step = Duration::from_secs(64) * batches / rate;
+        let records = u64::from(64 * batches);
+        let mut passed = Duration::ZERO;
+        while passed < span {
+            passed += step;
+            if let Some(lost) = self.step(records, step) {
+                return Some(lost);
+            }
+        }
+        None
+    }
+}
+
+fn lost(events: &[OwnedEvent]) -> Option<LostReason> {
+    events.iter().find_map(|event| match event {
+        OwnedEvent::Lost { reason, .. } => Some(*reason),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_pending_probe_gets_the_next_free_slot_before_any_payload() {
+    let mut flood = Flood::new();
+    flood.fill_up();
+    for _ in 0..5 {
+        let _ = flood.client.pass(s(1));
+    }
+    let status = |flood: &Flood| flood.client.engine.snapshot().connections.remove(0);
+    assert_eq!(status(&flood).asked_ago, None, "the probe must wait for a slot");
+    let before = flood.sent;
+    wakeful_testkit::wait_until("room for payload", || {
+        flood.read();
+        flood.fill();
+        flood.sent > before
+    });
+    assert!(status(&flood).asked_ago.is_some(), "the probe must have left");
+}
+
+/// Uses the default queues and the kernel's own buffers. The kernel enlarges its buffers for a fast reader,
+/// and it does so in real time. So their size varies. The server handles 10,000 records a second. It handles
+/// more if that is needed to drain all queues and buffers within 7 s.
+#[test]
+fn a_peer_that_drains_its_full_pipe_within_the_deadline_is_never_judged() {
+    let mut flood = Flood::new();
+    flood.fill_up();
+    for _ in 0..210 {
+        let in_between = flood.sent - flood.handled;
+        let rate = u32::try_from(in_between / 7).unwrap().max(10_000);
+        assert_eq!(
+            flood.drain(rate, ms(90)),
+            None,
+            "{in_between} records in queues and buffers, {rate} handled a second"
+        );
+    }
+    assert!(flood.blocked > 100, "the pipe must be full all the time");
+}
+
+#[test]
+fn a_peer_that_hardly_drains_its_full_pipe_is_judged_for_silence() {
+    let mut flood = Flood::new();
+    flood.fill_up();
+    let lost = flood.drain(250, s(40));
+    let silences = [Silence::NotAskable, Silence::NoAnswer, Silence::NoAnswerUnread];
+    assert!(matches!(lost, Some(LostReason::Silence(silence)) if silences.contains(&silence)), "{lost:?}");
+}
+
+/// Run this test alone, in release mode, with `--ignored --nocapture`.
+#[test]
+#[ignore = "a measurement"]
+fn measures_the_slowest_drain_rate_at_which_a_peer_still_answers_in_time() {
+    let mut flood = Flood::new();
+    flood.fill_up();
+    println!("{} records fit between the host and a server that reads none", flood.sent);
+    for rate in [250, 1_000, 2_000, 3_000, 4_000, 5_000, 6_000, 8_000] {
+        let mut flood = Flood::new();
+        flood.fill_up();
+        let begin = Instant::now();
+        let lost = flood.drain(rate, s(60));
+        println!(
+            "{rate:>6} a second: {lost:?}; handled {} of {} sent, {} times no room, in {:?}",
+            flood.handled,
+            flood.sent,
+            flood.blocked,
+            begin.elapsed()
+        );
+    }
+}

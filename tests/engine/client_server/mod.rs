@@ -1,0 +1,6 @@
+//! ClientServer on real sockets, in virtual time.
+
+mod calls;
+mod identity;
+mod phases;
+mod requests;

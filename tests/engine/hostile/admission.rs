@@ -1,0 +1,497 @@
+//! How a server treats raw peers: which hellos it admits, which it refuses, and which rejects it sends.
+
+use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
+
+use super::raw::{self, Admission, Stranger};
+use super::scene::Scene;
+use wakeful_testkit::{CHANNEL, channel, ms, rid};
+
+fn hello(rid: &str) -> Admission {
+    Admission::client(CHANNEL, rid)
+}
+
+/// Dials with a routing id that all twins share.
+fn twin(scene: &Scene) -> Stranger {
+    Stranger::dial(&scene.context, &scene.endpoint, Some(b"twin"))
+}
+
+/// Creates the ready peer `first`, which has the routing id of the twins.
+fn first_twin(scene: &mut Scene) -> Stranger {
+    let mut first = twin(scene);
+    first.send(&hello("first").hello());
+    scene.until("an admit", |_| first.got(raw::ADMIT).is_some());
+    first.send(&raw::probe(1));
+    scene.until("an ACK", |_| first.got(raw::ACK).is_some());
+    first
+}
+
+#[test]
+fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() {
+    let mut scene = Scene::new();
+    let mut stranger = scene.ready("broken");
+    stranger.send(&[b"not a record"]);
+    scene.until("the reject", |_| stranger.rejected() == Some(14));
+    let before = scene.snapshot().counters.unadmitted;
+    let mut told = 0;
+    for step in 1..=20 {
+        scene.server.now += ms(250);
+        scene.neighbour.now += ms(250);
+        for at in 0..10 {
+            let record = if at % 2 == 0 { raw::send(CHANNEL, "let me in") } else { hello("broken").hello() };
+            assert!(stranger.send(&record));
+        }
+        scene.until("all records are counted", |scene| {
+            scene.snapshot().counters.unadmitted - before == step * 10
+        });
+        scene.settle();
+        while let Some(reason) = stranger.rejected() {
+            assert_eq!(reason, 14);
+            told += 1;
+        }
+    }
+    assert_eq!(told, 5, "one reject in each of 5 s");
+    assert_eq!(scene.lost("broken"), Some(LostReason::Protocol));
+    assert!(!scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. })));
+    // The engine counts a reject from the fenced peer, and does not answer it.
+    scene.server.now += ms(2_000);
+    scene.neighbour.now += ms(2_000);
+    stranger.send(&raw::reject(14));
+    scene.until("the reject is counted", |scene| scene.snapshot().counters.unadmitted - before == 201);
+    scene.settle();
+    assert_eq!(stranger.rejected(), None);
+    scene.neighbour_is_served();
+    drop(stranger);
+    scene.all_gone();
+}
+
+#[test]
+fn a_full_table_refuses_hellos_until_a_peer_leaves() {
+    let config = Config { connections_max: 3, seed: Some(7), ..Config::default() };
+    let mut scene = Scene::with(config, |server| server);
+    let first = scene.ready("first");
+    let mut second = scene.stranger();
+    second.send(&[b"never admitted, and has its place all the same"]);
+    scene.until("the reject", |_| second.rejected() == Some(14));
+    let mut late: Vec<Stranger> = (0..150).map(|_| scene.stranger()).collect();
+    for stranger in &late {
+        stranger.send(&hello("late").hello());
+    }
+    let mut told = 0;
+    scene.until("all hellos are refused", |scene| {
+        told +=
+            late.iter_mut().filter_map(Stranger::rejected).inspect(|reason| assert_eq!(*reason, 12)).count();
+        scene.snapshot().counters.refused == 150
+    });
+    scene.settle();
+    told += late.iter_mut().filter_map(Stranger::rejected).count();
+    assert_eq!(told, 100, "all these peers together get 100 rejects a second");
+    // A record other than a hello gets no answer.
+    late[0].send(&raw::send(CHANNEL, "x"));
+    scene.pass(1);
+    assert_eq!(late[0].rejected(), None);
+    let now = scene.snapshot();
+    assert_eq!((now.connections.len(), now.fenced_open, now.unadmitted), (2, 1, 0));
+    scene.neighbour_is_served();
+    drop(first);
+    scene.until("the first peer is lost", |scene| scene.lost("first").is_some());
+    assert!(late[0].send(&hello("late").hello()));
+    scene.until("an admit", |_| late[0].got(raw::ADMIT).is_some());
+    drop((late, second));
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+#[test]
+fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
+    let mut scene = Scene::new();
+    let mut known = scene.ready("known");
+    scene.server.engine.drain(None).unwrap();
+    let mut stranger = scene.stranger();
+    stranger.send(&hello("late").hello());
+    scene.until("the refusal", |_| stranger.rejected() == Some(9));
+    scene.until("the peer's update", |_| known.got(raw::UPDATE).is_some_and(|update| update[0][8] == 3));
+    // The time for messages from before the notice passes.
+    for _ in 0..3 {
+        let _ = scene.server.pass(std::time::Duration::from_secs(1));
+    }
+    known.send(&raw::send(CHANNEL, "still here"));
+    scene.until("the dropped message", |scene| scene.snapshot().counters.work_refused == 1);
+    scene.server.engine.resume().unwrap();
+    known.send(&raw::send(CHANNEL, "still here"));
+    scene.until("the message", |scene| {
+        scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
+    });
+    assert_eq!(scene.snapshot().host, HostState::Serving);
+    let again = scene.admitted(&hello("late"));
+    drop((known, stranger, again));
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+#[test]
+fn a_hello_with_an_older_or_conflicting_revision_is_refused_while_its_peer_is_connected() {
+    let mut scene = Scene::new();
+    let mut known = scene.ready("known");
+    for (revision, state, reason) in [(4, 1, 7), (5, 3, 11)] {
+        let mut stranger = scene.stranger();
+        let other = hello("known").but(|hello| (hello.revision, hello.state) = (revision, state));
+        stranger.send(&other.hello());
+        scene.until("the refusal", |_| stranger.rejected() == Some(reason));
+    }
+    known.send(&raw::send(CHANNEL, "still here"));
+    scene.until("the message", |scene| {
+        scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
+    });
+    assert_eq!((scene.lost("known"), known.rejected()), (None, None));
+    drop(known);
+    scene.all_gone();
+}
+
+/// The monitor often reports the transport's end before the engine has read the last records. The engine
+/// still delivers them, but only if the opening probe came first.
+#[test]
+fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
+    for probes in [true, false] {
+        let mut scene = Scene::new();
+        let stranger = scene.admitted(&hello("hasty"));
+        if probes {
+            stranger.send(&raw::probe(1));
+        }
+        stranger.send(&raw::send(CHANNEL, "too soon"));
+        stranger.leave();
+        scene.until("the peer is lost", |scene| scene.lost("hasty").is_some());
+        let is_message = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { .. });
+        assert_eq!(scene.server.inbox.events.iter().any(is_message), probes);
+        scene.neighbour_is_served();
+        scene.all_gone();
+    }
+}
+
+/// A turn closes at most 256 connections, and then reports that work is left.
+#[test]
+fn a_turn_closes_at_most_256_connections() {
+    const CROWD: usize = 300;
+    let mut scene = Scene::new();
+    let strangers: Vec<Stranger> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
+    let is_ready = |event: &OwnedEvent| match event {
+        OwnedEvent::Ready { peer } => Some(peer.connection()),
+        _ => None,
+    };
+    let crowd: Vec<_> = scene.server.events().iter().filter_map(is_ready).collect();
+    let mut outbox = scene.server.engine.outbox();
+    assert_eq!(crowd.iter().filter(|&&connection| outbox.close(connection)).count(), CROWD);
+    drop(outbox);
+    let mut turn = || {
+        let work_left = scene.server.turn().work_left;
+        let is_lost =
+            |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Closed, .. });
+        (scene.server.events().iter().filter(|event| is_lost(event)).count(), work_left)
+    };
+    assert_eq!(turn(), (256, true));
+    assert_eq!(turn().0, CROWD - 256);
+    assert_eq!(turn().0, 0);
+    scene.neighbour_is_served();
+    drop(strangers);
+    scene.all_gone();
+}
+
+/// The engine does not hold a fenced peer's records while the host is paused. The fenced peer still gets one
+/// share of each turn, and no more.
+#[test]
+fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
+    let mut scene = Scene::new();
+    let mut stranger = scene.ready("broken");
+    stranger.send(&[b"not a record"]);
+    scene.until("the reject", |_| stranger.rejected() == Some(14));
+    scene.server.engine.outbox().set_pressure(Pressure::Paused);
+    let before = scene.snapshot().counters.unadmitted;
+    let mut seen = 0;
+    let sent = 600;
+    for _ in 0..sent {
+        assert!(stranger.send(&raw::send(CHANNEL, "let me in")));
+    }
+    let begin = std::time::Instant::now();
+    while seen < sent {
+        assert!(begin.elapsed() < ms(10_000), "{seen} of {sent}");
+        // The neighbour's messages show that the lane is shared.
+        scene.neighbour.send("still here");
+        let _ = scene.neighbour.turn();
+        scene.server.engine.wait(Some(ms(2))).unwrap();
+        let _ = scene.server.turn();
+        let now = scene.snapshot().counters.unadmitted - before;
+        assert!(now - seen <= 66, "{} in one turn", now - seen);
+        seen = now;
+    }
+    scene.server.engine.outbox().set_pressure(Pressure::Running);
+    scene.neighbour_is_served();
+    drop(stranger);
+    scene.all_gone();
+}
+
+/// A hundred raw peers claim the RID of a connected peer that answers its probes. They cannot replace it, and
+/// they do not fill the tables. A hello with another security identity is refused without a probe.
+#[test]
+fn a_hello_with_the_rid_of_a_peer_that_answers_is_refused() {
+    let mut scene = Scene::new();
+    let mut impostors: Vec<Stranger> = (0..100).map(|_| scene.stranger()).collect();
+    for (at, stranger) in impostors.iter().enumerate() {
+        let claim = hello("neighbour").but(|hello| {
+            hello.generation = 1_000 + at as u64;
+            if at % 2 == 0 {
+                hello.security.clear();
+            }
+        });
+        stranger.send(&claim.hello());
+    }
+    let mut refused = 0;
+    scene.until("all are refused", |_| {
+        refused += impostors
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(at, stranger)| Some((at, stranger.rejected()?)))
+            .inspect(|(at, reason)| assert_eq!(*reason, if at % 2 == 0 { 10 } else { 4 }))
+            .count();
+        refused == 100
+    });
+    assert_eq!(scene.server.ready_peers(), 1);
+    scene.neighbour_is_served();
+    drop(impostors);
+    scene.all_gone();
+}
+
+/// A connected peer does not answer, so each hello that claims its RID is held. The engine still sends the peer at
+/// most one more probe in a second.
+#[test]
+fn hellos_that_claim_a_rid_cause_few_probes() {
+    let mut scene = Scene::new();
+    let mut mute = scene.ready("mute");
+    scene.settle();
+    mute.read();
+    mute.received.clear();
+    let claims: Vec<Stranger> = (0..50).map(|_| scene.stranger()).collect();
+    for (number, stranger) in claims.iter().enumerate() {
+        stranger.send(&hello("mute").but(|hello| hello.generation = 1_000 + number as u64).hello());
+    }
+    scene.until("one hello is held, and the others are refused", |scene| {
+        scene.snapshot().counters.refused >= 49
+    });
+    scene.settle();
+    mute.read();
+    let probes = mute.received.iter().filter(|frames| raw::command_of(frames) == raw::PROBE).count();
+    assert_eq!(probes, 1);
+}
+
+/// A client claims the routing id of a peer whose transport is lost, and sends without end. The peer is lost all the
+/// same.
+#[test]
+fn a_client_that_takes_over_a_routing_id_does_not_prevent_the_loss_of_its_earlier_owner() {
+    let mut scene = Scene::new();
+    let first = first_twin(&mut scene);
+    drop(first);
+    scene.until("the first is half-closed", |scene| scene.server.ready_peers() == 1);
+    let second = twin(&scene);
+    scene.until("the first is lost", |scene| {
+        second.send(&raw::send(CHANNEL, "forged"));
+        scene.lost("first") == Some(LostReason::Transport)
+    });
+}
+
+#[test]
+fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
+    let mut scene = Scene::new();
+    let old = scene.ready("twice");
+    let mut hasty = scene.stranger();
+    hasty.send(&hello("twice").hello());
+    hasty.send(&raw::probe(1));
+    scene.until("the reject", |_| hasty.rejected() == Some(14));
+    let mut patient = scene.stranger();
+    patient.send(&hello("twice").hello());
+    scene.until("the held hello", |scene| scene.snapshot().unadmitted == 1);
+    scene.settle();
+    assert!(patient.got(raw::ADMIT).is_none());
+    drop(old);
+    scene.until("the admit", |_| patient.got(raw::ADMIT).is_some());
+    assert_eq!(scene.lost("twice"), Some(LostReason::Transport));
+    drop((hasty, patient));
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+#[test]
+fn a_peer_may_choose_a_routing_id_of_any_length() {
+    let mut scene = Scene::new();
+    let mut strangers = Vec::new();
+    for (at, length) in [1, 2, 4, 5, 8, 9, 100, 255].into_iter().enumerate() {
+        let mut stranger =
+            Stranger::dial(&scene.context, &scene.endpoint, Some(&vec![b'A' + at as u8; length]));
+        stranger.send(&hello(&format!("chosen-{length}")).hello());
+        scene.until("an admit", |_| stranger.got(raw::ADMIT).is_some());
+        stranger.send(&raw::probe(3));
+        scene.until("an ACK", |_| stranger.got(raw::ACK).is_some());
+        strangers.push(stranger);
+    }
+    assert_eq!(scene.server.ready_peers(), 9);
+    strangers[7].send(&[b"no record"]);
+    scene.until("the last is lost", |scene| scene.lost("chosen-255") == Some(LostReason::Protocol));
+    scene.neighbour_is_served();
+    drop(strangers);
+    scene.all_gone();
+}
+
+/// If two peers have the same routing id, libzmq reads only from the first peer. Once the first peer is gone,
+/// libzmq takes the second peer's next frame for a routing id.
+#[test]
+fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
+    let mut scene = Scene::new();
+    let first = first_twin(&mut scene);
+    let mut second = twin(&scene);
+    for _ in 0..3 {
+        second.send(&hello("second").hello());
+        second.send(&raw::send(CHANNEL, "unheard"));
+    }
+    scene.settle();
+    first.send(&raw::send(CHANNEL, "heard"));
+    scene.until("the message", |scene| {
+        let from =
+            |event: &OwnedEvent| matches!(event, OwnedEvent::Message { peer, .. } if peer.rid() == &rid("first"));
+        scene.server.inbox.events.iter().any(from)
+    });
+    assert_eq!((scene.lost("first"), scene.lost("second")), (None, None));
+    drop(first);
+    scene.until("the first is lost", |scene| scene.lost("first") == Some(LostReason::Transport));
+    for _ in 0..20 {
+        second.send(&hello("second").hello());
+        scene.settle();
+    }
+    second.read();
+    scene.neighbour_is_served();
+    drop(second);
+    scene.all_gone();
+}
+
+/// libzmq closes the transport for a single frame above the limit. Frames that exceed the limit together are
+/// a protocol error.
+#[test]
+fn a_record_above_the_size_limit_ends_only_its_own_connection() {
+    const LIMIT: usize = 5_000;
+    let mut scene = Scene::with(Config { seed: Some(7), ..Config::default() }, |server| {
+        server.message_bytes_max(LIMIT as u32)
+    });
+    let record = |parts: &[usize]| -> raw::Frames {
+        [vec![raw::send_head(CHANNEL)], parts.iter().map(|bytes| vec![0; *bytes]).collect()].concat()
+    };
+    let head = raw::send_head(CHANNEL).len();
+    let mut just = scene.ready("just");
+    just.send(&record(&[2_000, LIMIT - 2_000 - head]));
+    scene.until("the largest message", |scene| {
+        scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
+    });
+    just.send(&record(&[2_000, LIMIT - 2_000 - head + 1]));
+    scene.until("one byte more", |scene| scene.lost("just") == Some(LostReason::Protocol));
+    scene.until("the reject", |_| just.rejected() == Some(14));
+    let frame = scene.ready("frame");
+    frame.send(&record(&[LIMIT + 1]));
+    scene.until("the frame's end", |scene| scene.lost("frame") == Some(LostReason::Transport));
+    scene.neighbour_is_served();
+    let mut greeting = scene.stranger();
+    let long =
+        hello("long").but(|hello| hello.extensions = [vec![1, 0, 0, 0x13, 0x88], vec![0; 5_000]].concat());
+    greeting.send(&long.hello());
+    scene.settle();
+    assert_eq!(greeting.rejected(), None);
+    drop((just, frame, greeting));
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+/// An ordinary connection, and its end by silence, in virtual time.
+#[test]
+fn a_silent_peer_is_lost_and_may_reconnect() {
+    let mut scene = Scene::new();
+    scene.server.inbox.echo = true;
+    let mut stranger = scene.ready("mortal");
+    stranger.send(&[raw::request_head(9, CHANNEL), b"how".to_vec()]);
+    let mut reply = None;
+    scene.until("a reply", |_| {
+        reply = stranger.got(raw::REPLY);
+        reply.is_some()
+    });
+    assert_eq!(reply.unwrap(), [raw::reply_head(9, 0), b"how".to_vec()]);
+    scene.pass(14);
+    assert_eq!(scene.lost("mortal"), None);
+    scene.pass(2);
+    assert!(matches!(scene.lost("mortal"), Some(LostReason::Silence(_))));
+    scene.until("the reject", |_| stranger.rejected() == Some(14));
+    scene.server.events();
+    let again = scene.admitted(&hello("mortal"));
+    drop((stranger, again));
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+/// A pause holds a bounded number of records. Records of unadmitted or fenced peers must not use up that
+/// bound.
+#[test]
+fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
+    let mut scene = Scene::new();
+    let mut fenced = scene.ready("fenced");
+    fenced.send(&[b"no record"]);
+    scene.until("the reject", |_| fenced.rejected() == Some(14));
+    scene.server.engine.outbox().set_pressure(Pressure::Paused);
+    let mut sent = 0;
+    let before = scene.snapshot().counters.unadmitted;
+    scene.until("every record is dropped", |scene| {
+        while sent < 20_000 && fenced.send(&raw::send(CHANNEL, "let me in")) {
+            sent += 1;
+        }
+        scene.snapshot().counters.unadmitted - before == 20_000
+    });
+    scene.pass(20);
+    assert_eq!(scene.lost("neighbour"), None, "the neighbour's ACKs are still read");
+    scene.neighbour.send("held");
+    scene.settle();
+    scene.server.engine.outbox().set_pressure(Pressure::Running);
+    scene.until("the held message", |scene| {
+        scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
+    });
+    scene.neighbour_is_served();
+    assert!(scene.neighbour.engine.outbox().send(&channel(), &[b"x"]).is_ok());
+}
+
+#[test]
+fn an_admitted_peer_that_never_probes_times_out() {
+    let mut scene = Scene::new();
+    let mut stranger = scene.admitted(&hello("shy"));
+    scene.pass(19);
+    assert_eq!(scene.lost("shy"), None);
+    scene.pass(2);
+    assert_eq!(scene.lost("shy"), Some(LostReason::NeverReady));
+    scene.until("the reject", |_| stranger.rejected() == Some(14));
+    drop(stranger);
+    scene.all_gone();
+    scene.neighbour_is_served();
+}
+
+#[test]
+fn other_zeromq_socket_types_that_connect_disturb_no_peer() {
+    let mut scene = Scene::new();
+    let kinds =
+        [zmq::PAIR, zmq::PUB, zmq::SUB, zmq::REQ, zmq::REP, zmq::PULL, zmq::PUSH, zmq::ROUTER, zmq::STREAM];
+    let sockets: Vec<zmq::Socket> = kinds
+        .into_iter()
+        .map(|kind| {
+            let socket = scene.context.socket(kind).unwrap();
+            socket.set_linger(0).unwrap();
+            wakeful_testkit::raw::dial(&socket, &scene.endpoint);
+            // Most socket types cannot send at all, or can send only to a peer that they know.
+            let _ = socket.send(hello("knocks").hello().remove(0), zmq::DONTWAIT);
+            socket
+        })
+        .collect();
+    // A REQ sends an empty frame first, so its record breaks the protocol.
+    scene.until("the REQ is fenced", |scene| scene.snapshot().fenced_open == 1);
+    scene.neighbour_is_served();
+    drop(sockets);
+    scene.all_gone();
+    assert_eq!(scene.snapshot().counters.protocol_errors, 1);
+}

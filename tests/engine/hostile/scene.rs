@@ -1,0 +1,196 @@
+//! A server, a healthy neighbour that uses it all the while, and raw peers.
+
+use std::time::{Duration, Instant};
+
+use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
+
+use super::raw::{self, Admission, Frames, Stranger};
+use wakeful_testkit::{CHANNEL, Node, channel, rid};
+
+pub struct Scene {
+    pub server: Node,
+    pub neighbour: Node,
+    pub endpoint: Endpoint,
+    pub context: zmq::Context,
+    said: u32,
+}
+
+impl Scene {
+    pub fn new() -> Self {
+        Self::with(Config { seed: Some(7), ..Config::default() }, |server| server)
+    }
+
+    pub fn with(config: Config, set: impl FnOnce(Server) -> Server) -> Self {
+        let mut server = Node::with(config);
+        let bind = "tcp://127.0.0.1:0".parse().unwrap();
+        let endpoint = server.serve(set(Server::new(channel(), rid("server"), bind)));
+        let mut neighbour = Node::new();
+        neighbour.engine.connect(Client::new(channel(), rid("neighbour")).server(endpoint.clone())).unwrap();
+        let mut scene = Self { server, neighbour, endpoint, context: zmq::Context::new(), said: 0 };
+        scene.until("the neighbour is ready", |scene| {
+            scene.server.ready_peers() == 1 && scene.neighbour.ready_peers() == 1
+        });
+        scene.server.events();
+        scene
+    }
+
+    /// Turns the server and the neighbour until `done` returns true. Panics after 10 s of real time.
+    pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
+        let begin = Instant::now();
+        loop {
+            let _ = self.server.turn();
+            let _ = self.neighbour.turn();
+            if done(self) {
+                return;
+            }
+            let snapshot = self.server.engine.snapshot();
+            assert!(begin.elapsed() < Duration::from_secs(10), "not in 10 s: {what}: {snapshot:?}");
+            self.server.engine.wait(Some(Duration::from_millis(1))).unwrap();
+        }
+    }
+
+    pub fn settle(&mut self) {
+        let begin = Instant::now();
+        self.until("time", |_| begin.elapsed() > Duration::from_millis(30));
+    }
+
+    /// Lets virtual time pass for both nodes, a second at a time.
+    pub fn pass(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.server.now += Duration::from_secs(1);
+            self.neighbour.now += Duration::from_secs(1);
+            self.settle();
+        }
+    }
+
+    /// Sends a message from the neighbour to the server, and returns how long it took. Its arrival shows that
+    /// neither node was harmed.
+    pub fn neighbour_is_served(&mut self) -> Duration {
+        self.said += 1;
+        let text = format!("message {}", self.said);
+        let begin = Instant::now();
+        self.neighbour.send(&text);
+        self.until("the neighbour's message", |scene| {
+            scene.server.inbox.events.iter().any(|event| {
+                matches!(event, OwnedEvent::Message { peer, parts, .. }
+                    if peer.rid() == &rid("neighbour") && parts[0] == text.as_bytes())
+            })
+        });
+        let took = begin.elapsed();
+        let lost = |node: &Node, name| {
+            let is = |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { peer, .. } if peer.rid() == &rid(name));
+            node.inbox.events.iter().any(is)
+        };
+        assert!(
+            !lost(&self.server, "neighbour") && !lost(&self.neighbour, "server"),
+            "the neighbour was harmed"
+        );
+        took
+    }
+
+    pub fn stranger(&self) -> Stranger {
+        Stranger::dial(&self.context, &self.endpoint, None)
+    }
+
+    /// Dials, sends this hello and waits for the admit.
+    pub fn admitted(&mut self, hello: &Admission) -> Stranger {
+        let mut stranger = self.stranger();
+        stranger.send(&hello.hello());
+        self.until("an admit", |_| stranger.got(raw::ADMIT).is_some());
+        stranger
+    }
+
+    /// Returns a raw peer that is ready: it was admitted, and its first probe was answered.
+    pub fn ready(&mut self, rid: &str) -> Stranger {
+        let mut stranger = self.admitted(&Admission::client(CHANNEL, rid));
+        stranger.send(&raw::probe(1));
+        self.until("an ACK", |_| stranger.got(raw::ACK).is_some());
+        stranger
+    }
+
+    /// Returns why the server lost a peer. Panics if the server reported that loss twice.
+    pub fn lost(&self, name: &str) -> Option<LostReason> {
+        let mut reasons = self.server.inbox.events.iter().filter_map(|event| match event {
+            OwnedEvent::Lost { peer, reason } if peer.rid() == &rid(name) => Some(*reason),
+            _ => None,
+        });
+        let reason = reasons.next();
+        assert!(reasons.next().is_none(), "{name} was lost twice");
+        reason
+    }
+
+    pub fn snapshot(&self) -> Snapshot {
+        self.server.engine.snapshot()
+    }
+
+    /// Returns whether the tables hold only the neighbour.
+    pub fn is_clean(&self) -> bool {
+        let now = self.snapshot();
+        (now.connections.len(), now.fenced_open, now.unadmitted, now.replies) == (1, 0, 0, 0)
+    }
+
+    /// Waits until the tables hold only the neighbour. The sockets of all raw peers must be closed.
+    pub fn all_gone(&mut self) {
+        self.until("nothing is left of the raw peers", |scene| scene.is_clean());
+    }
+}
+
+/// A raw peer's records, and what must happen to its connection.
+pub struct Case {
+    pub what: String,
+    /// Whether the connection is ready before the records are sent.
+    pub ready: bool,
+    pub records: Vec<Frames>,
+    /// The reason of the reject that the peer gets. `None`: the engine sends no reject.
+    pub told: Option<u32>,
+    /// The reason in the host's `Lost` event. `None`: the peer was never admitted.
+    pub lost: Option<LostReason>,
+}
+
+/// Runs all cases at once on one server. Then checks each raw peer's reject and loss, the neighbour, and the
+/// tables.
+pub fn let_loose(scene: &mut Scene, cases: &[Case]) {
+    let name = |at: usize| format!("stranger-{at}");
+    let mut strangers: Vec<Stranger> = Vec::new();
+    for (at, case) in cases.iter().enumerate() {
+        strangers.push(if case.ready { scene.ready(&name(at)) } else { scene.stranger() });
+    }
+    scene.neighbour_is_served();
+    let count = |scene: &Scene| {
+        let counters = scene.snapshot().counters;
+        counters.protocol_errors + counters.refused
+    };
+    let before = count(scene);
+    for (stranger, case) in strangers.iter().zip(cases) {
+        for record in &case.records {
+            assert!(stranger.send(record), "{}", case.what);
+        }
+    }
+    let mut told = vec![None; cases.len()];
+    scene.until("every raw peer gets its reject and is lost", |scene| {
+        for (stranger, told) in strangers.iter_mut().zip(&mut told) {
+            *told = told.take().or_else(|| stranger.rejected());
+        }
+        let is_done = |at: usize, case: &Case| {
+            (case.told.is_none() || told[at].is_some())
+                && (case.lost.is_none() || scene.lost(&name(at)).is_some())
+        };
+        let still = cases.iter().enumerate().find(|(at, case)| !is_done(*at, case));
+        still.is_none() && scene.snapshot().fenced_open == cases.len()
+    });
+    scene.settle();
+    for (at, case) in cases.iter().enumerate() {
+        let told = told[at].or_else(|| strangers[at].rejected());
+        assert_eq!((told, scene.lost(&name(at))), (case.told, case.lost), "{}", case.what);
+    }
+    assert_eq!(
+        count(scene) - before,
+        cases.len() as u64,
+        "each case counts as one refusal or protocol error"
+    );
+    scene.neighbour_is_served();
+    drop(strangers);
+    scene.all_gone();
+    scene.neighbour_is_served();
+    scene.server.events();
+}

@@ -1,0 +1,245 @@
+//! CASES 59: telnet, port scans, half-open connections and garbage at a server's port.
+
+use std::collections::VecDeque;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use wakeful::{Endpoint, OwnedEvent};
+
+use super::raw::Admission;
+use super::scene::Scene;
+use wakeful_testkit::zmtp::{connect, curve_greeting, greeting, ready, record, shake_hands};
+use wakeful_testkit::{CHANNEL, Node, UNDER_KEYS, ms, s, until};
+
+const CONNECTIONS: usize = 10_000;
+const OPEN_AT_ONCE: usize = 200;
+/// Ways to break off a connection, one after the other.
+const KINDS: usize = 14;
+
+/// Returns the bytes that connection number `at` sends before it closes or falls silent.
+fn words(at: usize) -> Vec<u8> {
+    let random = |length: usize| {
+        let mut state = at as u64 + 1;
+        let mut draw = || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 56) as u8
+        };
+        (0..length).map(|_| draw()).collect::<Vec<u8>>()
+    };
+    match at % KINDS {
+        0 => Vec::new(),
+        1 => random(1 + at % 300),
+        2 => b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec(),
+        3 => greeting()[..=at % 63].to_vec(),
+        4 => greeting(),
+        5 => [greeting(), random(40)].concat(),
+        6 => [greeting(), ready("DEALER", b"")[..at % 30].to_vec()].concat(),
+        // After the complete handshake: a frame of 2^63 bytes, half a record, or a useless record.
+        7 => vec![2, 0x80, 0, 0, 0, 0, 0, 0, 0],
+        8 => vec![1, 5, 0x5A, 0x4D],
+        9 => [vec![0, 5], b"hello".to_vec()].concat(),
+        10 => vec![0, 0],
+        // CURVE: a greeting and silence, then a first command that is cut off.
+        11 => curve_greeting(),
+        12 => [curve_greeting(), vec![4, 200], b"\x05HELLO\x01\x00".to_vec(), random(at % 180)].concat(),
+        // The first bytes of a TLS hello, and many more bytes than a greeting has.
+        _ => [vec![0x16, 3, 1], random(2_000)].concat(),
+    }
+}
+
+/// Counts this process's sockets that belong to connections to the port. The server has accepted these and
+/// not closed them.
+fn accepted_here(port: u16) -> Option<usize> {
+    let table = std::fs::read_to_string("/proc/self/net/tcp").ok()?;
+    let local = format!(":{port:04X}");
+    let inodes: Vec<String> = table
+        .lines()
+        .skip(1)
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .filter(|fields| fields[1].ends_with(&local) && fields[3] != "0A")
+        .map(|fields| format!("socket:[{}]", fields[9]))
+        .collect();
+    let open = std::fs::read_dir("/proc/self/fd").ok()?;
+    let links = open.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    Some(links.filter(|link| inodes.iter().any(|inode| link.as_os_str() == inode.as_str())).count())
+}
+
+#[test]
+fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_was() {
+    let mut scene = Scene::new();
+    let address: SocketAddr = scene.endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
+    scene.neighbour_is_served();
+    let before = accepted_here(address.port());
+    let has_keys = scene.endpoint.key().is_some();
+    let mut open = VecDeque::with_capacity(OPEN_AT_ONCE);
+    let mut waits: Vec<Duration> = Vec::new();
+    let mut most = 0;
+    for at in 0..CONNECTIONS {
+        let mut stream = TcpStream::connect_timeout(&address, s(5)).unwrap();
+        if (7..=10).contains(&(at % KINDS)) {
+            let shaken = shake_hands(&mut stream, "DEALER", b"");
+            assert_eq!(shaken.is_err(), has_keys, "a server with keys accepts no plain handshake");
+        }
+        // The server may have hung up already.
+        let _ = stream.write_all(&words(at));
+        if at % 7 == 0 {
+            let _ = stream.shutdown(if at % 2 == 0 { Shutdown::Write } else { Shutdown::Read });
+        }
+        open.push_back(stream);
+        if open.len() > OPEN_AT_ONCE {
+            open.pop_front();
+        }
+        if at % 20 == 0 {
+            scene.server.now += ms(20);
+            scene.neighbour.now += ms(20);
+            waits.push(scene.neighbour_is_served());
+            scene.server.events();
+        }
+        let now = scene.snapshot();
+        most = most.max(now.fenced_open + now.unadmitted);
+        assert_eq!(now.connections.len(), 1);
+    }
+    waits.sort_unstable();
+    let (median, worst) = (waits[waits.len() / 2], waits[waits.len() - 1]);
+    println!(
+        "a message took {median:?} in the median and {worst:?} at worst; {most} foreign connections at once"
+    );
+    assert!(median < ms(20) && worst < s(1), "{median:?}, {worst:?}");
+    // If the server has keys, no connection without the server's key reaches the table.
+    let expected = if has_keys { 0..=0 } else { 1..=OPEN_AT_ONCE + 100 };
+    assert!(expected.contains(&most), "{most} foreign connections in the table");
+    drop(open);
+    // A peer with a ZMTP version below 3 has no known file descriptor. So the engine notices its end up to a
+    // second late.
+    scene.pass(2);
+    scene.all_gone();
+    scene.until("every descriptor is closed", |_| accepted_here(address.port()) == before);
+    let counters = scene.snapshot().counters;
+    assert!(
+        has_keys || counters.protocol_errors as usize >= CONNECTIONS / 8,
+        "connections that sent a record must count: {counters:?}"
+    );
+    scene.neighbour_is_served();
+}
+
+/// The server process of [`a_client_connects_once_foreign_connections_free_their_file_descriptors`]. It serves
+/// until its standard input ends, then prints how long its longest turn took.
+#[test]
+#[ignore = "another test starts it, in a process of its own"]
+fn serves_with_few_file_descriptors() {
+    let (mut node, endpoint) = Node::server("server");
+    println!("listening {endpoint}");
+    let (tell, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let _ = std::io::stdin().read_to_end(&mut Vec::new());
+        tell.send(())
+    });
+    let mut longest = Duration::ZERO;
+    let began = Instant::now();
+    while ended.try_recv().is_err() && began.elapsed() < s(30) {
+        node.engine.wait(Some(ms(5))).unwrap();
+        let turn = Instant::now();
+        let _ = node.engine.turn(&mut node.inbox);
+        longest = longest.max(turn.elapsed());
+    }
+    println!("longest turn {}", longest.as_millis());
+}
+
+#[test]
+fn a_client_connects_once_foreign_connections_free_their_file_descriptors() {
+    let mut child = Command::new("sh")
+        .args(["-c", "ulimit -n 60 && exec \"$@\"", "sh"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", "hostile::tcp::serves_with_few_file_descriptors", "--ignored", "--nocapture"])
+        .env_remove(UNDER_KEYS)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut hears =
+        |word: &str| said.find_map(|line| Some(line.split_once(word)?.1.trim().to_owned())).unwrap();
+    let endpoint: Endpoint = hears("listening ").parse().unwrap();
+    let address: SocketAddr = endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
+    // Sixty connections exhaust the process. The kernel queues the others.
+    let open: Vec<TcpStream> =
+        (0..200).map(|_| TcpStream::connect_timeout(&address, s(5)).unwrap()).collect();
+    std::thread::sleep(ms(200));
+    let mut client = Node::client("client", &endpoint);
+    let began = Instant::now();
+    while began.elapsed() < ms(200) {
+        let _ = client.turn();
+        client.engine.wait(Some(ms(1))).unwrap();
+    }
+    assert_eq!(client.ready_peers(), 0, "the client got a descriptor, but none should be left");
+    drop(open);
+    until(&mut [&mut client], "the client is ready", |nodes| {
+        nodes[0].now += ms(1);
+        nodes[0].ready_peers() == 1
+    });
+    drop(child.stdin.take());
+    let longest: u64 = hears("longest turn ").parse().unwrap();
+    assert!(child.wait().unwrap().success());
+    println!("the longest turn took {longest} ms");
+    assert!(longest < 500, "a turn took {longest} ms while nothing could be accepted");
+}
+
+/// libzmq copies a peer's routing id into each record. A long id would make each small record a large one,
+/// and no limit of the engine would count it.
+#[test]
+fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
+    if std::env::var_os(UNDER_KEYS).is_some() {
+        return;
+    }
+    let mut scene = Scene::new();
+    for (length, places) in [(255, 1), (256, 0), (1 << 20, 0)] {
+        let mut stream = connect(&scene.endpoint);
+        shake_hands(&mut stream, "DEALER", &vec![b'x'; length]).unwrap();
+        let hello = Admission::client(CHANNEL, &format!("peer-{length}")).hello();
+        stream.write_all(&record(&[&hello[0]])).unwrap();
+        let unadmitted = scene.snapshot().counters.unadmitted;
+        let admitted = |scene: &Scene| {
+            let is_admitted = |event: &&OwnedEvent| matches!(event, OwnedEvent::Admitted { .. });
+            scene.server.inbox.events.iter().filter(is_admitted).count()
+        };
+        let before = admitted(&scene);
+        scene.until("the hello was read", |scene| {
+            admitted(scene) > before || scene.snapshot().counters.unadmitted > unadmitted
+        });
+        assert_eq!(admitted(&scene) - before, places, "{length} bytes");
+    }
+}
+
+/// A ROUTER gives each peer an id: a zero byte and a counter. The counter begins at a number from `rand()`,
+/// which nothing seeds. A peer can claim the next id in a raw handshake. libzmq then aborts when it gives
+/// that id to the next peer.
+#[test]
+#[ignore = "libzmq 4.3.4 aborts the process (socket_base.cpp, add_out_pipe); and an authenticator does not get the id that a peer claims"]
+fn a_peer_that_claims_the_next_routing_id_does_not_abort_the_server() {
+    let mut child = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "hostile::tcp::serves_with_few_file_descriptors", "--ignored", "--nocapture"])
+        .env_remove(UNDER_KEYS)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let line = said.find(|line| line.contains("listening ")).unwrap();
+    let endpoint: Endpoint = line.split_once("listening ").unwrap().1.trim().parse().unwrap();
+    let address: SocketAddr = endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
+    let claims: Vec<TcpStream> = (0..8)
+        .map(|at| {
+            let mut stream = TcpStream::connect(address).unwrap();
+            let id = 0x6B8B_4567_u32 + at;
+            shake_hands(&mut stream, "DEALER", &[&[0][..], &id.to_be_bytes()].concat()).unwrap();
+            stream.write_all(&[0, 1, b'x']).unwrap();
+            stream
+        })
+        .collect();
+    let mut client = Node::client("client", &endpoint);
+    until(&mut [&mut client], "the client is ready", |nodes| nodes[0].ready_peers() == 1);
+    drop((claims, child.stdin.take()));
+    assert!(child.wait().unwrap().success());
+}

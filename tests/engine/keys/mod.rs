@@ -1,0 +1,255 @@
+//! Tests CURVE: encryption, and authentication by public keys. Clients with allowed keys are admitted, and a
+//! topology with keys never connects without encryption.
+//!
+//! If the linked libzmq has no CURVE, registering keys must fail with `NoCurve`. All other tests then do
+//! nothing.
+
+mod admission;
+mod failures;
+mod foreign;
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Instant;
+
+use wakeful::{
+    ChannelName, Client, Endpoint, KeyPair, Lanes, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole,
+    Publisher, RegisterError, SecurityId, Server, Subscriber,
+};
+use wakeful_testkit::any;
+use wakeful_testkit::keys::{connect_dealer, pair};
+use wakeful_testkit::mesh::{listening, mesh, plain};
+use wakeful_testkit::{Node, channel, generation, ms, rid, s, until};
+
+const SECRET_WORDS: &[u8] = b"no wire shall show these words";
+
+/// Starts a TCP proxy in front of `to`. Returns its endpoint, and the bytes that it forwards in both
+/// directions.
+fn tap(to: &Endpoint) -> (Endpoint, Arc<Mutex<Vec<u8>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let (heard, to) = (Arc::new(Mutex::new(Vec::new())), to.as_str().replace("tcp://", ""));
+    let kept = heard.clone();
+    thread::spawn(move || {
+        while let Ok((near, _)) = listener.accept() {
+            let far = TcpStream::connect(&to).unwrap();
+            for (mut from, mut into) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                let kept = kept.clone();
+                thread::spawn(move || {
+                    let mut buffer = [0; 4096];
+                    while let Ok(count @ 1..) = from.read(&mut buffer) {
+                        kept.lock().unwrap().extend(&buffer[..count]);
+                        if into.write_all(&buffer[..count]).is_err() {
+                            return;
+                        }
+                    }
+                });
+            }
+        }
+    });
+    (at, heard)
+}
+
+fn shows(heard: &Mutex<Vec<u8>>, words: &[u8]) -> bool {
+    heard.lock().unwrap().windows(words.len()).any(|window| window == words)
+}
+
+#[test]
+fn keys_are_refused_if_libzmq_lacks_curve_and_nothing_is_registered() {
+    if zmq::has("curve") == Some(true) {
+        return;
+    }
+    let zeroes = || KeyPair {
+        public: wakeful::PublicKey::from_bytes([0; 32]),
+        secret: wakeful::SecretKey::from_bytes([0; 32]),
+    };
+    let at: Endpoint = "tcp://127.0.0.1:9".parse().unwrap();
+    let keyed = at.clone().with_key(zeroes().public);
+    let mut node = Node::new();
+    let engine = &mut node.engine;
+    let refused = [
+        engine.serve(Server::new(channel(), rid("a"), any()).keys(zeroes())).err(),
+        engine.connect(Client::new(channel(), rid("a")).server(keyed.clone())).err(),
+        engine.broadcast(Publisher::new(channel(), any()).keys(zeroes())).err(),
+        engine.subscribe(Subscriber::new(channel()).publisher(keyed.clone())).err(),
+        engine.join(listening("a").keys(zeroes())).err(),
+        engine.join(plain("a").peer(keyed)).err(),
+    ];
+    assert!(refused.iter().all(|error| *error == Some(RegisterError::NoCurve)), "{refused:?}");
+    assert!(RegisterError::NoCurve.to_string().contains("rustc-link-search"));
+    assert!(engine.snapshot().topologies.is_empty());
+}
+
+#[test]
+fn a_proxy_between_a_client_and_a_server_with_keys_sees_no_plain_text() {
+    let Some(own) = pair() else { return };
+    let mut server = Node::new();
+    let bound = server.engine.serve(Server::new(channel(), rid("server"), any()).keys(own.clone())).unwrap();
+    let (at, heard) = tap(&Endpoint::try_from(&bound).unwrap());
+    let mut client = Node::new();
+    client.engine.connect(Client::new(channel(), rid("client")).server(at.with_key(own.public))).unwrap();
+    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    client.engine.send(&channel(), &[SECRET_WORDS]).unwrap();
+    until(&mut [&mut server, &mut client], "the message", |nodes| {
+        nodes[0].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Message { .. }))
+    });
+    assert!(shows(&heard, b"CURVE"), "the proxy sees the handshake");
+    assert!(!shows(&heard, SECRET_WORDS) && !shows(&heard, b"orders") && !shows(&heard, b"client"));
+}
+
+#[test]
+fn all_endpoints_of_a_topology_have_keys_or_none_has() {
+    let Some(own) = pair() else { return };
+    let at: Endpoint = "tcp://127.0.0.1:9".parse().unwrap();
+    let keyed = "tcp://127.0.0.1:10".parse::<Endpoint>().unwrap().with_key(own.public);
+    let mut node = Node::new();
+    let missing = RegisterError::PeerKeyMissing { endpoint: at.clone() };
+    let engine = &mut node.engine;
+    let client = || Client::new(channel(), rid("client"));
+    assert_eq!(engine.connect(client().server(keyed.clone()).server(at.clone())), Err(missing.clone()));
+    assert_eq!(engine.connect(client().keys(own.clone()).server(at.clone())), Err(missing.clone()));
+    assert_eq!(engine.join(listening("a").peer(keyed.clone())), Err(RegisterError::OwnKeysMissing));
+    let over_ipc = "ipc:///tmp/wakeful-keys".parse::<Endpoint>().unwrap().with_key(own.public);
+    let refused = engine.connect(client().server(over_ipc));
+    assert!(matches!(refused, Err(RegisterError::KeysOverIpc { .. })), "{refused:?}");
+    let bind = "ipc:///tmp/wakeful-keys".parse().unwrap();
+    let refused = engine.serve(Server::new(channel(), rid("server"), bind).keys(own.clone()));
+    assert!(matches!(refused, Err(RegisterError::KeysOverIpc { .. })), "{refused:?}");
+    assert!(engine.snapshot().topologies.is_empty(), "nothing was changed");
+    engine.connect(client().server(keyed.clone())).unwrap();
+    assert_eq!(engine.set_servers(&channel(), &[at]), Err(missing));
+    assert_eq!(engine.snapshot().intents.len(), 1);
+    engine.set_servers(&channel(), &[keyed]).unwrap();
+}
+
+/// After a node has joined, the host names further peers by descriptors or by a list of endpoints. The engine
+/// must check both.
+#[test]
+fn peers_added_to_a_mesh_node_later_must_have_keys_if_and_only_if_the_node_has() {
+    let (Some(own), Some(other)) = (pair(), pair()) else { return };
+    let at = |port: u16| format!("tcp://127.0.0.1:{port}").parse::<Endpoint>().unwrap();
+    let described = |endpoint: Endpoint| NodeDescriptor {
+        rid: rid("z"),
+        generation: generation(1),
+        security: SecurityId::default(),
+        role: ObjectRole::None,
+        serves: Vec::new(),
+        endpoint: Some(endpoint),
+    };
+    let missing = |port| Err(RegisterError::PeerKeyMissing { endpoint: at(port) });
+    // A node with keys dials no endpoint that has no key.
+    let (mut keyed, _) = Node::join(listening("a").keys(own));
+    assert_eq!(keyed.outbox().set_descriptors(&mesh(), &[described(at(9))]), missing(9));
+    let plain_peer = NodeEndpoint { endpoint: at(9), rid: None };
+    assert_eq!(keyed.outbox().set_endpoints(&mesh(), 0, &[plain_peer]), missing(9));
+    keyed.outbox().set_descriptors(&mesh(), &[described(at(9).with_key(other.public))]).unwrap();
+    // A node that already dials without a key accepts no descriptor with a key.
+    let (mut open, _) = Node::join(plain("a").peer(at(9)));
+    let refused = open.outbox().set_descriptors(&mesh(), &[described(at(10).with_key(other.public))]);
+    assert_eq!(refused, missing(9));
+    assert_eq!(open.engine.snapshot().intents.len(), 1, "nothing was changed");
+}
+
+/// A request takes the application lane, and its reply the completion lane. A proxy listens on both.
+#[test]
+fn proxies_on_both_lanes_of_a_mesh_pair_see_no_plain_text() {
+    let (Some(a), Some(b)) = (pair(), pair()) else { return };
+    let bound = [0; 2].map(|_| {
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        format!("tcp://{free}")
+    });
+    let [application, completion] = [&bound[0], &bound[1]].map(|at| tap(&at.parse().unwrap()));
+    let [bind_application, bind_completion] = bound.map(|at| at.parse().unwrap());
+    let node = plain("a")
+        .keys(a.clone())
+        .listen(Lanes { application: bind_application, completion: bind_completion })
+        .advertised(Lanes { application: application.0.clone(), completion: completion.0 });
+    let (mut first, _) = Node::join(node);
+    first.inbox.echo = true;
+    let (mut second, _) = Node::join(plain("b").keys(b).peer(application.0.with_key(a.public)));
+    until(&mut [&mut first, &mut second], "ready", |nodes| nodes.iter().all(|node| !node.peers().is_empty()));
+    second.engine.request((&mesh(), &rid("a")), &[SECRET_WORDS], s(5)).unwrap();
+    until(&mut [&mut first, &mut second], "the reply", |nodes| {
+        nodes[1].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Replied { .. }))
+    });
+    for heard in [application.1, completion.1] {
+        assert!(shows(&heard, b"CURVE") && !shows(&heard, SECRET_WORDS) && !shows(&heard, b"lobby"));
+    }
+}
+
+#[test]
+fn a_proxy_between_a_publisher_and_a_subscriber_with_keys_sees_no_plain_text() {
+    let Some(a) = pair() else { return };
+    let ticks = ChannelName::new("ticks").unwrap();
+    let (mut publisher, mut subscriber) = (Node::new(), Node::new());
+    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(a.clone())).unwrap();
+    let (at, heard) = tap(&Endpoint::try_from(&bound).unwrap());
+    subscriber
+        .engine
+        .subscribe(Subscriber::new(ticks.clone()).publisher(at.with_key(a.public)).filter(b""))
+        .unwrap();
+    until(&mut [&mut publisher, &mut subscriber], "a record", |nodes| {
+        nodes[0].engine.publish(&ticks, b"topic", &[SECRET_WORDS]).unwrap();
+        nodes[1].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Published { .. }))
+    });
+    assert!(shows(&heard, b"CURVE") && !shows(&heard, SECRET_WORDS));
+}
+
+/// libzmq closes a connection under keys only after the engine has read the end of its authentication.
+#[test]
+fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
+    let Some(own) = pair() else { return };
+    let ticks = ChannelName::new("ticks").unwrap();
+    let (mut publisher, mut subscriber) = (Node::new(), Node::new());
+    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(own.clone())).unwrap();
+    let at = Endpoint::try_from(&bound).unwrap().with_key(own.public);
+    subscriber.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
+    until(&mut [&mut publisher, &mut subscriber], "ready", |nodes| {
+        let _ = nodes[0].pass(s(5));
+        !nodes[1].engine.snapshot().sources.is_empty()
+    });
+    // This client still waits for its authentication.
+    let bound =
+        publisher.engine.serve(Server::new(channel(), rid("server"), any()).keys(own.clone())).unwrap();
+    let context = zmq::Context::new();
+    let _waiting = connect_dealer(&context, &Endpoint::try_from(&bound).unwrap(), &own, &own);
+    thread::park_timeout(ms(100));
+
+    let begin = Instant::now();
+    drop(publisher);
+    assert!(begin.elapsed() < ms(900), "the sockets did not close: {:?}", begin.elapsed());
+    until(&mut [&mut subscriber], "the publisher is lost", |nodes| {
+        nodes[0].inbox.events.iter().any(|event| {
+            matches!(event, wakeful::OwnedEvent::PublisherLost { reason: LostReason::Transport, .. })
+        })
+    });
+}
+
+/// Encryption makes each frame longer. The first messages fill a pack, and the last one has the largest size.
+#[test]
+fn records_and_packs_up_to_the_size_limit_arrive_under_keys() {
+    const LIMIT: u32 = 4_096;
+    /// The size of a message's head on this channel.
+    const HEAD: usize = 12;
+    let Some(own) = pair() else { return };
+    for (count, bytes) in [(16, 236), (1, LIMIT as usize - HEAD)] {
+        let mut server = Node::new();
+        let wanted = Server::new(channel(), rid("server"), any()).keys(own.clone()).message_bytes_max(LIMIT);
+        let at = Endpoint::try_from(&server.engine.serve(wanted).unwrap()).unwrap().with_key(own.public);
+        let mut client = Node::new();
+        client.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();
+        until(&mut [&mut server, &mut client], "ready", |nodes| {
+            nodes.iter().all(|node| node.ready_peers() == 1)
+        });
+        let mut outbox = client.engine.outbox();
+        (0..count).for_each(|_| outbox.send(&channel(), &[&vec![0; bytes]]).unwrap());
+        drop(outbox);
+        until(&mut [&mut server, &mut client], "all messages", |nodes| {
+            let is_message =
+                |event: &&wakeful::OwnedEvent| matches!(event, wakeful::OwnedEvent::Message { .. });
+            nodes[0].inbox.events.iter().filter(is_message).count() == count
+        });
+    }
+}

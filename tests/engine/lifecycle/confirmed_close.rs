@@ -1,0 +1,225 @@
+//! An orderly end loses nothing, and no end loses a message in silence.
+
+use std::time::Instant;
+
+use wakeful::{Config, Delivery, Engine, LostReason, OwnedEvent, Pressure, Registration, SendError};
+
+use wakeful_testkit::mesh::{count, mesh};
+use wakeful_testkit::raw::{Raw, channel_send};
+use wakeful_testkit::stream::{ALL, End, STEP, TCP, pass, pass_seconds, ready, run};
+use wakeful_testkit::{CHANNEL, channel, ms, mute, s};
+
+/// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
+fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
+    let steps = std::thread::spawn(move || {
+        for _ in 0..1_800 {
+            std::thread::sleep(STEP);
+            receiver.now = Instant::now();
+            receiver.turn();
+            if !receiver.host.lost.is_empty() {
+                break;
+            }
+        }
+        receiver
+    });
+    end();
+    steps.join().unwrap()
+}
+
+#[test]
+fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
+    for way in ALL {
+        for (total, bytes, is_dropped) in [(127, 10_000, false), (200, 16, false), (127, 10_000, true)] {
+            let [receiver, mut sender] = way.pair();
+            let End { host, .. } = beside_a_fixed_step(receiver, move || {
+                sender.fill(total, bytes);
+                if !is_dropped {
+                    sender.engine.stop(&mut sender.host);
+                }
+                drop(sender);
+            });
+            assert_eq!((host.messages, host.lost[0].0), (total, LostReason::Orderly), "{way:?}");
+        }
+    }
+}
+
+#[test]
+fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
+    for (way, has_credit) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+        let (server, at) = way.receiver();
+        let client = way.end(Engine::builder(Config::default()).flow_control(has_credit).build().unwrap());
+        let mut ends = ready([server, client.dialling(&[at])]);
+        for round in 1..=3 {
+            ends[1].ask(1_000);
+            run(&mut ends, |[server, _]| server.host.tokens.len() == round * 1_000);
+        }
+        // The next probe is due while the replies are on their way.
+        pass_seconds(&mut ends, 4);
+        pass(&mut ends, ms(700));
+        ends[0].engine.drain(ends[0].now + s(100)).unwrap();
+        let mut replies = 0;
+        run(&mut ends, |ends| {
+            ends[0].answer(1_000);
+            if std::mem::replace(&mut replies, ends[1].host.replies) != replies {
+                pass(ends, STEP);
+            } else if replies == 3_000 {
+                pass(ends, ms(1));
+            }
+            ends[0].host.has_stopped && !ends[1].host.lost.is_empty()
+        });
+        assert_eq!((replies, ends[1].host.lost[0].0), (3_000, LostReason::Orderly), "{way:?}");
+    }
+}
+
+#[test]
+fn messages_from_before_the_notice_of_a_drain_are_delivered() {
+    for (way, total) in ALL.into_iter().flat_map(|way| [(way, 10), (way, 5_000)]) {
+        let mut ends = way.pair();
+        ends[1].fill(total, 64);
+        pass(&mut ends, STEP);
+        ends[0].engine.drain(ends[0].now + s(100)).unwrap();
+        run(&mut ends, |ends| {
+            pass(ends, ms(2));
+            !ends[1].host.lost.is_empty()
+        });
+        assert_eq!(
+            (ends[0].host.messages, ends[1].host.lost[0]),
+            (total, (LostReason::Orderly, Delivery::default()))
+        );
+    }
+}
+
+#[test]
+fn five_receivers_drain_in_turn_under_load_without_a_loss() {
+    for way in ALL {
+        let (receivers, at): (Vec<_>, Vec<_>) = (0..6).map(|_| way.receiver()).unzip();
+        let mut all = std::iter::once(way.sender(&at)).chain(receivers);
+        let mut ends: [End; 7] = ready(std::array::from_fn(|_| all.next().unwrap()));
+        for leaving in 1..=5 {
+            ends[leaving].engine.drain(ends[leaving].now + s(100)).unwrap();
+            run(&mut ends, |ends| {
+                ends[0].fill(ends[0].sent + 20, 64);
+                pass(ends, ms(2));
+                ends[leaving].host.has_stopped
+            });
+        }
+        run(&mut ends, |ends| ends.iter().map(|end| end.host.messages).sum::<u64>() == ends[0].sent);
+    }
+}
+
+#[test]
+fn a_peer_that_ignores_the_notice_does_not_prolong_the_drain() {
+    let (mut raw, mut node) = Raw::ready_client("deaf");
+    node.engine.drain(node.now + s(100)).unwrap();
+    let mut sent = 0;
+    while !matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })) {
+        raw.send(&channel_send(CHANNEL), &[b"more"]);
+        raw.sync(&mut node);
+        let _ = node.pass(ms(100));
+        sent += 1;
+        assert!(sent <= 23);
+    }
+    assert_eq!(count(&node.events(), |event| matches!(event, OwnedEvent::Message { .. })), 20);
+}
+
+#[test]
+fn a_peer_that_is_removed_from_the_list_gets_no_new_call_and_finishes_the_others() {
+    for way in ALL {
+        let (mut ends, (_port, elsewhere)) = (way.pair(), mute());
+        ends[1].ask(10);
+        run(&mut ends, |[server, _]| server.host.tokens.len() == 10);
+        ends[1].fill(3_000, 64);
+        ends[0].engine.drain(None).unwrap();
+        ends[1].set_list(&[elsewhere]);
+        assert!(matches!(ends[1].send(64), Err(SendError::RouteNotConnected(_))));
+        run(&mut ends, |[server, _]| server.host.messages == 3_000);
+        pass_seconds(&mut ends, 10);
+        ends[0].answer(8);
+        run(&mut ends, |[_, client]| !client.host.lost.is_empty());
+        assert_eq!(
+            (ends[1].host.replies, ends[1].host.lost[0]),
+            (10, (LostReason::Retired, Delivery::default()))
+        );
+    }
+}
+
+#[test]
+fn a_removed_peer_has_15_s_to_answer() {
+    let (mut ends, (_port, elsewhere)) = (TCP[0].pair(), mute());
+    pass_seconds(&mut ends, 61);
+    ends[1].ask(1);
+    ends[1].set_list(&[elsewhere]);
+    pass_seconds(&mut ends, 14);
+    assert_eq!(ends[1].host.failed, 0);
+    pass_seconds(&mut ends, 1);
+    assert_eq!((ends[1].host.failed, ends[1].host.lost[0].0), (1, LostReason::Retired));
+}
+
+#[test]
+fn records_that_wait_for_credit_outlast_an_unregistration_and_a_relocation() {
+    for (way, relocates) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+        let mut ends = way.pair();
+        let sender = &mut ends[1];
+        sender.fill(100, 100_000);
+        if relocates {
+            sender.engine.relocate(sender.now + s(100)).unwrap();
+            sender.now = Instant::now() + ms(200);
+        } else {
+            sender
+                .engine
+                .unregister(&if way.is_mesh {
+                    Registration::MeshNode(mesh())
+                } else {
+                    Registration::Client(channel())
+                })
+                .unwrap();
+        }
+        run(&mut ends, |ends| ends.iter().all(|end| !end.host.lost.is_empty()));
+        assert_eq!(
+            (ends[0].host.messages, ends[0].host.lost[0].0, ends[1].host.lost[0].1),
+            (100, LostReason::Orderly, Delivery::default())
+        );
+    }
+}
+
+#[test]
+fn a_sender_learns_what_is_unconfirmed_and_a_paused_receiver_keeps_it() {
+    for way in TCP {
+        let mut ends = way.pair();
+        ends[1].fill(7, 64);
+        assert_eq!(ends[1].engine.delivery().pending, 7);
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[1].engine.delivery().is_confirmed()
+        });
+        let [mut receiver, mut sender] = ends;
+        receiver.engine.set_pressure(Pressure::Paused);
+        sender.fill(2_007, 64);
+        sender.engine.stop(&mut sender.host);
+        assert_eq!(sender.host.lost[0].1.pending, 2_000);
+        let text = sender.engine.metrics().to_string();
+        assert!(text.lines().any(|line| line.starts_with("wakeful_unconfirmed_messages_total") && line.ends_with(" 2000")));
+        let mut alone = [receiver];
+        run(&mut alone, |[receiver]| {
+            receiver.status().held >= 2_000 && receiver.status().deadline_left.is_none()
+        });
+        pass_seconds(&mut alone, 60);
+        alone[0].engine.set_pressure(Pressure::Running);
+        run(&mut alone, |[receiver]| !receiver.host.lost.is_empty());
+        assert_eq!(alone[0].host.messages, 2_007);
+    }
+}
+
+#[test]
+fn a_discarded_message_returns_its_credit_and_is_not_confirmed() {
+    for way in TCP {
+        let mut ends = way.pair();
+        ends[1].fill(5_000, 64);
+        ends[0].engine.fail().unwrap();
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[1].engine.delivery().pending == 0
+        });
+        assert_eq!((ends[1].engine.delivery().discarded, ends[0].host.messages), (5_000, 0));
+    }
+}

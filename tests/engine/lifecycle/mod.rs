@@ -1,0 +1,10 @@
+//! Tests the life of a host. It prepares, serves, relocates or drains, fails, and stops. It also unregisters
+//! topologies, and follows its service registry. The tests run engines and raw peers on loopback, in virtual
+//! time.
+
+mod confirmed_close;
+mod leaving;
+mod preparing;
+mod races;
+mod registry;
+mod unregistering;

@@ -1,0 +1,317 @@
+//! Stalls, suspends and clocks: time that the engine did not watch counts against no peer.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use wakeful::{
+    CHECK_INTERVAL, Config, DueReason, Endpoint, Engine, Event, LostReason, Outbox, OwnedEvent,
+    PEER_DEADLINE, SECOND_LOOK, Server, Silence,
+};
+
+use wakeful_testkit::bare::{ACK, RawClient, check};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::steps::*;
+use wakeful_testkit::*;
+
+#[test]
+fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_turns() {
+    let context = zmq::Context::new();
+    let (mut server, endpoint) = Node::server("server");
+    let bystander = RawClient::enter(&context, &endpoint, &mut server, "bystander");
+    let own = zmq::Context::new();
+    let dealer = RawClient::enter(&own, &endpoint, &mut server, "dealer");
+    dealer.answer();
+    bystander.answer();
+    settle(&mut [&mut server]);
+    server.events();
+
+    dealer.message("old");
+    dealer.leave();
+    // Dropping the context waits until its connections are physically closed.
+    drop(own);
+    let dealer = RawClient::dial(&context, &endpoint);
+    dealer.hello("dealer", 1);
+
+    server.now += s(20);
+    // The count begins with the turn that could read the hello. The engine is not responsible for TCP's delay
+    // before that turn.
+    let is_admitted =
+        |node: &Node| node.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Admitted { .. }));
+    until(&mut [&mut server], "the hello", |nodes| {
+        bystander.answer();
+        nodes[0].engine.snapshot().unadmitted > 0 || is_admitted(nodes[0])
+    });
+    if !is_admitted(&server) {
+        // The old connection is half-closed. The engine wants one more turn, to see whether its lane is still
+        // quiet.
+        assert_eq!(server.engine.next_due().unwrap().reason, DueReason::HalfClosed);
+        let begin = Instant::now();
+        wait_for("5 ms", || begin.elapsed() > ms(5));
+        let _ = server.turn();
+    }
+    assert!(is_admitted(&server), "admitted in the turn that read the hello, or in the next");
+    dealer.complete(&mut server);
+    dealer.message("new");
+    until(&mut [&mut server], "the new message", |nodes| texts(&nodes[0].inbox.events).len() == 2);
+
+    let events = server.events();
+    assert_eq!(
+        lost(&events),
+        [("dealer".to_owned(), LostReason::Transport)],
+        "the bystander stays connected"
+    );
+    assert_eq!(texts(&events), ["old", "new"]);
+    let gone = position(&events, |event| matches!(event, OwnedEvent::Lost { .. }));
+    assert!(position(&events, |event| matches!(event, OwnedEvent::Message { .. })) < gone);
+    assert!(gone < position(&events, |event| matches!(event, OwnedEvent::Admitted { .. })));
+    assert_eq!(server.ready_peers(), 2);
+}
+
+#[test]
+fn case_04_three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15_s() {
+    let (mut server, endpoint) = Node::server("server");
+    let mut healthy = Node::client("healthy", &endpoint);
+    let mut gone = Node::client("gone", &endpoint);
+    let answered = |nodes: &[&mut Node], records| all_served(nodes[0], 2, records);
+    until(&mut [&mut server, &mut healthy, &mut gone], "answers", |nodes| answered(nodes, 3));
+    server.events();
+
+    let _ = server.pass(s(3 * 3600));
+    until(&mut [&mut server, &mut healthy, &mut gone], "answers", |nodes| answered(nodes, 4));
+    assert_eq!(server.events(), [OwnedEvent::Stalled { unwatched: s(3 * 3600 - 1) }]);
+    assert_eq!(server.ready_peers(), 2);
+
+    // Both peers have answered the probe that was due after the sleep. So both have their whole deadline from
+    // here on.
+    let proved = server.now;
+    follow(
+        &mut server,
+        s(20),
+        |server| {
+            // Three hours are a multiple of the check interval, so the grid continues from here.
+            let asked = (server.now - proved).as_secs() / CHECK_INTERVAL.as_secs();
+            until(&mut [server, &mut healthy], "an answer", |nodes| served(nodes[0], "healthy") >= 4 + asked);
+        },
+        |server| !lost(&server.inbox.events).is_empty(),
+    );
+    assert_eq!(lost(&server.events()), [("gone".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
+    let took = server.now - proved;
+    assert!(PEER_DEADLINE <= took && took <= PEER_DEADLINE + SECOND_LOOK, "judged after {took:?}");
+}
+
+#[test]
+fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
+    const PEERS: usize = 200;
+    let context = zmq::Context::new();
+    let (mut server, endpoint) = Node::server("server");
+    let peers: Vec<RawClient> = (0..PEERS).map(|_| RawClient::dial(&context, &endpoint)).collect();
+    for (number, peer) in peers.iter().enumerate() {
+        peer.hello(&format!("peer-{number}"), 1);
+        peer.complete(&mut server);
+    }
+    let answer = |server: &mut Node, records| {
+        until(&mut [server], "all answer", |nodes| {
+            for peer in &peers {
+                peer.answer();
+            }
+            all_served(nodes[0], PEERS, records)
+        });
+    };
+    answer(&mut server, 3);
+    let _ = server.pass(s(1));
+    server.events();
+
+    let _ = server.pass(s(600));
+    // The turn sent all its probes at once. So every probe that arrives in the next second of real time is
+    // from this turn.
+    let mut probes = vec![0; PEERS];
+    wait_for("a probe for each", || {
+        peers.iter().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
+        probes.iter().all(|count| *count >= 1)
+    });
+    assert_eq!(probes, vec![1; PEERS]);
+    until(&mut [&mut server], "all answers", |nodes| {
+        peers.iter().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
+        all_served(nodes[0], PEERS, 4)
+    });
+    assert_eq!(probes, vec![1; PEERS], "no second probe follows");
+
+    for round in 1..=4 {
+        for _ in 0..5 {
+            let _ = server.pass(s(1));
+        }
+        answer(&mut server, 4 + round);
+    }
+    assert_eq!(server.events(), [OwnedEvent::Stalled { unwatched: s(599) }], "no verdict, no reconnect");
+    assert_eq!(server.ready_peers(), PEERS);
+}
+
+#[test]
+fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
+    const EACH_TIME: usize = 10_000;
+    const ROUNDS: usize = 20;
+    let mut server = Node::with(Config { queue_frames_max: 10_000, seed: Some(7), ..Config::default() });
+    let bound =
+        server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
+    let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();
+    let context = zmq::Context::new();
+    let busy = RawClient::enter(&context, &endpoint, &mut server, "busy");
+    let quiet = RawClient::enter(&context, &endpoint, &mut server, "quiet");
+
+    let (messages, blamed) = (Cell::new(0), Cell::new(0));
+    let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
+        Event::Message { .. } => messages.set(messages.get() + 1),
+        Event::Lost { .. } | Event::Missed { .. } => blamed.set(blamed.get() + 1),
+        _ => {}
+    };
+    for round in 1..=ROUNDS {
+        // Each peer answers the probes of the previous round before the new flood. So the answers are in
+        // time.
+        busy.answer();
+        quiet.answer();
+        for _ in 0..EACH_TIME {
+            busy.message("x");
+        }
+        server.now += s(4);
+        let begin = Instant::now();
+        // This host keeps its contract: it turns again at once while work is left. TCP delivers the rest
+        // during the wait.
+        while messages.get() < round * EACH_TIME {
+            let report = server.engine.turn_at(server.now, &mut host);
+            if !report.work_left {
+                server.engine.wait(Some(ms(10))).unwrap();
+            }
+            assert!(begin.elapsed() < s(10), "{} of {} came", messages.get(), round * EACH_TIME);
+        }
+    }
+    assert_eq!(
+        (messages.get(), blamed.get()),
+        (ROUNDS * EACH_TIME, 0),
+        "80 s with healthy peers must cause no loss and no warning"
+    );
+    assert_eq!(server.ready_peers(), 2);
+    let snapshot = server.engine.snapshot();
+    assert_eq!(
+        (snapshot.stalls, snapshot.longest_gap),
+        (ROUNDS as u64, s(4)),
+        "the snapshot shows the stalls"
+    );
+    assert_eq!(snapshot.unwatched, s(3) * ROUNDS as u32);
+}
+
+/// One ACK waits unread in the server's socket when a stall of 40 s ends. Another arrives only after the turn
+/// that finds the deadline passed. Both count. A test from outside cannot make a turn run its timers first
+/// and read the socket afterwards. `liveness::tests` forces that order.
+#[test]
+fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
+    let context = zmq::Context::new();
+    let (mut server, endpoint) = Node::server("server");
+    let [in_time, unseen, _silent] =
+        ["in-time", "unseen", "silent"].map(|name| RawClient::enter(&context, &endpoint, &mut server, name));
+    let ids = [&in_time, &unseen].map(|peer| {
+        let mut asked = Vec::new();
+        until(&mut [&mut server], "a probe", |_| {
+            asked.extend(peer.probes());
+            !asked.is_empty()
+        });
+        asked[0]
+    });
+    follow(&mut server, s(14) + ms(900), |_| (), |_| false);
+    assert_eq!(lost(&server.events()), []);
+
+    // The first ACK arrives during the stall. No turn reads it before the stall ends.
+    let has_input = |server: &mut Node| {
+        server.engine.wait(Some(ms(1))).unwrap();
+        server.engine.next_due().is_some_and(|due| due.reason == DueReason::WorkLeft)
+    };
+    assert!(!has_input(&mut server), "nothing but the ACK may wait in the socket");
+    in_time.send(&[&check(ACK, ids[0])]);
+    wait_for("the first ACK at the socket", || has_input(&mut server));
+    assert_eq!(served(&server, "in-time"), 2, "the ACK is still unread");
+    let _ = server.pass(s(40));
+    assert_eq!(served(&server, "in-time"), 3, "the first turn after the stall reads the ACK");
+    assert_eq!(lost(&server.events()), [], "the deadline has passed, but a verdict needs a second look");
+    unseen.send(&[&check(ACK, ids[1])]);
+    until(&mut [&mut server], "the second ACK has come", |nodes| served(nodes[0], "unseen") == 3);
+    let _ = server.pass(SECOND_LOOK);
+    assert_eq!(lost(&server.events()), [("silent".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
+    let _ = server.pass(s(1));
+    assert_eq!(server.ready_peers(), 2);
+}
+
+/// The report had a wall clock that was set back by one hour. A test cannot do that here. So this test checks
+/// two other things. First, no source file names the wall clock; `tests/source_rules/main.rs` and the lints check that,
+/// too. Second, probes keep their grid on the monotonic clock.
+#[test]
+fn case_10_no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
+    for file in sources(std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))) {
+        let text = std::fs::read_to_string(&file).unwrap();
+        for clock in ["SystemTime", "UNIX_EPOCH", "clock_gettime", "gettimeofday", "chrono"] {
+            assert!(!text.contains(clock), "{} names {clock}", file.display());
+        }
+    }
+
+    let context = zmq::Context::new();
+    let (mut server, endpoint) = Node::server("server");
+    let peer = RawClient::enter(&context, &endpoint, &mut server, "peer");
+    let began = server.now;
+    until(&mut [&mut server], "the first probe", |_| peer.answer() == 1);
+    let mut asked = vec![Duration::ZERO];
+    for _ in 0..6 {
+        // The grid follows the clock: each probe goes out when `next_due` said so.
+        let last = asked.len();
+        while asked.len() == last {
+            let due = server.engine.next_due().unwrap();
+            server.now = due.at;
+            let _ = server.turn();
+            if due.reason == DueReason::Probe {
+                asked.push(server.now - began);
+                wait_for("the probe", || peer.answer() == 1);
+            }
+            arrive(&mut server, || ());
+        }
+    }
+    for pair in asked.windows(2) {
+        let apart = pair[1] - pair[0];
+        assert!(apart >= s(5) - ms(100) && apart <= s(5) + ms(100), "{asked:?}");
+    }
+}
+
+fn sources(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() { files.extend(sources(&path)) } else { files.push(path) }
+    }
+    files
+}
+
+#[test]
+fn case_11_a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_15_s() {
+    let (mut server, endpoint) = Node::server("server");
+    let cable = Proxy::to(&endpoint);
+    let mut client = Node::client("client", &cable.endpoint);
+    meet(&mut server, &mut client);
+
+    // The machine sleeps for ten minutes while its clock stands still, so no time passes for the engine. The
+    // peer closes meanwhile, and the close is lost.
+    cable.cut();
+    drop(server);
+    let resumed = client.now;
+    follow(
+        &mut client,
+        s(20),
+        |client| arrive(client, || ()),
+        |client| !lost(&client.inbox.events).is_empty(),
+    );
+    assert_eq!(lost(&client.events()), [("server".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
+    let took = client.now - resumed;
+    assert!(took <= PEER_DEADLINE + SECOND_LOOK, "judged after {took:?}");
+    assert_eq!(client.engine.snapshot().stalls, 0, "a clock that stands still shows no stall");
+
+    let retry = client.engine.next_due().unwrap();
+    assert_eq!(retry.reason, DueReason::Retry);
+    let wait = retry.at - client.now;
+    assert!(wait >= ms(100) && wait < ms(250), "the first wait is 100 to 250 ms, not {wait:?}");
+    drop::<Engine>(client.engine);
+}

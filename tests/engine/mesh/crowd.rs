@@ -1,0 +1,207 @@
+//! Sixteen nodes in one process. All of them connect to each other, stalls cause no wrong verdict, and a
+//! third of the nodes restart.
+
+use std::time::Instant;
+
+use wakeful::{LostReason, NodeDescriptor, NodeEndpoint, OwnedEvent};
+
+use super::cables::{described_as, drop_in_background};
+use wakeful_testkit::mesh::{listening, mesh};
+use wakeful_testkit::{Node, generation, ms, s};
+
+const NODES: usize = 16;
+const SEED: u64 = 2025;
+
+struct Crowd {
+    nodes: Vec<Node>,
+    described: Vec<NodeDescriptor>,
+    draws: u64,
+}
+
+impl Crowd {
+    /// Creates all nodes, not connected yet.
+    fn new() -> Self {
+        let (nodes, described) = (0..NODES).map(|number| run(number, 1)).unzip();
+        Self { nodes, described, draws: SEED }
+    }
+
+    /// Lets every node dial every other node, from a plain list of endpoints. So both ends of each pair dial.
+    fn dial_all(&mut self) {
+        let all: Vec<NodeEndpoint> = self
+            .described
+            .iter()
+            .filter_map(|each| each.endpoint.clone())
+            .map(|endpoint| NodeEndpoint { endpoint, rid: None })
+            .collect();
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            let mut others = all.clone();
+            others.remove(number);
+            node.outbox().set_endpoints(&mesh(), 0, &others).unwrap();
+        }
+    }
+
+    fn describe(&mut self) {
+        for node in &mut self.nodes {
+            node.outbox().set_descriptors(&mesh(), &self.described).unwrap();
+        }
+    }
+
+    /// Returns a number below `bound`, from a seeded sequence.
+    fn draw(&mut self, bound: u64) -> u64 {
+        self.draws =
+            self.draws.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.draws >> 33) % bound
+    }
+
+    /// Turns all awake nodes, without virtual time, until two rounds in a row bring no record. Each awake
+    /// node must also have received from each awake peer within the last 6 s. A busy machine may deliver
+    /// probes late, and this test is not about that.
+    fn exchange(&mut self, is_awake: impl Fn(usize) -> bool) {
+        let begin = Instant::now();
+        let mut quiet = 0;
+        while quiet < 2
+            || self.nodes.iter().enumerate().any(|(at, node)| is_awake(at) && is_late(node, &is_awake))
+        {
+            assert!(begin.elapsed() < s(10), "still not quiet after 10 s");
+            let mut records = 0;
+            for (_, node) in self.nodes.iter_mut().enumerate().filter(|(number, _)| is_awake(*number)) {
+                records += node.turn().records;
+            }
+            quiet = if records == 0 { quiet + 1 } else { 0 };
+            self.nodes[0].engine.wait(Some(ms(1))).unwrap();
+        }
+    }
+
+    /// Turns all nodes, 50 ms of virtual time a round, until every node has all others and nothing else.
+    fn form(&mut self, what: &str) {
+        let begin = Instant::now();
+        let is_whole = |node: &Node| {
+            let snapshot = node.engine.snapshot();
+            node.ready_peers() == NODES - 1
+                && (snapshot.connections.len(), snapshot.unadmitted) == (NODES - 1, 0)
+        };
+        while !self.nodes.iter().all(is_whole) {
+            assert!(begin.elapsed() < s(15), "{what}: {:?}", self.ready());
+            for node in &mut self.nodes {
+                let _ = node.pass(ms(50));
+            }
+            self.nodes[0].engine.wait(Some(ms(1))).unwrap();
+        }
+    }
+
+    fn ready(&self) -> Vec<usize> {
+        self.nodes.iter().map(Node::ready_peers).collect()
+    }
+
+    /// Takes all events. Returns the number of `Ready` events, and the reasons why ready peers were lost.
+    fn told(&mut self) -> (usize, Vec<LostReason>) {
+        let (mut ready, mut lost) = (0, Vec::new());
+        for node in &mut self.nodes {
+            let mut never_ready = Vec::new();
+            for event in node.events() {
+                match event {
+                    OwnedEvent::Admitted { peer } => never_ready.push(peer.connection()),
+                    OwnedEvent::Ready { peer } => {
+                        never_ready.retain(|each| *each != peer.connection());
+                        ready += 1;
+                    }
+                    OwnedEvent::Lost { peer, .. } if never_ready.contains(&peer.connection()) => {}
+                    OwnedEvent::Lost { reason, .. } => lost.push(reason),
+                    _ => {}
+                }
+            }
+        }
+        (ready, lost)
+    }
+}
+
+/// Returns whether a node has received nothing from an awake peer for more than 6 s.
+fn is_late(node: &Node, is_awake: impl Fn(usize) -> bool) -> bool {
+    let snapshot = node.engine.snapshot();
+    snapshot.connections.iter().any(|each| {
+        let name = each.peer.rid().to_string();
+        let number = name.trim_start_matches("node-").parse().unwrap();
+        is_awake(number) && each.last_received.is_some_and(|since| since > s(6))
+    })
+}
+
+/// Returns one run of the node with this number, and its descriptor.
+fn run(number: usize, run: u64) -> (Node, NodeDescriptor) {
+    let name = format!("node-{number:02}");
+    let (node, at) = Node::listens(listening(&name).generation(generation(run)));
+    (node, described_as(&name, run, &at))
+}
+
+#[test]
+fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts() {
+    let mut crowd = Crowd::new();
+    crowd.describe();
+    crowd.form("all find each other");
+    assert_eq!(crowd.told(), (NODES * (NODES - 1), vec![]), "120 pairs, each ready once at both ends");
+
+    // Two minutes pass. A stalled node is away for 1 to 6 s. Now and then the whole machine sleeps for a
+    // minute.
+    let mut awake_at = [0; NODES];
+    let (mut stalls, mut sleeps) = (0, 0);
+    for second in 0..120 {
+        let stalled = crowd.draw(NODES as u64) as usize;
+        if awake_at[stalled] + 10 <= second && crowd.draw(2) == 0 {
+            awake_at[stalled] = second + 1 + crowd.draw(6) as usize;
+            stalls += 1;
+        }
+        let slept = if crowd.draw(40) == 0 { s(60) } else { s(0) };
+        sleeps += usize::from(!slept.is_zero());
+        let is_awake = |number: usize| awake_at[number] <= second;
+        for (number, node) in crowd.nodes.iter_mut().enumerate() {
+            node.now += s(1) + slept;
+            if is_awake(number) {
+                let _ = node.turn();
+            }
+        }
+        crowd.exchange(is_awake);
+    }
+    assert!(stalls > 20 && sleeps > 0, "{stalls} stalls, {sleeps} sleeps");
+    assert_eq!(crowd.told(), (0, vec![]), "0 wrong verdicts in {stalls} stalls and {sleeps} sleeps");
+    let seen: u64 = crowd.nodes.iter().map(|node| node.engine.snapshot().stalls).sum();
+    assert!(seen > stalls, "{seen}");
+
+    // A third of the nodes restart. Some old runs stop in order. The others are never turned again, and their
+    // transport stands.
+    for number in (0..NODES).step_by(3) {
+        let (node, descriptor) = run(number, 2);
+        let old = std::mem::replace(&mut crowd.nodes[number], node);
+        crowd.described[number] = descriptor;
+        crowd.nodes[number].now = crowd.nodes[(number + 1) % NODES].now;
+        if number % 2 == 0 { drop_in_background(old.engine) } else { std::mem::forget(old.engine) }
+    }
+    crowd.describe();
+    crowd.form("a third came back");
+    let (ready, lost) = crowd.told();
+    let back = NODES.div_ceil(3);
+    let pairs = back * (NODES - back) + back * (back - 1) / 2;
+    assert_eq!((ready, lost.len()), (2 * pairs, back * (NODES - back)));
+    assert!(
+        lost.iter().all(|reason| matches!(
+            reason,
+            LostReason::Unverified | LostReason::Orderly | LostReason::Transport | LostReason::Retired
+        )),
+        "{lost:?}"
+    );
+    drop_in_background(crowd.nodes.into_iter().map(|node| node.engine).collect::<Vec<_>>());
+}
+
+#[test]
+fn sixteen_nodes_that_all_dial_each_other_end_with_120_pairs() {
+    let mut crowd = Crowd::new();
+    crowd.dial_all();
+    crowd.form("all dial each other");
+    for _ in 0..20 {
+        for node in &mut crowd.nodes {
+            let _ = node.pass(ms(500));
+        }
+        crowd.exchange(|_| true);
+    }
+    crowd.form("nothing changes");
+    assert_eq!(crowd.told(), (NODES * (NODES - 1), vec![]), "120 pairs, each ready once at both ends");
+    drop_in_background(crowd.nodes.into_iter().map(|node| node.engine).collect::<Vec<_>>());
+}

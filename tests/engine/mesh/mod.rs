@@ -1,0 +1,18 @@
+//! RouteMesh on real sockets, in virtual time.
+
+mod bad_admissions;
+mod bad_answers;
+mod cables;
+mod calls;
+mod chaos;
+mod coverage;
+mod crowd;
+mod descriptors;
+mod dialling;
+mod pairs;
+mod partings;
+mod replacement;
+mod requests;
+mod restarts;
+mod strangers;
+mod walk;

@@ -1,0 +1,199 @@
+//! Tests of how a pair ends: by the loss of either lane, or by an orderly close on one lane after records on
+//! the other.
+
+use std::cell::Cell;
+
+use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
+
+use super::cables::{Cable, Talker, come_to_rest, drop_in_background};
+use super::replacement::{dialled, lost, second, served};
+use wakeful_testkit::mesh::{count, listening, mesh};
+use wakeful_testkit::raw::STOPPED;
+use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
+use wakeful_testkit::{Node, ms, rid, settle, until, wait_until};
+
+#[test]
+fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {
+    for first_is in [served, dialled] {
+        for leg in [APPLICATION, COMPLETION] {
+            let (mut node, at, mut first) = first_is();
+            first.lane(leg).close();
+            until(&mut [&mut node], "readiness is withdrawn", |nodes| nodes[0].ready_peers() == 0);
+            assert!(node.outbox().send((&mesh(), &rid("peer")), &[b"?"]).is_err());
+            until(&mut [&mut node], "the lost event", |nodes| !nodes[0].inbox.events.is_empty());
+            settle(&mut [&mut node]);
+            assert_eq!(lost(&mut node), [LostReason::Transport], "lane {leg}");
+            let mut next = second(&at, &first, 1);
+            next.open(&mut node);
+            assert_eq!(node.peers(), ["peer"]);
+            first.kill();
+            until(&mut [&mut node], "nothing is left of the first pair", |nodes| {
+                nodes[0].engine.snapshot().fenced_open == 0
+            });
+            assert_eq!(node.peers(), ["peer"]);
+        }
+    }
+}
+
+#[test]
+fn both_ends_report_a_transport_loss_when_a_pair_loses_one_lane() {
+    for leg in 0..2 {
+        for dialler in 0..2 {
+            let cables = [Cable::new(), Cable::new()];
+            let [application, completion] = cables.each_ref().map(|cable| cable.endpoint.clone());
+            let names = [["a", "b"], ["b", "a"]][dialler];
+            let (mut there, bound) = Talker::join(
+                listening(names[1]).advertised(Lanes { application: application.clone(), completion }),
+            );
+            let bound = bound.unwrap();
+            cables[0].leads_to(&Endpoint::try_from(&bound.application).unwrap());
+            cables[1].leads_to(&Endpoint::try_from(&bound.completion).unwrap());
+            let (mut here, _) = Talker::join(listening(names[0]));
+            here.dials(&[(&application, None)]);
+            let case = format!("lane {leg}, dialled by {}", names[0]);
+            come_to_rest(&mut [(names[0], &mut here), (names[1], &mut there)], 1, &case);
+            cables[leg].tear();
+            until_told(&mut [&mut here, &mut there], &case);
+            come_to_rest(&mut [(names[0], &mut here), (names[1], &mut there)], 1, &case);
+            for node in [&here, &there] {
+                assert_eq!(node.lost(), [LostReason::Transport], "{case}\n{}", node.story());
+            }
+            drop_in_background((here, there, cables));
+        }
+    }
+}
+
+/// Turns both nodes until each has lost the other.
+fn until_told(nodes: &mut [&mut Talker; 2], case: &str) {
+    for _ in 0..2_000 {
+        if nodes.iter().all(|node| !node.lost().is_empty()) {
+            return;
+        }
+        for node in nodes.iter_mut() {
+            let _ = node.step(ms(0));
+        }
+    }
+    panic!("{case}: no lost event at one of the nodes\n{}\n{}", nodes[0].story(), nodes[1].story());
+}
+
+#[test]
+fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
+    for first_is in [served, dialled] {
+        let (mut node, _, mut first) = first_is();
+        for number in 0..1_000_u32 {
+            first.send(APPLICATION, &node_send(), &[&number.to_be_bytes()]);
+        }
+        first.update(STOPPED);
+        until(&mut [&mut node], "the end", |nodes| {
+            count(&nodes[0].inbox.events, |event| matches!(event, OwnedEvent::Lost { .. })) == 1
+        });
+        first.kill();
+        let events = node.events();
+        let Some((OwnedEvent::Lost { reason: LostReason::Orderly, .. }, before)) = events.split_last() else {
+            panic!("{:?}", events.last());
+        };
+        let numbers: Vec<u32> = before
+            .iter()
+            .map(|event| match event {
+                OwnedEvent::Message { parts, .. } => u32::from_be_bytes(parts[0][..].try_into().unwrap()),
+                event => panic!("{event:?}"),
+            })
+            .collect();
+        assert!(numbers.iter().copied().eq(0..1_000), "{} of 1,000", numbers.len());
+        until(&mut [&mut node], "nothing is left", |nodes| nodes[0].engine.snapshot().fenced_open == 0);
+    }
+}
+
+/// The host needs half a second for the last records of a peer, and still gets all of them.
+#[test]
+fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
+    for first_is in [served, dialled] {
+        for (records, takes) in [(100, ms(5)), (3, ms(250))] {
+            let (mut node, _, mut first) = first_is();
+            for _ in 0..records {
+                first.send(APPLICATION, &node_send(), &[b"last"]);
+            }
+            first.kill();
+            let (heard, lost) = (Cell::new(0), Cell::new(None));
+            let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
+                Event::Message { .. } => {
+                    heard.set(heard.get() + 1);
+                    std::thread::sleep(takes);
+                }
+                Event::Lost { reason, .. } => lost.set(Some(reason)),
+                _ => {}
+            };
+            for _ in 0..5_000 {
+                let _ = node.engine.turn_at(node.now, &mut host);
+                if lost.get().is_some() {
+                    break;
+                }
+                node.engine.wait(Some(ms(1))).unwrap();
+            }
+            assert_eq!((heard.get(), lost.get()), (records, Some(LostReason::Transport)));
+        }
+    }
+}
+
+/// The last record arrives while the host handles another peer's record for longer than the engine waits for last
+/// records. The engine has not polled in that time.
+#[test]
+fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
+    let (mut node, at, mut leaving) = dialled();
+    let other = RawNode::enter("other", &at, &mut node);
+    node.events();
+    leaving.update(STOPPED);
+    until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 1);
+    other.send(APPLICATION, &node_send(), &[b"slow"]);
+    let (mut heard, lost) = (Vec::new(), Cell::new(None));
+    let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
+        Event::Message { peer, .. } => {
+            heard.push(peer.rid().to_string());
+            if peer.rid() == &rid("other") {
+                leaving.send(APPLICATION, &node_send(), &[b"last"]);
+                std::thread::sleep(ms(250));
+            }
+        }
+        Event::Lost { reason, .. } => lost.set(Some(reason)),
+        _ => {}
+    };
+    wait_until("the end", || {
+        let _ = node.engine.turn_at(node.now, &mut host);
+        lost.get().is_some()
+    });
+    assert_eq!((heard, lost.get()), (vec!["other".into(), "peer".into()], Some(LostReason::Orderly)));
+}
+
+#[test]
+fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
+    for (stops, stays) in [("a", "b"), ("b", "a")] {
+        for dials in [true, false] {
+            let (mut one, at_one) = Node::listens(listening(stops));
+            let (mut other, at_other) = Node::listens(listening(stays));
+            let (dialler, to) = if dials { (&mut one, at_other) } else { (&mut other, at_one) };
+            let to = NodeEndpoint { endpoint: to, rid: None };
+            dialler.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+            until(&mut [&mut one, &mut other], "ready", |nodes| {
+                nodes.iter().all(|node| node.ready_peers() == 1)
+            });
+            settle(&mut [&mut one, &mut other]);
+            other.events();
+            let mut sent = 0;
+            while sent < 500 && one.outbox().send((&mesh(), &rid(stays)), &[b"last words"]).is_ok() {
+                sent += 1;
+            }
+            one.engine.stop(&mut one.inbox);
+            until(&mut [&mut other], "the end", |nodes| {
+                count(&nodes[0].inbox.events, |event| matches!(event, OwnedEvent::Lost { .. })) == 1
+            });
+            let events = other.events();
+            assert!(matches!(events.last(), Some(OwnedEvent::Lost { reason: LostReason::Orderly, .. })));
+            assert_eq!(
+                events.len(),
+                sent + 1,
+                "{stops} stops, {dials}: every record before the close arrives"
+            );
+            assert_eq!(sent, 500);
+        }
+    }
+}

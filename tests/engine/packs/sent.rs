@@ -1,0 +1,579 @@
+//! Packs as an engine sends them. Records that a host sends together leave together and in order. No record
+//! waits for later ones. A peer that does not announce packs gets none.
+
+use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
+use wakeful::{
+    Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target,
+    Unanswered,
+};
+
+use super::{heard, let_arrive, numbers, pack};
+use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
+use wakeful_testkit::raw::{self, ACK, PROBE, REPLY, Raw, Seen, UPDATE};
+use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, unhurried, until};
+
+const PACK: u8 = 7;
+const ASK: &[&[u8]] = &[b"?"];
+/// The most records that an engine puts into one pack.
+const PACKED_MAX: usize = 32;
+/// The most packs of one connection that wait for a slot, with the one that takes more records.
+const WAITING_MAX: usize = 33;
+
+/// Builds the extension in which a peer announces the largest pack that it accepts.
+fn takes(bytes: u32) -> Vec<u8> {
+    [&[1, 0, 0, 0, 4][..], &bytes.to_be_bytes()].concat()
+}
+
+/// Creates an engine's client that is ready at a raw server. That server accepts packs of up to `bytes`.
+fn client_of(bytes: u32) -> (Raw, Node) {
+    let mut raw = Raw::server("raw");
+    raw.admission.extensions = takes(bytes);
+    let mut node = Node::client("client", &raw.endpoint);
+    raw.hello(&mut node);
+    raw.admit(&mut node);
+    node.events();
+    raw.seen.clear();
+    (raw, node)
+}
+
+/// Creates a raw client that accepts packs and is ready at an engine's server.
+fn join(name: &str, at: &Endpoint, node: &mut Node) -> Raw {
+    let mut raw = Raw::client(name, at);
+    raw.admission.extensions = takes(16 << 10);
+    raw.greet(node);
+    node.events();
+    raw.seen.clear();
+    raw
+}
+
+fn be(bytes: &[u8]) -> usize {
+    bytes.iter().fold(0, |number, &byte| number << 8 | usize::from(byte))
+}
+
+/// Decodes a pack by hand: the head and the parts of each record.
+fn unpack(frame: &[u8]) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
+    assert_eq!(frame[..5], [0x5A, 0x4D, 1, PACK, 0]);
+    let mut left = &frame[5..];
+    let mut take = |count: usize| {
+        let (taken, rest) = left.split_at(count);
+        left = rest;
+        taken
+    };
+    let mut records = Vec::new();
+    let mut at = 5;
+    while at < frame.len() {
+        let (head, parts) = (be(take(2)), be(take(1)));
+        let lengths: Vec<usize> = (0..parts).map(|_| be(take(4))).collect();
+        let head = take(head).to_vec();
+        let parts: Vec<Vec<u8>> = lengths.iter().map(|length| take(*length).to_vec()).collect();
+        at += 3 + 4 * parts.len() + head.len() + parts.iter().map(Vec::len).sum::<usize>();
+        records.push((head, parts));
+    }
+    records
+}
+
+/// Lists the records of each received frame as text, in order. A pack has several records, a plain frame one.
+fn frames(seen: &[Seen]) -> Vec<Vec<String>> {
+    let text = |parts: &[Vec<u8>]| String::from_utf8_lossy(&parts.join(&b'|')).into_owned();
+    let of = |seen: &Seen| match seen.command() {
+        PACK => unpack(&seen.frames[0]).iter().map(|(_, parts)| text(parts)).collect(),
+        PROBE => vec!["probe".into()],
+        ACK => vec!["ACK".into()],
+        UPDATE => vec!["update".into()],
+        _ => vec![format!("plain {}", text(&seen.frames[1..]))],
+    };
+    seen.iter().map(of).collect()
+}
+
+/// Waits for `count` frames without turning the engine, and lists their records.
+fn without_a_turn(raw: &mut Raw, count: usize) -> Vec<Vec<String>> {
+    let begin = Instant::now();
+    while raw.seen.len() < count {
+        assert!(begin.elapsed() < s(10), "{} of {count} frames", raw.seen.len());
+        raw.poll();
+        std::thread::yield_now();
+    }
+    frames(&std::mem::take(&mut raw.seen))
+}
+
+// ---- When a pack leaves ----
+
+#[test]
+fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
+    let (mut raw, mut node) = client_of(16 << 10);
+    let mut outbox = node.engine.outbox();
+    for number in numbers(0..10) {
+        outbox.send(&channel(), &[number.as_bytes()]).unwrap();
+    }
+    outbox.request(&channel(), &[b"a", b"", b"c"], s(60)).unwrap();
+    raw.poll();
+    assert_eq!(raw.seen, []);
+    drop(outbox);
+    let mut all = numbers(0..10);
+    all.push("a||c".into());
+    assert_eq!(without_a_turn(&mut raw, 1), [all]);
+}
+
+/// A single record needs no turn, no timer and no further record to leave.
+#[test]
+fn a_single_record_leaves_with_its_call() {
+    let (mut raw, mut node) = client_of(16 << 10);
+    node.engine.send(&channel(), &[b"alone"]).unwrap();
+    assert_eq!(without_a_turn(&mut raw, 1), [["alone"]]);
+    node.engine.request(&channel(), &[b"asked"], s(60)).unwrap();
+    assert_eq!(without_a_turn(&mut raw, 1), [["asked"]]);
+}
+
+#[test]
+fn a_pack_leaves_when_it_is_full() {
+    let (mut raw, mut node) = client_of(16 << 10);
+    let mut outbox = node.engine.outbox();
+    for number in numbers(0..PACKED_MAX + 1) {
+        outbox.send(&channel(), &[number.as_bytes()]).unwrap();
+    }
+    assert_eq!(without_a_turn(&mut raw, 1), [numbers(0..PACKED_MAX)]);
+    drop(outbox);
+    assert_eq!(without_a_turn(&mut raw, 1), [[PACKED_MAX.to_string()]]);
+}
+
+#[test]
+fn no_pack_is_larger_than_its_peer_accepts() {
+    for bytes in [1_024, 1_500, 16 << 10, 1 << 20] {
+        let (mut raw, mut node) = client_of(bytes);
+        let mut outbox = node.engine.outbox();
+        for _ in 0..40 {
+            outbox.send(&channel(), &[&[7; 300]]).unwrap();
+        }
+        drop(outbox);
+        let begin = Instant::now();
+        let mut came = 0;
+        while came < 40 {
+            raw.poll();
+            for seen in raw.seen.drain(..) {
+                let frame = &seen.frames[0];
+                assert!(frame.len() <= (bytes as usize).min(8 << 10), "{} of {bytes}", frame.len());
+                came += unpack(frame).len();
+            }
+            assert!(begin.elapsed() < s(10), "{came}");
+        }
+    }
+}
+
+/// A record that is too large to gain from packing leaves as a plain record. So does a record that does not
+/// fit into the peer's packs.
+#[test]
+fn a_large_record_leaves_unpacked_and_in_order() {
+    let (mut raw, mut node) = client_of(16 << 10);
+    let large = [7; 4_096];
+    let mut outbox = node.engine.outbox();
+    for part in [&b"one"[..], b"two", &large, b"three"] {
+        outbox.send(&channel(), &[part]).unwrap();
+    }
+    drop(outbox);
+    let large = format!("plain {}", "\u{7}".repeat(4_096));
+    assert_eq!(without_a_turn(&mut raw, 3), [vec!["one", "two"], vec![&large], vec!["three"]]);
+
+    let (mut raw, mut node) = client_of(1_024);
+    node.engine.send(&channel(), &[&[7; 1_024]]).unwrap();
+    assert_eq!(without_a_turn(&mut raw, 1)[0][0], format!("plain {}", "\u{7}".repeat(1_024)));
+}
+
+#[test]
+fn replies_of_one_share_leave_together() {
+    let (mut node, at) = Node::server_with(unhurried(), "server");
+    node.inbox.echo = true;
+    let mut raw = join("raw", &at, &mut node);
+    let heads: Vec<Vec<u8>> =
+        (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
+    let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
+    raw.send(&pack(&records), &[]);
+    let replies = raw.wait(&mut node, PACK);
+    let numbers: Vec<usize> = unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
+    assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
+}
+
+/// The engine itself declines the requests to a draining host. If each refusal had its own frame, the
+/// refusals would fill the queue.
+#[test]
+fn refusals_of_one_share_leave_together() {
+    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let mut raw = join("raw", &at, &mut node);
+    node.engine.drain(None).unwrap();
+    let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
+    raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
+    let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
+    let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
+    assert_eq!(refusals.command(), PACK);
+    let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
+    assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
+}
+
+#[test]
+fn replies_of_a_node_leave_together_on_its_completion_lane() {
+    let (mut node, bound) = Node::join_with(unhurried(), listening("node"));
+    let at = application(&bound.unwrap());
+    node.inbox.echo = true;
+    let mut raw = RawNode::dialling("raw", &at);
+    raw.admission.extensions = takes(16 << 10);
+    raw.open(&mut node);
+    node.events();
+    raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
+    let replies = raw.wait(&mut node, COMPLETION, PACK);
+    let texts: Vec<Vec<Vec<u8>>> = unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
+    assert_eq!(texts, [[b"a"], [b"b"]]);
+    for text in [b"x", b"y"] {
+        node.engine.send((&mesh(), &rid("raw")), &[text]).unwrap();
+    }
+    let first = raw.wait(&mut node, APPLICATION, PACK);
+    assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
+}
+
+/// A host whose handlers are slow. While they run, it watches for the first reply to reach its caller.
+struct Slow {
+    raws: Vec<Raw>,
+    handled: usize,
+    first_reply: Option<u8>,
+}
+
+impl Host for Slow {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        let Event::Request { token, .. } = event else { return };
+        self.handled += 1;
+        outbox.reply(token, &[b"!"]).unwrap();
+        let begin = Instant::now();
+        // The last handler waits until the first caller has its reply.
+        let patience = if self.handled == self.raws.len() { s(5) } else { ms(1) };
+        while begin.elapsed() < patience && self.first_reply.is_none() {
+            self.raws.iter_mut().for_each(Raw::poll);
+            let has_reply = |raw: &Raw| {
+                raw.seen.iter().find(|seen| [PACK, REPLY].contains(&seen.command())).map(Seen::command)
+            };
+            self.first_reply = self.raws.iter().find_map(has_reply);
+        }
+    }
+}
+
+#[test]
+fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
+    let receiving_time_max = ms(100);
+    let (mut node, at) =
+        Node::server_with(Config { receiving_time_max, seed: Some(7), ..Config::default() }, "server");
+    let raws: Vec<Raw> = (0..20).map(|number| join(&format!("raw {number}"), &at, &mut node)).collect();
+    for raw in &raws {
+        raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
+    }
+    let_arrive();
+    let mut host = Slow { raws, handled: 0, first_reply: None };
+    let now = node.now;
+    let _ = node.engine.turn_at(now, &mut host);
+    assert!(
+        host.handled > 1 && host.first_reply == Some(PACK),
+        "{} requests handled in the turn; first reply: {:?}",
+        host.handled,
+        host.first_reply
+    );
+}
+
+// ---- Order ----
+
+/// Records that the engine accepted before a control record leave before it.
+#[test]
+fn a_control_record_leaves_after_the_open_pack() {
+    let (mut raw, mut node) = client_of(16 << 10);
+    let mut outbox = node.engine.outbox();
+    outbox.send(&channel(), &[b"one"]).unwrap();
+    outbox.drain(None).unwrap();
+    assert_eq!(outbox.send(&channel(), &[b"two"]), Err(SendError::ShuttingDown));
+    outbox.resume().unwrap();
+    outbox.send(&channel(), &[b"three"]).unwrap();
+    drop(outbox);
+    assert_eq!(without_a_turn(&mut raw, 4), [["one"], ["update"], ["update"], ["three"]]);
+}
+
+#[test]
+fn a_reply_sent_before_a_close_in_the_same_outbox_arrives() {
+    let (mut node, at) = Node::server("server");
+    let mut raw = join("raw", &at, &mut node);
+    raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
+    until(&mut [&mut node], "the request", |nodes| !nodes[0].inbox.events.is_empty());
+    let Some(OwnedEvent::Request { token, peer, .. }) = node.events().pop() else { panic!("no request") };
+    let mut outbox = node.engine.outbox();
+    outbox.reply(token, &[b"!"]).unwrap();
+    assert!(outbox.close(peer.connection()));
+    drop(outbox);
+    let seen = raw.wait_for(&mut node, "the reply", |seen| seen.command() != PROBE);
+    assert_eq!(frames(&[seen]), [["!"]]);
+}
+
+// ---- Which peers get packs ----
+
+/// A foreign node that does not know packs exchanges plain records in both directions.
+#[test]
+fn a_peer_without_a_valid_announcement_of_packs_gets_plain_records() {
+    for extensions in [
+        vec![],
+        takes(1_023),
+        takes(0),
+        vec![1, 0, 0, 0, 2, 64, 0],
+        vec![1, 0, 0, 0, 5, 0, 0, 64, 0, 0],
+        vec![2, 0, 0, 0, 4, 0, 0, 64, 0],
+    ] {
+        let mut raw = Raw::server("raw");
+        raw.admission.extensions = extensions.clone();
+        let mut node = Node::client("client", &raw.endpoint);
+        raw.hello(&mut node);
+        raw.admit(&mut node);
+        raw.seen.clear();
+        let mut outbox = node.engine.outbox();
+        outbox.send(&channel(), &[b"one"]).unwrap();
+        outbox.send(&channel(), &[b"two"]).unwrap();
+        drop(outbox);
+        assert_eq!(without_a_turn(&mut raw, 2), [["plain one"], ["plain two"]], "{extensions:?}");
+    }
+}
+
+/// An update can change the announcement of packs. The change applies from then on.
+#[test]
+fn a_peer_that_withdraws_its_announcement_gets_plain_records() {
+    let (mut node, at) = Node::server("server");
+    node.inbox.echo = true;
+    let mut raw = join("raw", &at, &mut node);
+    raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
+    raw.wait(&mut node, PACK);
+    raw.admission.extensions.clear();
+    raw.update(raw::SERVING);
+    raw.send(&raw::channel_request(2, CHANNEL), &[b"?"]);
+    assert_eq!(raw.wait(&mut node, REPLY).number(), 2);
+}
+
+/// The announcement of a node applies to both of its lanes. The replies go out on the completion lane.
+#[test]
+fn a_node_that_changes_its_announcement_gets_its_replies_accordingly() {
+    let (mut node, bound) = Node::join_with(unhurried(), listening("node"));
+    node.inbox.echo = true;
+    let mut raw = RawNode::dialling("raw", &application(&bound.unwrap()));
+    raw.admission.extensions = takes(16 << 10);
+    raw.open(&mut node);
+    for (number, extensions, command) in [(1, vec![], REPLY), (2, takes(16 << 10), PACK)] {
+        raw.admission.extensions = extensions;
+        raw.update(raw::SERVING);
+        // This reply has no request. When the engine has counted it, the engine has read the update, too.
+        raw.send(COMPLETION, &raw::reply(number, 0), &[]);
+        until(&mut [&mut node], "the update", |nodes| {
+            nodes[0].engine.snapshot().counters.late_replies == number
+        });
+        raw.send(APPLICATION, &node_request(number), &[b"?"]);
+        let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
+        let reply = raw.wait_for(&mut node, COMPLETION, "the reply", is_reply);
+        assert_eq!(reply.command(), command, "after update {number}");
+    }
+}
+
+// ---- A full pipe ----
+
+/// The size of a record that never joins a pack.
+const LARGE: usize = 5_000;
+
+/// Creates a client whose pipe to a server is full, because the server is not turned. Each record is a number
+/// with at least `digits` digits. Returns the server, the client and the number of accepted records.
+fn full(digits: usize) -> (Node, Node, usize) {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::without_credit().dialling("client", &at);
+    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    settle(&mut [&mut server, &mut client]);
+    server.events();
+    client.events();
+    let sent = fill(&mut client, Target::Channel(&channel()), digits);
+    (server, client, sent)
+}
+
+/// Sends numbers of at least `digits` digits to this peer until its pipe stays full. Returns the number of
+/// accepted records.
+fn fill(node: &mut Node, to: Target<'_>, digits: usize) -> usize {
+    let mut sent = 0;
+    let mut quiet_since = Instant::now();
+    while quiet_since.elapsed() < ms(250) {
+        let mut outbox = node.outbox();
+        loop {
+            match outbox.send(to, &[format!("{sent:0digits$}").as_bytes()]) {
+                Ok(()) => (sent, quiet_since) = (sent + 1, Instant::now()),
+                Err(error) => break assert_eq!(error, SendError::WouldBlock),
+            }
+        }
+        drop(outbox);
+        let _ = node.turn();
+    }
+    sent
+}
+
+/// The last accepted pack found no slot. It leaves in order as soon as a slot is free, although the host
+/// calls nothing but turns. `tests/engine/wakeups/readiness.rs` shows that the waiting pack makes these turns due.
+#[test]
+fn all_accepted_records_arrive_in_order_from_a_full_pipe() {
+    let (mut server, mut client, sent) = full(1);
+    let mut came = Vec::new();
+    until(&mut [&mut server, &mut client], "all records arrive", |nodes| {
+        came.extend(heard(&nodes[0].events()));
+        came.len() >= sent
+    });
+    assert_eq!(came, numbers(0..sent));
+}
+
+/// Each call makes its own frame while the queue has slots. After that, further records are collected in
+/// packs.
+#[test]
+fn a_thousand_single_sends_find_room_without_a_turn() {
+    let (_server, mut client) = wakeful_testkit::pair();
+    for number in 0..1_000 {
+        assert_eq!(client.engine.send(&channel(), &[&[7; 64]]), Ok(()), "{number}");
+    }
+}
+
+#[test]
+fn requests_that_never_left_a_full_pipe_end_once_as_lost() {
+    let (server, mut client, _) = full(1);
+    let mut begun = Vec::new();
+    // The waiting pack has room for a few more requests. After that the engine accepts none.
+    let mut outbox = client.engine.outbox();
+    while let Ok(request) = outbox.request(&channel(), &[b"?"], s(600)) {
+        begun.push(request);
+    }
+    drop(outbox);
+    drop(server);
+    until(&mut [&mut client], "the server is lost", |nodes| {
+        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
+    });
+    settle(&mut [&mut client]);
+    let ended: Vec<_> = client
+        .events()
+        .into_iter()
+        .filter_map(|event| match event {
+            OwnedEvent::Unanswered { request, why } => Some((request, why)),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(ended, begun.into_iter().map(|request| (request, Unanswered::RouteLost)).collect::<Vec<_>>());
+}
+
+/// `stop` waits 200 ms for packs that found no slot. Unread input must not turn this wait into a busy loop.
+#[test]
+fn a_stop_that_waits_for_packs_sleeps_even_with_unread_input() {
+    for _ in 0..10 {
+        let (mut a, mut b) = mesh_pair();
+        fill(&mut a, Target::Node(&mesh(), &rid("b")), 1);
+        b.outbox().send((&mesh(), &rid("a")), &[b"unread"]).unwrap();
+        // The engine finds the record, but no turn reads it.
+        a.engine.wait(Some(s(10))).unwrap();
+        let (began, ran) = (Instant::now(), cpu());
+        a.engine.stop(&mut a.inbox);
+        assert!(cpu() - ran < ms(100), "{:?} of processor time", cpu() - ran);
+        // On a busy machine the system can still make room for the pack. Then the stop has nothing to wait for.
+        if began.elapsed() >= ms(200) {
+            return;
+        }
+    }
+    panic!("a stop never waited for the pack");
+}
+
+/// Returns how long this thread has run on a processor.
+fn cpu() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
+/// A draining host stops only when all accepted records have left. Small records wait in a pack. If the
+/// records are large, the host's `draining` update waits behind them.
+#[test]
+fn a_drain_waits_for_the_records_that_found_no_slot() {
+    for digits in [1, LARGE] {
+        let (mut server, mut client, sent) = full(digits);
+        client.engine.drain(client.now + s(10)).unwrap();
+        for _ in 0..20 {
+            let _ = client.pass(ms(100));
+        }
+        let stopped =
+            |events: &[OwnedEvent]| events.iter().any(|event| matches!(event, OwnedEvent::Stopped { .. }));
+        assert!(!stopped(&client.inbox.events), "a record has not left yet");
+        let (came, reason) = heard_until_lost(&mut [&mut server, &mut client]);
+        // A server without credit confirms by the reject that it repeats after a second.
+        let _ = server.pass(s(2));
+        until(&mut [&mut server, &mut client], "the stop", |nodes| stopped(&nodes[1].inbox.events));
+        assert!(came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent), "all records, in order");
+        assert_eq!(reason, LostReason::Orderly);
+    }
+}
+
+/// The host's `preparing` update waits for a slot. Slots come free before the engine's next turn.
+#[test]
+fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
+    for unregisters in [false, true] {
+        let (mut server, mut client, sent) = full(LARGE);
+        client.engine.prepare().unwrap();
+        let mut came = 0;
+        until(&mut [&mut server], "all records arrive", |nodes| {
+            came += heard(&nodes[0].events()).len();
+            // One record waits in the engine.
+            came == sent - 1
+        });
+        if unregisters {
+            client.engine.unregister(&Registration::Client(channel())).unwrap();
+        } else {
+            client.engine.stop(&mut client.inbox);
+        }
+        let (last, reason) = heard_until_lost(&mut [&mut server]);
+        assert_eq!((last.len(), reason), (1, LostReason::Orderly));
+    }
+}
+
+/// Packs wait for a slot. The peer reads, and slots come free, but the engine does not turn before the end.
+#[test]
+fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
+    let check = |what, (mut receiver, mut sender, sent): (Node, Node, usize), end: &dyn Fn(&mut Node)| {
+        let waiting = WAITING_MAX * PACKED_MAX;
+        let mut came = Vec::new();
+        until(&mut [&mut receiver], "all but the waiting packs", |nodes| {
+            came.append(&mut heard(&nodes[0].events()));
+            came.len() + waiting >= sent
+        });
+        end(&mut sender);
+        came.append(&mut heard_until_lost(&mut [&mut receiver]).0);
+        let is_all = came.iter().map(|text| text.parse::<usize>().unwrap()).eq(0..sent);
+        assert!(is_all, "{what}: {} of {sent} records", came.len());
+    };
+    // Longer records fill the pipe sooner. A full pack still has 32 of them.
+    let digits = 200;
+    check("unregister", full(digits), &|client| {
+        client.engine.unregister(&Registration::Client(channel())).unwrap();
+    });
+    let close = |node: &mut Node| {
+        let peer = node.engine.snapshot().connections[0].peer.connection();
+        assert!(node.engine.close(peer));
+        let _ = node.turn();
+    };
+    let (a, mut b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
+    let sent = fill(&mut b, Target::Node(&mesh(), &rid("a")), digits);
+    check("close by the node that was dialled", (a, b, sent), &close);
+    let (mut a, b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
+    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
+    check("close by the node that has dialled", (b, a, sent), &close);
+    let (mut a, b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
+    let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
+    check("removal from the list of endpoints", (b, a, sent), &|node| {
+        node.engine.set_endpoints(&mesh(), 0, &[]).unwrap();
+        let _ = node.pass(s(20));
+    });
+}
+
+/// Turns all nodes until the first one, a server, has lost its only client. Returns the records that the
+/// server got meanwhile, and the reason of the loss.
+fn heard_until_lost(nodes: &mut [&mut Node]) -> (Vec<String>, LostReason) {
+    let mut events = Vec::new();
+    until(nodes, "the client is lost", |nodes| {
+        events.append(&mut nodes[0].events());
+        matches!(events.last(), Some(OwnedEvent::Lost { .. }))
+    });
+    let Some(OwnedEvent::Lost { reason, .. }) = events.last() else { unreachable!() };
+    (heard(&events), *reason)
+}

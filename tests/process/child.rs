@@ -1,0 +1,161 @@
+//! Runs a scene in a child process, and reads its results.
+
+use std::env;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::{Mutex, OnceLock};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::{descriptor_counts, exhaustion, failing_poller, fork, leaks, log_volume, scarcity, wall_clock};
+
+const SCENE: &str = "WAKEFUL_SCENE";
+
+/// Starts a scene. The first argument is its name.
+pub fn start(arguments: &[&str]) -> Scene {
+    start_with(arguments, &[])
+}
+
+/// Starts a scene with these environment variables.
+pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Scene {
+    let mut child = Command::new(env::current_exe().unwrap())
+        .args(["child::scene", "--exact", "--ignored", "--nocapture"])
+        .env(SCENE, arguments.join(" "))
+        .env("RUST_BACKTRACE", "0")
+        .envs(variables.iter().copied())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (stdin, stdout) = (child.stdin.take(), BufReader::new(child.stdout.take().unwrap()));
+    Scene { child, stdin, stdout }
+}
+
+/// A scene that runs in a child process. Dropping this ends the process.
+pub struct Scene {
+    pub child: Child,
+    /// Closing this ends the scene.
+    pub stdin: Option<ChildStdin>,
+    stdout: BufReader<ChildStdout>,
+}
+
+impl Scene {
+    /// Returns the text after `word: ` in the next line that has it. Skips all other lines, such as those of
+    /// the test harness.
+    pub fn said(&mut self, word: &str) -> String {
+        let mut line = String::new();
+        while self.stdout.read_line(&mut line).unwrap() > 0 {
+            if let Some(at) = line.find(&format!("{word}: ")) {
+                return line[at + word.len() + 2..].trim().to_owned();
+            }
+            line.clear();
+        }
+        panic!("the scene ended without a line for {word}");
+    }
+}
+
+impl Drop for Scene {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Returns the path of the shim, which does what safe Rust cannot. Returns nothing if no C compiler can build
+/// it.
+pub fn shim() -> Option<String> {
+    static SHIM: OnceLock<Option<String>> = OnceLock::new();
+    SHIM.get_or_init(|| {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/shim.c");
+        let shim = concat!(env!("CARGO_TARGET_TMPDIR"), "/processes-shim.so").to_owned();
+        let build = ["-shared", "-fPIC", "-O1", "-o", &shim, source, "-ldl"];
+        let is_built = Command::new("cc").args(build).status().is_ok_and(|status| status.success());
+        if !is_built {
+            eprintln!("SKIPPED: cc could not build the shim that this test needs");
+        }
+        is_built.then_some(shim)
+    })
+    .clone()
+}
+
+/// Runs the scene for which a test started this process.
+#[test]
+#[ignore = "a scene of other tests"]
+fn scene() {
+    let Ok(scene) = env::var(SCENE) else { return };
+    let words: Vec<&str> = scene.split(' ').collect();
+    log::set_logger(&Lines).unwrap();
+    log::set_max_level(log::LevelFilter::Warn);
+    match words[..] {
+        ["open", what, limit] => scarcity::open(what, limit.parse().unwrap()),
+        ["dial", limit, port] => exhaustion::dial(limit.parse().unwrap(), port.parse().unwrap()),
+        ["blind", file] => failing_poller::play(file),
+        ["fork"] => fork::play(),
+        ["noise"] => log_volume::play(),
+        ["price"] => descriptor_counts::say(),
+        ["remains"] => leaks::play(),
+        ["set-back", file] => wall_clock::play(file),
+        ["serve", limit] => exhaustion::serve(limit.parse().unwrap()),
+        #[cfg(target_os = "linux")]
+        ["starved"] => crate::starved::serve(),
+        #[cfg(target_os = "linux")]
+        ["healthy", endpoint] => crate::starved::answer(endpoint),
+        _ => panic!("no such scene: {scene}"),
+    }
+}
+
+/// Sets this process's limit of file descriptors.
+pub fn limit(descriptors: u64) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: Some(descriptors), maximum }).unwrap();
+}
+
+/// Returns how many file descriptors this process has open.
+pub fn descriptors() -> usize {
+    std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
+}
+
+/// Returns how many file descriptors a mailbox of ZeroMQ takes. It is 2 in the build from source, and 1 if
+/// libzmq was built with eventfd, as in most system packages.
+///
+/// * A socket has one mailbox.
+/// * A lane has three: its own, its monitor's and the monitor reader's.
+/// * A context has three, for its threads, and 2 more descriptors.
+pub fn per_mailbox() -> usize {
+    let context = zmq::Context::new();
+    let _first = context.socket(zmq::DEALER).unwrap();
+    let before = descriptors();
+    let _second = context.socket(zmq::DEALER).unwrap();
+    descriptors() - before
+}
+
+/// Returns how many file descriptors a context takes.
+pub fn per_context() -> usize {
+    3 * per_mailbox() + 2
+}
+
+/// Returns how many lines the engine has logged under targets with this prefix. Only warnings and errors
+/// count, unless the scene sets another log level.
+pub fn logged(target: &str) -> usize {
+    LOGGED.lock().unwrap().iter().filter(|logged| logged.starts_with(target)).count()
+}
+
+/// The target of each logged line.
+static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct Lines;
+
+impl log::Log for Lines {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if !record.target().starts_with("wakeful") {
+            return;
+        }
+        LOGGED.lock().unwrap().push(record.target().to_owned());
+    }
+
+    fn flush(&self) {}
+}

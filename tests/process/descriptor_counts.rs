@@ -1,0 +1,78 @@
+//! Checks how many file descriptors each part of an engine takes, as `Config` and the guide state. A host can
+//! plan with these numbers: 2 for the engine, 8 for a context, 7 for a listening or dialled lane, and 1 for
+//! an accepted connection.
+
+use std::net::{TcpListener, TcpStream};
+
+use wakeful::{Client, Config, Endpoint, Engine, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
+
+use crate::child;
+use wakeful_testkit::mesh::mesh;
+use wakeful_testkit::{channel, ms, rid, wait_until};
+
+#[test]
+#[cfg(target_os = "linux")]
+fn each_part_of_an_engine_takes_the_documented_number_of_file_descriptors() {
+    let mut scene = child::start(&["price"]);
+    let [context, lane] = ["context", "lane"].map(|price| scene.said(price).parse::<usize>().unwrap());
+    // Both are lower if libzmq was built with eventfd.
+    assert!(
+        (context, lane) == (8, 7) || (context, lane) == (5, 4),
+        "a context takes {context}, a lane {lane}"
+    );
+    let prices =
+        ["engine", "first lane", "server", "mesh node", "dialled server", "dialled publisher", "accepted"];
+    let prices = prices.map(|price| (price, scene.said(price).parse().unwrap()));
+    assert_eq!(
+        prices,
+        [
+            ("engine", 2),
+            ("first lane", lane + context),
+            ("server", lane),
+            ("mesh node", 2 * lane),
+            ("dialled server", lane),
+            ("dialled publisher", lane),
+            ("accepted", 1),
+        ]
+    );
+}
+
+/// Creates one part after another, and prints how many descriptors each took.
+pub fn say() {
+    let any = || "tcp://127.0.0.1:0".parse().unwrap();
+    let mutes = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [mute, other]: [Endpoint; 2] =
+        mutes.each_ref().map(|mute| format!("tcp://{}", mute.local_addr().unwrap()).parse().unwrap());
+    println!("context: {}", child::per_context());
+    println!("lane: {}", 3 * child::per_mailbox() + 1);
+    let mut before = child::descriptors();
+    let mut say = |what: &str, spare: usize| {
+        println!("{what}: {}", child::descriptors() - before - spare);
+        before = child::descriptors();
+    };
+    let mut engine = Engine::new(Config::default()).unwrap();
+    say("engine", 0);
+    engine.broadcast(Publisher::new(channel(), any())).unwrap();
+    say("first lane", 0);
+    let bound = engine.serve(Server::new("work".parse().unwrap(), rid("a"), any())).unwrap();
+    say("server", 0);
+    engine
+        .join(MeshNode::new(mesh(), rid("a")).listen(Lanes { application: any(), completion: any() }))
+        .unwrap();
+    say("mesh node", 0);
+    engine.connect(Client::new("orders-2".parse().unwrap(), rid("a")).server(mute)).unwrap();
+    let _ = engine.turn(&mut Inbox::default());
+    // ZeroMQ's I/O thread opens the descriptor of the TCP connection.
+    std::thread::sleep(ms(100));
+    say("dialled server", 0);
+    engine.subscribe(Subscriber::new(channel()).publisher(other)).unwrap();
+    let _ = engine.turn(&mut Inbox::default());
+    std::thread::sleep(ms(100));
+    say("dialled publisher", 0);
+    let _stranger = TcpStream::connect(bound.to_string().replace("tcp://", "")).unwrap();
+    wait_until("accepted", || {
+        let _ = engine.turn(&mut Inbox::default());
+        engine.snapshot().silent == 1
+    });
+    say("accepted", 1);
+}

@@ -1,0 +1,91 @@
+//! A host that forks (zeromq/libzmq#3223, zeromq/php-zmq#59). The child's copy of the engine is inert, and
+//! the parent's engine continues to work.
+
+use std::io::{Write, stdin};
+use std::os::unix::process::parent_id;
+use std::process;
+use std::thread;
+use std::time::Duration;
+
+use wakeful::{
+    Client, Config, Endpoint, Engine, HostState, Inbox, Publisher, RegisterError, Registration, SendError,
+    Server, StateError,
+};
+
+use crate::child;
+use crate::exhaustion::{round_trips, shake_hands};
+use wakeful_testkit::raw::Raw;
+use wakeful_testkit::{channel, rid};
+
+#[test]
+fn case_58_after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_on() {
+    let Some(shim) = child::shim() else { return };
+    let mut scene = child::start_with(&["fork"], &[("LD_PRELOAD", &shim)]);
+    let endpoint: Endpoint = scene.said("listening").parse().unwrap();
+    let mut peer = Raw::client("peer", &endpoint);
+    shake_hands(&mut peer);
+    for round in 0..3 {
+        writeln!(scene.stdin.as_mut().unwrap(), "fork").unwrap();
+        assert_eq!(scene.said("copy"), "inert", "round {round}");
+        assert_eq!(scene.said("child"), "exit 0", "round {round}");
+        assert_eq!(round_trips(&mut peer, 100).len(), 100, "the parent still serves");
+        peer.poll();
+        assert_eq!(peer.disconnected, 0);
+    }
+    scene.stdin = None;
+    assert_eq!(scene.said("protocol errors"), "0");
+    assert!(scene.child.wait().unwrap().success());
+}
+
+/// Runs a server that forks for each line of standard input, until that input closes.
+pub fn play() {
+    let mut engine = Engine::new(Config::default()).unwrap();
+    let any = "tcp://127.0.0.1:0".parse().unwrap();
+    let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
+    println!("listening: {}", Endpoint::try_from(&bound).unwrap());
+    let (lines, orders) = std::sync::mpsc::channel();
+    thread::spawn(move || stdin().lines().map_while(Result::ok).for_each(|line| drop(lines.send(line))));
+    loop {
+        engine.wait(Some(Duration::from_millis(5))).unwrap();
+        let _ = engine.turn(&mut Inbox::default());
+        match orders.try_recv() {
+            // With the shim loaded, `parent_id` calls `fork`. It returns 0 in the child.
+            Ok(_) if parent_id() == 0 => {
+                check_inert(engine);
+                println!("copy: inert");
+                process::exit(0);
+            }
+            Ok(_) => {
+                let ended = rustix::process::wait(rustix::process::WaitOptions::empty()).unwrap();
+                let status = ended.and_then(|(_, status)| status.exit_status());
+                println!("child: exit {}", status.unwrap_or(-1));
+            }
+            Err(std::sync::mpsc::TryRecvError::Empty) => {}
+            Err(std::sync::mpsc::TryRecvError::Disconnected) => break,
+        }
+    }
+    println!("protocol errors: {}", engine.snapshot().counters.protocol_errors);
+}
+
+fn check_inert(mut engine: Engine) {
+    let mut inbox = Inbox::default();
+    let other = "other".parse().unwrap();
+    let any = || "tcp://127.0.0.1:0".parse().unwrap();
+    assert_eq!(engine.outbox().send(&channel(), &[b"x"]), Err(SendError::ShuttingDown));
+    assert!(engine.outbox().publish(&channel(), b"x", &[]).is_err());
+    let report = engine.turn(&mut inbox);
+    assert_eq!((report.records, report.work_left, report.next), (0, false, None));
+    assert_eq!(engine.next_due(), None);
+    engine.wait(None).unwrap();
+    assert_eq!(engine.serve(Server::new(other, rid("a"), any())), Err(RegisterError::ShuttingDown));
+    let client = Client::new("more".parse().unwrap(), rid("a")).server("tcp://127.0.0.1:1".parse().unwrap());
+    assert_eq!(engine.connect(client), Err(RegisterError::ShuttingDown));
+    let publisher = Publisher::new("ticks".parse().unwrap(), any());
+    assert_eq!(engine.broadcast(publisher), Err(RegisterError::ShuttingDown));
+    assert_eq!(engine.drain(None), Err(StateError::Stopped));
+    assert_eq!(engine.unregister(&Registration::Server(channel())), Err(RegisterError::ShuttingDown));
+    assert_eq!((engine.snapshot().host, engine.snapshot().connections.len()), (HostState::Stopped, 0));
+    engine.stop(&mut inbox);
+    assert_eq!(inbox.pop(), None, "the copy's host gets no event");
+    drop(engine);
+}

@@ -1,0 +1,112 @@
+//! Checks that an engine leaves no descriptors and no threads in its process. The test counts them after
+//! everything is unregistered, after a relocating, draining or stopped host has stopped, and after the drop.
+
+use std::fs;
+
+use wakeful::{
+    Client, Config, Endpoint, Engine, HostState, Inbox, Lanes, MeshNode, Publisher, Registration, Server,
+    Subscriber,
+};
+
+use crate::child;
+use wakeful_testkit::mesh::{mesh, named};
+use wakeful_testkit::{channel, ms, rid, s, wait_until};
+
+#[test]
+#[cfg(target_os = "linux")]
+fn unregistering_or_stopping_everything_leaves_no_file_descriptor_and_no_thread() {
+    let mut scene = child::start(&["remains"]);
+    let context = scene.said("context");
+    for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
+        assert_eq!(scene.said(what), context, "{what}");
+        assert_eq!(scene.said("dropped"), "(0, 0)", "{what}");
+    }
+}
+
+/// Returns the numbers of open descriptors and of threads of this process.
+fn held() -> (usize, usize) {
+    (child::descriptors(), fs::read_dir("/proc/self/task").unwrap().count())
+}
+
+fn beyond(before: (usize, usize)) -> (usize, usize) {
+    let now = held();
+    (now.0 - before.0, now.1 - before.1)
+}
+
+/// Registers one topology of each kind. The client dials the server, and the subscriber dials the publisher.
+/// Client, subscriber and mesh node also dial an endpoint where no process listens.
+fn register_all(engine: &mut Engine) {
+    let any = || "tcp://127.0.0.1:0".parse().unwrap();
+    let nobody: Endpoint = "tcp://127.0.0.1:1".parse().unwrap();
+    let served = engine.serve(Server::new(channel(), rid("server"), any())).unwrap();
+    let client = Client::new(channel(), rid("client")).server(Endpoint::try_from(&served).unwrap());
+    engine.connect(client.server(nobody.clone())).unwrap();
+    let ticks = named("ticks");
+    let published = engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
+    let at = Endpoint::try_from(&published).unwrap();
+    engine.subscribe(Subscriber::new(ticks).publisher(at).publisher(nobody.clone()).filter(b"")).unwrap();
+    let node = MeshNode::new(mesh(), rid("node")).peer(nobody);
+    engine.join(node.listen(Lanes { application: any(), completion: any() })).unwrap();
+}
+
+fn unregister_all(engine: &mut Engine) {
+    let ticks = named("ticks");
+    for end in [
+        Registration::Server(channel()),
+        Registration::Client(channel()),
+        Registration::Publisher(ticks.clone()),
+        Registration::Subscriber(ticks),
+        Registration::MeshNode(mesh()),
+    ] {
+        engine.unregister(&end).unwrap();
+    }
+}
+
+/// Turns the engine until both ends of the channel are connected.
+fn come_to_be_ready(engine: &mut Engine, inbox: &mut Inbox) {
+    wait_until("ready", || {
+        engine.wait(Some(ms(1))).unwrap();
+        let _ = engine.turn(inbox);
+        engine.snapshot().connections.len() == 2
+    });
+}
+
+pub fn play() {
+    // The engine keeps one context, with two threads, until it is dropped.
+    let context = (child::per_context(), 2);
+    println!("context: {context:?}");
+    for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
+        let outside = held();
+        let (mut engine, mut inbox) = (Engine::new(Config::default()).unwrap(), Inbox::default());
+        let engine_alone = held();
+        register_all(&mut engine);
+        come_to_be_ready(&mut engine, &mut inbox);
+        engine.request(&channel(), &[b"?"], s(60)).unwrap();
+        match what {
+            "unregistered" => unregister_all(&mut engine),
+            "unregistered again" => {
+                for _ in 0..3 {
+                    unregister_all(&mut engine);
+                    register_all(&mut engine);
+                    come_to_be_ready(&mut engine, &mut inbox);
+                }
+                unregister_all(&mut engine);
+            }
+            "relocated" => engine.relocate(std::time::Instant::now() + ms(300)).unwrap(),
+            "drained" => engine.drain(std::time::Instant::now() + ms(300)).unwrap(),
+            _ => engine.stop(&mut inbox),
+        }
+        // A background close gives the last records 200 ms, and then needs a little more time.
+        wait_until(what, || {
+            engine.wait(Some(ms(1))).unwrap();
+            let _ = engine.turn(&mut inbox);
+            let stops = what.ends_with("ed") && !what.starts_with("un");
+            let is_over = !stops || engine.snapshot().host == HostState::Stopped;
+            is_over && beyond(engine_alone) == context
+        });
+        println!("{what}: {:?}", beyond(engine_alone));
+        drop(engine);
+        println!("dropped: {:?}", beyond(outside));
+    }
+    std::process::exit(0);
+}

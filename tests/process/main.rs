@@ -1,0 +1,23 @@
+//! Tests how an engine and its process affect each other. The tests cover file descriptors that run out, the
+//! number of descriptors for each topology, a fork, a wall clock that is set back, and a poller that fails.
+//!
+//! Each test runs its engine in a child process, called a scene. The child is this test program, started with
+//! the name of the scene. It needs its own process, because a limit of descriptors and an abort affect a
+//! whole process.
+#![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
+
+mod child;
+mod descriptor_counts;
+mod exhaustion;
+mod failing_poller;
+mod fork;
+mod leaks;
+mod log_volume;
+mod logs;
+mod metrics_example;
+mod node;
+mod refused_keys;
+mod scarcity;
+#[cfg(target_os = "linux")]
+mod starved;
+mod wall_clock;

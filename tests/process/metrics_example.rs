@@ -1,0 +1,105 @@
+//! Tests the metrics example over plain HTTP, with correct collectors and with clients that hang.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use wakeful_testkit::example;
+use wakeful_testkit::openmetrics::Exposed;
+use wakeful_testkit::s;
+
+/// The running metrics example. Dropping it kills the process.
+struct Example {
+    child: Child,
+    at: SocketAddr,
+}
+
+impl Example {
+    fn start() -> Self {
+        let mut child = Command::new(example::build("metrics"))
+            .args(["--listen", "127.0.0.1:0", "--for", "60"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let at =
+            line.trim().strip_prefix("metrics at http://").and_then(|rest| rest.strip_suffix("/metrics"));
+        Self { child, at: at.expect(&line).parse().unwrap() }
+    }
+
+    /// Sends `request` and returns the answer. The answer ends when the server closes the connection.
+    fn ask(&self, request: &str) -> String {
+        let mut stream = TcpStream::connect(self.at).unwrap();
+        stream.set_read_timeout(Some(s(30))).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        answer
+    }
+
+    /// Scrapes the metrics once.
+    fn scrape(&self) -> Exposed {
+        let answer = self.ask("GET /metrics HTTP/1.1\r\nHost: collector\r\n\r\n");
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");
+        let kind = "content-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n";
+        assert!(head.contains(kind), "{head}");
+        Exposed::read(body)
+    }
+
+    /// Scrapes until `fits` returns true. Panics after 20 s.
+    fn until(&self, what: &str, fits: impl Fn(&Exposed) -> bool) -> Exposed {
+        let begin = Instant::now();
+        loop {
+            let exposed = self.scrape();
+            if fits(&exposed) {
+                return exposed;
+            }
+            assert!(begin.elapsed() < s(20), "{what}: {exposed:?}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+}
+
+impl Drop for Example {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+#[test]
+fn scrapes_show_the_hosts_activity_and_hanging_scrapes_do_not_delay_the_host() {
+    let example = Example::start();
+    let ready = |exposed: &Exposed| exposed.value("wakeful_connections_ready", &[("end", "server")]);
+    example.until("three clients", |exposed| ready(exposed) == 3.0);
+    // Open more connections than the server serves at a time. A third send nothing, a third send half a
+    // request, and a third never read the answer.
+    let hanging: Vec<TcpStream> = (0..60)
+        .map(|number| {
+            let mut stream = TcpStream::connect(example.at).unwrap();
+            let said = ["", "GET /metrics HTT", "GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"][number % 3];
+            stream.write_all(said.as_bytes()).unwrap();
+            stream
+        })
+        .collect();
+    let records = |exposed: &Exposed| exposed.value("wakeful_received_records_total", &[("end", "server")]);
+    let before = example.scrape();
+    let after =
+        example.until("the host goes on receiving", |exposed| records(exposed) > records(&before) + 50.0);
+    assert_eq!(after.value("wakeful_stalls_total", &[]), 0.0);
+    assert_eq!(after.series(), before.series());
+    drop(hanging);
+    assert!(example.ask("GET / HTTP/1.1\r\nHost: h\r\n\r\n").starts_with("HTTP/1.1 404 "));
+    assert!(example.ask("PUT /metrics HTTP/1.1\r\nHost: h\r\n\r\n").starts_with("HTTP/1.1 405 "));
+    assert!(example.ask("nonsense\r\n\r\n").starts_with("HTTP/1.1 400 "));
+
+    let second = Command::new(example::build("metrics")).arg("--listen").arg(example.at.to_string()).output();
+    let second = second.unwrap();
+    assert_eq!(second.status.code(), Some(2));
+    let error = String::from_utf8_lossy(&second.stderr).into_owned();
+    let begins = format!("metrics: cannot listen at {}: ", example.at);
+    assert!(error.starts_with(&begins) && error.lines().count() == 1, "{error}");
+}

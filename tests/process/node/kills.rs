@@ -1,0 +1,173 @@
+//! Kills one of two processes at every step between a request and its reply: first the process that answers,
+//! then the process that asks. The other end is an engine in this process.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use wakeful::{OwnedEvent, ReplyToken, SendError, Target, Unanswered};
+
+use super::mesh::listens;
+use super::process::Node;
+use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
+use wakeful_testkit::{self, channel, ms, s};
+
+/// How the two processes are connected.
+#[derive(Clone, Copy)]
+enum Link {
+    /// A client and a server share one lane.
+    ClientServer,
+    /// Two mesh nodes have two lanes. Requests use one, and replies the other.
+    Mesh,
+}
+
+// ---- The answering process is killed ----
+
+/// The time from the request to the kill. The handler takes 100 ms. The last kill waits for the reply.
+const STEPS: [Duration; 8] = [ms(0), ms(1), ms(10), ms(60), ms(99), ms(101), ms(104), s(10)];
+
+#[test]
+fn a_request_ends_exactly_once_whenever_its_server_is_killed() {
+    kill_answering(Link::ClientServer);
+}
+
+#[test]
+fn a_request_ends_exactly_once_whenever_its_mesh_node_is_killed() {
+    kill_answering(Link::Mesh);
+}
+
+fn kill_answering(link: Link) {
+    let (orders, lobby) = (channel(), mesh());
+    let outcomes = STEPS.map(|step| {
+        let (answering, mut asking, target) = match link {
+            Link::ClientServer => {
+                let (server, endpoint) = Node::server("--echo --slow 100");
+                let client = wakeful_testkit::Node::client("asking", &endpoint.parse().unwrap());
+                (server, client, Target::from(&orders))
+            }
+            Link::Mesh => {
+                let (node, endpoint) = listens("answering", "--serve orders --echo --slow 100");
+                let dialler = plain("asking").peer(endpoint.parse().unwrap());
+                (node, wakeful_testkit::Node::join(dialler).0, Target::from((&lobby, &orders)))
+            }
+        };
+        turn_until(&mut asking, s(10), |asking| asking.ready_peers() == 1);
+        asking.events();
+        asking.engine.request(target, &[b"?"], s(5)).unwrap();
+        let is_over = |asking: &wakeful_testkit::Node| {
+            asking.inbox.events.iter().any(|event| was_answered(event).is_some())
+        };
+        turn_until(&mut asking, step, is_over);
+        answering.signal(Signal::KILL);
+        turn_until(&mut asking, s(10), |asking| asking.ready_peers() == 0);
+        // If the request ended twice, the second end would come now.
+        turn_until(&mut asking, ms(100), |_| false);
+        let ends: Vec<bool> = asking.events().iter().filter_map(was_answered).collect();
+        assert_eq!(ends.len(), 1, "the request ended {} times after a kill at {step:?}", ends.len());
+        ends[0]
+    });
+    assert!(
+        outcomes.contains(&false) && outcomes[STEPS.len() - 1],
+        "all kills came at the same step: {outcomes:?}"
+    );
+}
+
+/// Returns whether the request was answered, if this event is its end.
+fn was_answered(event: &OwnedEvent) -> Option<bool> {
+    match event {
+        OwnedEvent::Replied { .. } => Some(true),
+        OwnedEvent::Unanswered { why: Unanswered::RouteLost, .. } => Some(false),
+        OwnedEvent::Unanswered { .. } | OwnedEvent::Declined { .. } => panic!("another end: {event:?}"),
+        _ => None,
+    }
+}
+
+// ---- The asking process is killed ----
+
+/// What the answering host has done with the requests when the asking process is killed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Step {
+    Unread,
+    Read,
+    Answered,
+}
+
+#[test]
+fn a_server_whose_client_is_killed_keeps_no_request_and_serves_the_next_run() {
+    kill_asking(Link::ClientServer);
+}
+
+#[test]
+fn a_mesh_node_whose_peer_is_killed_keeps_no_request_and_serves_the_next_run() {
+    kill_asking(Link::Mesh);
+}
+
+fn kill_asking(link: Link) {
+    let (mut answering, flags) = match link {
+        Link::ClientServer => {
+            let (server, endpoint) = wakeful_testkit::Node::server("answering");
+            (server, format!("client --channel orders --rid asking --connect {endpoint} --request ?"))
+        }
+        Link::Mesh => {
+            let (node, bound) =
+                wakeful_testkit::Node::join(listening("answering").serve(channel(), weight(1)));
+            let endpoint = application(&bound.unwrap());
+            (node, format!("mesh --mesh lobby --rid asking --connect {endpoint} --request orders=?"))
+        }
+    };
+    for step in [Step::Unread, Step::Read, Step::Answered] {
+        let mut asking = Node::start(&format!("{flags} --every 20 --report 20"));
+        turn_until(&mut answering, s(10), |answering| answering.engine.snapshot().replies > 0);
+        // No turn happens meanwhile, so these requests lie unread.
+        asking.next_within(10.0, "snapshot", |asking| asking["requests"].as_u64() >= Some(5));
+        if step != Step::Unread {
+            turn_until(&mut answering, s(10), |answering| answering.engine.snapshot().replies >= 5);
+        }
+        if step == Step::Answered {
+            for token in tokens(answering.events()) {
+                answering.engine.reply(token, &[b"!"]).unwrap();
+            }
+        }
+        asking.signal(Signal::KILL);
+        turn_until(&mut answering, s(10), |answering| answering.ready_peers() == 0);
+        // A second loss or a late request would come now.
+        turn_until(&mut answering, ms(100), |_| false);
+
+        let mut events = answering.events();
+        let last = events.pop();
+        let is_lost = |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { .. });
+        assert!(last.as_ref().is_some_and(is_lost) && !events.iter().any(is_lost), "{step:?}: {last:?}");
+        assert_eq!(answering.engine.snapshot().replies, 0, "{step:?}");
+        let tokens = tokens(events);
+        assert!(
+            step == Step::Answered || tokens.len() > 1,
+            "{step:?}: the unread requests were not delivered"
+        );
+        for token in tokens {
+            let refused = answering.engine.reply(token, &[b"!"]).unwrap_err();
+            assert_eq!(refused.error, SendError::RequestGone, "{step:?}");
+        }
+    }
+}
+
+/// Returns the tokens of all requests among these events.
+fn tokens(events: Vec<OwnedEvent>) -> Vec<ReplyToken> {
+    let token = |event| match event {
+        OwnedEvent::Request { token, .. } => Some(token),
+        _ => None,
+    };
+    events.into_iter().filter_map(token).collect()
+}
+
+/// Turns an engine in real time until `done` returns true or the time is over.
+fn turn_until(
+    node: &mut wakeful_testkit::Node,
+    span: Duration,
+    done: impl Fn(&wakeful_testkit::Node) -> bool,
+) {
+    let begin = Instant::now();
+    while !done(node) && begin.elapsed() < span {
+        node.now = Instant::now();
+        let _ = node.turn();
+        node.engine.wait(Some(ms(1))).unwrap();
+    }
+}

@@ -1,0 +1,185 @@
+//! Runs the node example as a process. Tests start it with flags, send it commands and signals, and read its
+//! output lines.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::PathBuf;
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, Instant};
+use wakeful_testkit::example;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+/// Returns the path of the node example. The first call builds it.
+pub fn binary() -> &'static PathBuf {
+    static BINARY: OnceLock<PathBuf> = OnceLock::new();
+    BINARY.get_or_init(|| example::build("node"))
+}
+
+/// A running node example. Dropping it kills the process.
+pub struct Node {
+    child: Child,
+    input: ChildStdin,
+    lines: Receiver<Value>,
+    errors: Receiver<String>,
+    /// All lines read so far.
+    pub seen: Vec<Value>,
+}
+
+impl Node {
+    /// Starts a node. Spaces separate its flags.
+    pub fn start(flags: &str) -> Self {
+        Self::run(Command::new(binary()).args(flags.split_whitespace()))
+    }
+
+    /// Starts a node in a network namespace.
+    pub fn start_in(namespace: &str, flags: &str) -> Self {
+        let enter = ["netns", "exec", namespace];
+        Self::run(Command::new("ip").args(enter).arg(binary()).args(flags.split_whitespace()))
+    }
+
+    fn run(command: &mut Command) -> Self {
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let parse = |line: String| {
+            serde_json::from_str(&line).unwrap_or_else(|error| panic!("not JSON: {line}: {error}"))
+        };
+        let lines = read(child.stdout.take().unwrap(), parse);
+        let errors = read(child.stderr.take().unwrap(), |line| line);
+        Self { input: child.stdin.take().unwrap(), child, lines, errors, seen: Vec::new() }
+    }
+
+    /// Starts a server of channel `orders` with RID `gateway`. Returns its endpoint, too.
+    pub fn server(more: &str) -> (Self, String) {
+        let mut server =
+            Self::start(&format!("server --channel orders --bind tcp://127.0.0.1:0 --rid gateway {more}"));
+        let listening = server.next("listening");
+        let endpoint = text(&listening["endpoint"]);
+        (server, endpoint)
+    }
+
+    /// Starts a client of channel `orders`.
+    pub fn client(rid: &str, endpoint: &str, more: &str) -> Self {
+        Self::start(&format!("client --channel orders --connect {endpoint} --rid {rid} {more}"))
+    }
+
+    /// Starts a publisher of channel `ticks`. Returns its endpoint, too.
+    pub fn publisher(more: &str) -> (Self, String) {
+        let mut publisher =
+            Self::start(&format!("publisher --channel ticks --bind tcp://127.0.0.1:0 {more}"));
+        let listening = publisher.next("listening");
+        let endpoint = text(&listening["endpoint"]);
+        (publisher, endpoint)
+    }
+
+    /// Starts a subscriber of channel `ticks`.
+    pub fn subscriber(endpoints: &[&str], more: &str) -> Self {
+        let connects = endpoints.join(" --connect ");
+        Self::start(&format!("subscriber --channel ticks --connect {connects} {more}"))
+    }
+
+    /// Waits up to 10 s for the next line of `event`.
+    pub fn next(&mut self, event: &str) -> Value {
+        self.next_within(10.0, event, |_| true)
+    }
+
+    /// Waits up to 10 s for the next line of `event` about the peer `rid`.
+    pub fn next_about(&mut self, event: &str, rid: &str) -> Value {
+        self.next_within(10.0, event, |line| line["rid"] == rid)
+    }
+
+    /// Waits up to `seconds` for the next line of `event` for which `wanted` returns true.
+    pub fn next_within(&mut self, seconds: f64, event: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        let end = Instant::now() + Duration::from_secs_f64(seconds);
+        while let Ok(line) = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
+            self.seen.push(line.clone());
+            if line["event"] == event && wanted(&line) {
+                return line;
+            }
+        }
+        panic!(
+            "no {event} line within {seconds} s; lines: {:#?}; standard error: {:?}",
+            self.seen,
+            self.complaints()
+        );
+    }
+
+    /// Reads lines for `seconds`.
+    pub fn watch(&mut self, seconds: f64) {
+        let end = Instant::now() + Duration::from_secs_f64(seconds);
+        while let Ok(line) = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
+            self.seen.push(line);
+        }
+    }
+
+    /// Reads the lines that have already arrived.
+    pub fn catch_up(&mut self) {
+        self.seen.extend(self.lines.try_iter());
+    }
+
+    /// Returns all lines of `event` so far.
+    pub fn all(&self, event: &str) -> Vec<&Value> {
+        self.seen.iter().filter(|line| line["event"] == event).collect()
+    }
+
+    /// Waits up to 10 s for the next line on standard error.
+    pub fn complaint(&mut self) -> String {
+        self.errors
+            .recv_timeout(Duration::from_secs(10))
+            .expect("the node wrote no line to standard error within 10 s")
+    }
+
+    fn complaints(&self) -> Vec<String> {
+        self.errors.try_iter().collect()
+    }
+
+    /// Writes a command to the node's standard input.
+    pub fn command(&mut self, line: &str) {
+        writeln!(self.input, "{line}").unwrap();
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        let pid = Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
+        kill_process(pid, signal).unwrap();
+    }
+
+    /// Waits up to 10 s until the process exits, and reads its last lines.
+    pub fn end(&mut self) -> ExitStatus {
+        let end = Instant::now() + Duration::from_secs(10);
+        // The channel disconnects when the process closes its standard output.
+        loop {
+            match self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
+                Ok(line) => self.seen.push(line),
+                Err(mpsc::RecvTimeoutError::Disconnected) => return self.child.wait().unwrap(),
+                Err(mpsc::RecvTimeoutError::Timeout) => panic!("no exit in 10 s: {:#?}", self.seen),
+            }
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Reads lines on a new thread, so that the tests can wait for them with a timeout.
+fn read<T: Send + 'static>(from: impl Read + Send + 'static, take: fn(String) -> T) -> Receiver<T> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        for line in BufReader::new(from).lines().map_while(Result::ok) {
+            if sender.send(take(line)).is_err() {
+                return;
+            }
+        }
+    });
+    receiver
+}
+
+pub fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_else(|| panic!("the value is not a string: {value}")).to_owned()
+}

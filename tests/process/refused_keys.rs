@@ -1,0 +1,128 @@
+//! Tests 10,000 refused connection attempts. The clients know the server's public key, but the server does
+//! not allow their own key.
+
+use std::fs;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
+
+use wakeful_testkit::{Node, channel, ms, rid, s, until};
+use wakeful_testkit::{any, keys::pair};
+
+const ATTEMPTS: u64 = 10_000;
+/// The attempts of the first round. They bring memory and descriptors to the level that refused clients need.
+/// The second round must not exceed that level.
+const FIRST_ATTEMPTS: u64 = 1_000;
+/// The number of clients that connect at the same time.
+const AT_ONCE: u64 = 50;
+const ROUND_TRIPS: usize = 200;
+
+/// Connects clients with a key that is not allowed, until `refused` reaches `attempts`.
+fn connect_until_refused(at: &Endpoint, server: &KeyPair, attempts: u64, refused: &AtomicU64) {
+    let context = zmq::Context::new();
+    let own = pair().unwrap();
+    let begin = Instant::now();
+    while refused.load(Ordering::Relaxed) < attempts {
+        let before = refused.load(Ordering::Relaxed);
+        let sockets: Vec<_> =
+            (0..AT_ONCE).map(|_| wakeful_testkit::keys::connect_dealer(&context, at, server, &own)).collect();
+        while refused.load(Ordering::Relaxed) < before + AT_ONCE {
+            assert!(begin.elapsed() < s(120), "all attempts must be refused within 120 s");
+            thread::park_timeout(ms(1));
+        }
+        drop(sockets);
+    }
+}
+
+/// Sends a request and returns the time until its reply.
+fn round_trip(server: &mut Node, client: &mut Node) -> Duration {
+    let begin = Instant::now();
+    client.engine.request(&channel(), &[b"how are you"], s(10)).unwrap();
+    client.events();
+    until(&mut [server, client], "an answer", |nodes| {
+        nodes[1].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Replied { .. }))
+    });
+    begin.elapsed()
+}
+
+fn median(server: &mut Node, client: &mut Node) -> Duration {
+    let mut trips: Vec<Duration> = (0..ROUND_TRIPS).map(|_| round_trip(server, client)).collect();
+    trips.sort_unstable();
+    trips[ROUND_TRIPS / 2]
+}
+
+fn descriptors() -> usize {
+    fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
+}
+
+/// Returns the resident memory in MiB, or 0 if the system does not report it.
+fn memory() -> usize {
+    let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages: usize = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or_default();
+    pages * 4 / 1024
+}
+
+/// The test below runs itself again in a new process, with this variable set. There, no other test changes
+/// the memory and the descriptors that it counts.
+const ALONE: &str = "KEYS_ALONE";
+
+#[test]
+fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips() {
+    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    if std::env::var_os(ALONE).is_none() {
+        let name = "refused_keys::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips";
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "--nocapture", name])
+            .env(ALONE, "yes")
+            .output()
+            .unwrap();
+        let told = [output.stdout, output.stderr].map(|told| String::from_utf8_lossy(&told).into_owned());
+        assert!(output.status.success() && told[0].contains("1 passed"), "{told:?}");
+        return;
+    }
+    let mut server = Node::new();
+    let bound = Server::new(channel(), rid("server"), any()).keys(own.clone()).allowed_keys([known.public]);
+    let bound = server.engine.serve(bound).unwrap();
+    let at = Endpoint::try_from(&bound).unwrap();
+    server.inbox.echo = true;
+    let mut client = Node::new();
+    let to = at.clone().with_key(own.public);
+    client.engine.connect(wakeful::Client::new(channel(), rid("client")).keys(known).server(to)).unwrap();
+    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    let before = median(&mut server, &mut client);
+    let mut levels = Vec::new();
+    let refused = Arc::new(AtomicU64::new(0));
+    let mut worst = Duration::ZERO;
+    for attempts in [FIRST_ATTEMPTS, ATTEMPTS] {
+        refused.store(0, Ordering::Relaxed);
+        let counted = server.engine.snapshot().counters.keys_refused;
+        let (at, own, shared) = (at.clone(), own.clone(), refused.clone());
+        let crowd = thread::spawn(move || connect_until_refused(&at, &own, attempts, &shared));
+        while !crowd.is_finished() {
+            worst = worst.max(round_trip(&mut server, &mut client));
+            let now = server.engine.snapshot();
+            assert!(now.connections.len() == 1 && now.unadmitted == 0, "refused clients take no place");
+            refused.store(now.counters.keys_refused - counted, Ordering::Relaxed);
+        }
+        crowd.join().unwrap();
+        until(&mut [&mut server, &mut client], "all refused clients are gone", |nodes| {
+            nodes[0].engine.snapshot().silent == 0
+        });
+        levels.push((descriptors(), memory()));
+    }
+    let after = median(&mut server, &mut client);
+    eprintln!(
+        "before {before:?}, after {after:?}, worst during attempts {worst:?}, descriptors and MiB {levels:?}"
+    );
+    assert!(levels[1].0 <= levels[0].0, "{levels:?}");
+    assert!(levels[1].1 <= levels[0].1 + 8, "{levels:?}");
+    assert!(after < before * 3 + ms(1), "{before:?} before, {after:?} after");
+    assert!(worst < s(1), "{worst:?}");
+    let snapshot = server.engine.snapshot();
+    assert_eq!(snapshot.connections[0].state, RouteState::Ready);
+    assert!(snapshot.losses.is_empty());
+}

@@ -1,0 +1,66 @@
+//! A wall clock that is set back while an engine is dropped. The timers of the vendored libzmq follow the
+//! wall clock, but the drop must not.
+
+use std::fs::File;
+use std::io::Write;
+use std::thread;
+use std::time::Instant;
+use std::{env, process};
+
+use wakeful::{Config, Endpoint, Engine, Event, Outbox, Server};
+
+use crate::child;
+use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
+use wakeful_testkit::zmtp;
+use wakeful_testkit::{CHANNEL, channel, ms, rid};
+
+#[test]
+fn setting_the_wall_clock_back_does_not_delay_a_drop() {
+    let Some(shim) = child::shim() else { return };
+    let file = env::temp_dir().join(format!("wakeful-set-back-{}", process::id()));
+    let file = file.to_str().unwrap();
+    let mut scene =
+        child::start_with(&["set-back", file], &[("LD_PRELOAD", &shim), ("WAKEFUL_SET_BACK", file)]);
+    let took: u64 = scene.said("took ms").parse().unwrap();
+    let _ = std::fs::remove_file(file);
+    assert!(took >= 150, "the drop did not wait for the peer, so this test shows nothing: {took} ms");
+    assert!(took < 2_000, "the drop took {took} ms");
+}
+
+/// Drops an engine while it sends to a peer that reads nothing, and sets the clock back meanwhile.
+pub fn play(file: &str) {
+    let mut engine = Engine::new(Config::default()).unwrap();
+    let any = "tcp://127.0.0.1:0".parse().unwrap();
+    let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
+    let endpoint = Endpoint::try_from(&bound).unwrap();
+    // This peer writes ZMTP itself, because a ZeroMQ socket would read ahead.
+    let mut peer = zmtp::connect(&endpoint);
+    zmtp::shake_hands(&mut peer, "DEALER", b"").unwrap();
+    let hello = head(HELLO, &Admission::client("peer").bytes());
+    let (probe, request) = (probe(1), channel_request(1, CHANNEL));
+    let said = [zmtp::record(&[&hello]), zmtp::record(&[&probe]), zmtp::record(&[&request, b"?"])];
+    let mut token = None;
+    for record in said {
+        peer.write_all(&record).unwrap();
+        // The engine must answer each record before the peer may send the next.
+        let begin = Instant::now();
+        while begin.elapsed() < ms(100) {
+            let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
+                if let Event::Request { token: given, .. } = event {
+                    token = Some(given.claim());
+                }
+            });
+        }
+    }
+    // The reply is larger than the kernel's buffers.
+    engine.outbox().reply(token.expect("the request arrives"), &[&vec![7; 64 << 20]]).unwrap();
+    let file = file.to_owned();
+    thread::spawn(move || {
+        thread::sleep(ms(100));
+        File::create(file).unwrap();
+    });
+    let begin = Instant::now();
+    drop(engine);
+    println!("took ms: {}", begin.elapsed().as_millis());
+    process::exit(0);
+}
