@@ -7,10 +7,8 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::Snapshot;
-use wakeful::{ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server};
-use wakeful_testkit::{Node, until};
-use wakeful_testkit::{channel, ms, rid, s};
+use wakeful::{ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot};
+use wakeful_testkit::{Node, channel, ms, rid, s, until};
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
 

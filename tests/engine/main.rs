@@ -4,10 +4,10 @@
 mod backpressure;
 mod client_server;
 mod contract;
+mod curve;
 mod fanout;
 mod hostile;
 mod invalid_calls;
-mod keys;
 mod lifecycle;
 mod liveness;
 mod mesh;

@@ -1,5 +1,4 @@
-//! Encryption, and the authentication of clients. Without CURVE in the linked libzmq, these tests check
-//! nothing.
+//! Encryption, and the authentication of clients.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -13,8 +12,8 @@ const ASKED_AT: &str = "inproc://zeromq.zap.01";
 /// `ZMQ_PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH`.
 const MECHANISM_MISMATCH: u32 = 0x1100_0002;
 
-fn pair() -> Option<CurveKeyPair> {
-    (zmq::has("curve") == Some(true)).then(|| CurveKeyPair::new().unwrap())
+fn pair() -> CurveKeyPair {
+    CurveKeyPair::new().expect("this test needs a libzmq with CURVE")
 }
 
 fn listen(context: &Context, own: &CurveKeyPair) -> (Socket, String) {
@@ -47,8 +46,9 @@ fn dial_with(
 
 // This is why a context gets its authenticator before its first lane under keys listens.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn without_an_authenticator_every_client_is_admitted() {
-    let (Some(server), Some(client)) = (pair(), pair()) else { return };
+    let (server, client) = (pair(), pair());
     let context = Context::new();
     let (router, endpoint) = listen(&context, &server);
     let dealer = dial(&context, &server, &client, &endpoint);
@@ -59,8 +59,9 @@ fn without_an_authenticator_every_client_is_admitted() {
 // `io/authentication.rs` relies on this: it reads the request and writes the answer. The engine takes the client's key
 // from the client's records.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_waits_for_authentication_and_its_records_carry_the_answers_user_id() {
-    let (Some(server), Some(client)) = (pair(), pair()) else { return };
+    let (server, client) = (pair(), pair());
     let context = Context::new();
     let door = socket(&context, SocketType::ROUTER);
     door.bind(ASKED_AT).unwrap();
@@ -82,8 +83,9 @@ fn a_client_waits_for_authentication_and_its_records_carry_the_answers_user_id()
 
 // `Failure::KeyRefused` relies on this.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_refused_client_gets_a_handshake_failure_with_the_answers_status_code() {
-    let (Some(server), Some(client)) = (pair(), pair()) else { return };
+    let (server, client) = (pair(), pair());
     let context = Context::new();
     let door = socket(&context, SocketType::ROUTER);
     door.bind(ASKED_AT).unwrap();
@@ -98,8 +100,9 @@ fn a_refused_client_gets_a_handshake_failure_with_the_answers_status_code() {
 // `Failure::{NoKeys, KeysWanted}` rely on this. If the peer closes the connection first, the dialler sees no
 // reason.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_dialler_reports_a_mechanism_mismatch_if_only_one_side_uses_keys() {
-    let (Some(server), Some(client)) = (pair(), pair()) else { return };
+    let (server, client) = (pair(), pair());
     let context = Context::new();
     for wanted in [b"NULL\0", b"CURVE"] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -121,8 +124,9 @@ fn a_dialler_reports_a_mechanism_mismatch_if_only_one_side_uses_keys() {
 // `docs/security.md` relies on this: under keys, only an admitted client can claim the routing id that aborts
 // libzmq.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_refused_client_cannot_claim_a_routing_id() {
-    let (Some(server), Some(known), Some(thief)) = (pair(), pair(), pair()) else { return };
+    let (server, known, thief) = (pair(), pair(), pair());
     let context = Context::new();
     let door = socket(&context, SocketType::ROUTER);
     door.bind(ASKED_AT).unwrap();

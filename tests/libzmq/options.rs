@@ -127,11 +127,9 @@ fn keep_alive_works_exactly_in_the_builds_that_have_curve() {
 
 // This is why the engine sets the IPv6 option for IPv6 addresses, and for no others.
 #[test]
+#[ignore = "needs IPv6 on loopback"]
 fn ipv6_addresses_need_the_ipv6_option_which_maps_ipv4_addresses_to_ipv6() {
-    if std::net::TcpListener::bind("[::1]:0").is_err() {
-        eprintln!("skipped: this machine has no IPv6 loopback");
-        return;
-    }
+    assert!(std::net::TcpListener::bind("[::1]:0").is_ok(), "this test needs IPv6 on loopback");
     let context = Context::new();
     let plain = socket(&context, SocketType::ROUTER);
     assert_eq!(plain.bind("tcp://[::1]:*"), Err(ENODEV));

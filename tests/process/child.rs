@@ -19,7 +19,7 @@ pub fn start(arguments: &[&str]) -> Scene {
 /// Starts a scene with these environment variables.
 pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Scene {
     let mut child = Command::new(env::current_exe().unwrap())
-        .args(["child::scene", "--exact", "--ignored", "--nocapture"])
+        .args(["child::a_scene_runs_in_a_process_of_its_own", "--exact", "--nocapture"])
         .env(SCENE, arguments.join(" "))
         .env("RUST_BACKTRACE", "0")
         .envs(variables.iter().copied())
@@ -61,28 +61,30 @@ impl Drop for Scene {
     }
 }
 
-/// Returns the path of the shim, which does what safe Rust cannot. Returns nothing if no C compiler can build
-/// it.
-pub fn shim() -> Option<String> {
-    static SHIM: OnceLock<Option<String>> = OnceLock::new();
+/// Returns the path of the shim, which does what safe Rust cannot. Panics if no C compiler can build it.
+pub fn shim() -> String {
+    static SHIM: OnceLock<String> = OnceLock::new();
     SHIM.get_or_init(|| {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/shim.c");
         let shim = concat!(env!("CARGO_TARGET_TMPDIR"), "/processes-shim.so").to_owned();
-        let build = ["-shared", "-fPIC", "-O1", "-o", &shim, source, "-ldl"];
+        // Another test process may have loaded the shim. So the file is replaced, not overwritten.
+        let own = format!("{shim}.{}", std::process::id());
+        let build = ["-shared", "-fPIC", "-O1", "-o", &own, source, "-ldl"];
         let is_built = Command::new("cc").args(build).status().is_ok_and(|status| status.success());
-        if !is_built {
-            eprintln!("SKIPPED: cc could not build the shim that this test needs");
-        }
-        is_built.then_some(shim)
+        assert!(is_built, "this test needs a C compiler");
+        std::fs::rename(own, &shim).unwrap();
+        shim
     })
     .clone()
 }
 
-/// Runs the scene for which a test started this process.
+/// Runs the scene for which a test started this process. In any other process, it starts one.
 #[test]
-#[ignore = "a scene of other tests"]
-fn scene() {
-    let Ok(scene) = env::var(SCENE) else { return };
+fn a_scene_runs_in_a_process_of_its_own() {
+    let Ok(scene) = env::var(SCENE) else {
+        let mut scene = start(&["id"]);
+        return assert_eq!(scene.said("id"), scene.child.id().to_string());
+    };
     let words: Vec<&str> = scene.split(' ').collect();
     log::set_logger(&Lines).unwrap();
     log::set_max_level(log::LevelFilter::Warn);
@@ -90,6 +92,8 @@ fn scene() {
         ["open", what, limit] => scarcity::open(what, limit.parse().unwrap()),
         ["dial", limit, port] => exhaustion::dial(limit.parse().unwrap(), port.parse().unwrap()),
         ["blind", file] => failing_poller::play(file),
+        ["id"] => println!("id: {}", std::process::id()),
+        ["few-descriptors"] => crate::strangers::serves_with_few_file_descriptors(),
         ["fork"] => fork::play(),
         ["noise"] => log_volume::play(),
         ["price"] => descriptor_counts::say(),

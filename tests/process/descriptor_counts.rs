@@ -5,10 +5,10 @@
 use std::net::{TcpListener, TcpStream};
 
 use wakeful::{Client, Config, Endpoint, Engine, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
-
-use crate::child;
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::{channel, ms, rid, wait_until};
+
+use crate::child;
 
 #[test]
 #[cfg(target_os = "linux")]

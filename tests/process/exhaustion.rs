@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use wakeful::{Client, Config, Endpoint, Engine, Event, LastFailure, Outbox, Server};
-
-use crate::child;
 use wakeful_testkit::raw::{ACK, ADMIT, HELLO, Raw, head, probe};
 use wakeful_testkit::{channel, ms, rid, s};
+
+use crate::child;
 
 const LIMIT: u64 = 64;
 const STRANGERS: usize = 120;

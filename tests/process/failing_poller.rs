@@ -4,13 +4,14 @@ use std::fs::File;
 use std::{env, process};
 
 use wakeful::{Config, Engine, Inbox, IoError};
-
-use crate::child;
 use wakeful_testkit::ms;
 
+use crate::child;
+
 #[test]
+#[ignore = "needs a C compiler"]
 fn each_wait_and_turn_reports_a_failing_poller_but_the_log_gets_one_line() {
-    let Some(shim) = child::shim() else { return };
+    let shim = child::shim();
     let file = env::temp_dir().join(format!("wakeful-blind-{}", process::id()));
     let file = file.to_str().unwrap();
     let mut scene = child::start_with(&["blind", file], &[("LD_PRELOAD", &shim), ("WAKEFUL_BLIND", file)]);

@@ -3,23 +3,23 @@
 
 use std::io::{Write, stdin};
 use std::os::unix::process::parent_id;
-use std::process;
-use std::thread;
 use std::time::Duration;
+use std::{process, thread};
 
 use wakeful::{
     Client, Config, Endpoint, Engine, HostState, Inbox, Publisher, RegisterError, Registration, SendError,
     Server, StateError,
 };
-
-use crate::child;
-use crate::exhaustion::{round_trips, shake_hands};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::{channel, rid};
 
+use crate::child;
+use crate::exhaustion::{round_trips, shake_hands};
+
 #[test]
+#[ignore = "needs a C compiler"]
 fn case_58_after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_on() {
-    let Some(shim) = child::shim() else { return };
+    let shim = child::shim();
     let mut scene = child::start_with(&["fork"], &[("LD_PRELOAD", &shim)]);
     let endpoint: Endpoint = scene.said("listening").parse().unwrap();
     let mut peer = Raw::client("peer", &endpoint);

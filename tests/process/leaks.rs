@@ -7,10 +7,10 @@ use wakeful::{
     Client, Config, Endpoint, Engine, HostState, Inbox, Lanes, MeshNode, Publisher, Registration, Server,
     Subscriber,
 };
-
-use crate::child;
 use wakeful_testkit::mesh::{mesh, named};
 use wakeful_testkit::{channel, ms, rid, s, wait_until};
+
+use crate::child;
 
 #[test]
 #[cfg(target_os = "linux")]

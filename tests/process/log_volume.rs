@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use wakeful::{Config, Endpoint, Engine, Event, Outbox, Server};
-
-use crate::child;
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::{channel, rid, wait_until};
+
+use crate::child;
 
 #[test]
 fn a_thousand_protocol_errors_log_at_most_ten_lines_a_second() {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter};
 use wakeful::{Client, Event, LostReason, Outbox, OwnedEvent, Pressure, Registration, Silence};
-
 use wakeful_testkit::raw::{self, Raw};
 use wakeful_testkit::{Node, channel, ms, pair, pass_all, rid, s, settle, until};
 

@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 mod child;
+mod curve;
 mod descriptor_counts;
 mod exhaustion;
 mod failing_poller;
@@ -16,8 +17,8 @@ mod log_volume;
 mod logs;
 mod metrics_example;
 mod node;
-mod refused_keys;
 mod scarcity;
 #[cfg(target_os = "linux")]
 mod starved;
+mod strangers;
 mod wall_clock;

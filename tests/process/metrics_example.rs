@@ -1,13 +1,13 @@
 //! Tests the metrics example over plain HTTP, with correct collectors and with clients that hang.
+#![allow(clippy::float_cmp, reason = "counts are whole numbers")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use wakeful_testkit::example;
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::s;
+use wakeful_testkit::{example, s};
 
 /// The running metrics example. Dropping it kills the process.
 struct Example {

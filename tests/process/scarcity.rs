@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use wakeful::{Client, Config, Endpoint, Engine, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
-
-use crate::child;
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::{channel, ms, rid};
+
+use crate::child;
 
 const KINDS: [&str; 5] = ["server", "client", "mesh", "publisher", "subscriber"];
 

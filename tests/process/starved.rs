@@ -16,9 +16,9 @@ use std::{fs, hint, io, thread};
 use rustix::process::{Pid, setpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use wakeful::{Endpoint, OwnedEvent};
+use wakeful_testkit::{Node, channel, ms, s, wait_until};
 
 use crate::child;
-use wakeful_testkit::{Node, channel, ms, s, wait_until};
 
 const CLIENTS: usize = 8;
 /// How long ZeroMQ's threads are starved. A peer whose answers do not arrive is judged within 15 s.

@@ -3,20 +3,19 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::thread;
 use std::time::Instant;
-use std::{env, process};
+use std::{env, process, thread};
 
 use wakeful::{Config, Endpoint, Engine, Event, Outbox, Server};
+use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
+use wakeful_testkit::{CHANNEL, channel, ms, rid, zmtp};
 
 use crate::child;
-use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
-use wakeful_testkit::zmtp;
-use wakeful_testkit::{CHANNEL, channel, ms, rid};
 
 #[test]
+#[ignore = "needs a C compiler"]
 fn setting_the_wall_clock_back_does_not_delay_a_drop() {
-    let Some(shim) = child::shim() else { return };
+    let shim = child::shim();
     let file = env::temp_dir().join(format!("wakeful-set-back-{}", process::id()));
     let file = file.to_str().unwrap();
     let mut scene =

@@ -5,7 +5,7 @@ use wakeful::{Endpoint, OwnedEvent};
 use crate::raw::CHANNEL_REQUEST;
 pub use crate::raw::{ACK, ADMIT, HELLO, PROBE, REJECT};
 use crate::raw::{Admission, channel_send, head, receive};
-use crate::*;
+use crate::{CHANNEL, Node, until};
 
 /// A record: its head and its payload parts.
 pub type Frames = Vec<Vec<u8>>;

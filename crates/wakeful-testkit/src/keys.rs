@@ -1,17 +1,6 @@
 //! Shared parts of the tests of CURVE.
 
-use wakeful::{Endpoint, KeyError, KeyPair};
-
-/// Generates a key pair. Returns `None` if the linked libzmq has no CURVE.
-pub fn pair() -> Option<KeyPair> {
-    match KeyPair::generate() {
-        Ok(pair) => Some(pair),
-        Err(error) => {
-            assert_eq!((error, zmq::has("curve")), (KeyError::NoCurve, Some(false)));
-            None
-        }
-    }
-}
+use wakeful::{Endpoint, KeyPair};
 
 /// Connects a bare DEALER to a server that has keys.
 pub fn connect_dealer(context: &zmq::Context, at: &Endpoint, server: &KeyPair, own: &KeyPair) -> zmq::Socket {
@@ -22,4 +11,9 @@ pub fn connect_dealer(context: &zmq::Context, at: &Endpoint, server: &KeyPair, o
     socket.set_curve_secretkey(own.secret.expose()).unwrap();
     socket.connect(at.as_str()).unwrap();
     socket
+}
+
+/// Generates a key pair. Panics if the linked libzmq has no CURVE.
+pub fn pair() -> KeyPair {
+    KeyPair::generate().expect("this test needs a libzmq with CURVE")
 }

@@ -1,4 +1,5 @@
 //! Parses OpenMetrics text as strictly as a collector does. A format error panics and shows the line.
+#![allow(clippy::float_cmp, reason = "counts are whole numbers")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

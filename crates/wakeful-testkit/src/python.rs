@@ -21,7 +21,7 @@ impl Drop for Script {
 impl Script {
     pub fn start(script: &str, arguments: &[&str]) -> Self {
         let script = format!("{}/../../tests/foreign/{script}", env!("CARGO_MANIFEST_DIR"));
-        let mut child = Command::new("python3")
+        let mut child = python()
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .arg(script)
             .args(arguments)
@@ -58,12 +58,9 @@ impl Script {
     }
 }
 
-/// Returns whether Python or pyzmq is missing, and prints that the test is skipped.
-pub fn is_absent() -> bool {
-    let import = Command::new("python3").args(["-c", "import zmq"]).stderr(Stdio::null()).status();
-    let is_absent = !import.is_ok_and(|status| status.success());
-    if is_absent {
-        eprintln!("SKIPPED: python3 with pyzmq is absent here");
-    }
-    is_absent
+/// Returns the command that runs Python. Panics if Python or pyzmq is missing.
+pub fn python() -> Command {
+    let import = Command::new("python3").args(["-c", "import zmq"]).status();
+    assert!(import.is_ok_and(|status| status.success()), "this test needs python3 with pyzmq");
+    Command::new("python3")
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{LostReason, OwnedEvent};
 
-use crate::*;
+use crate::{Node, ms, rid, s, until};
 
 /// Turns a node exactly when `next_due` says, until `span` has passed or `done` returns true. After each
 /// turn, `meanwhile` lets the other nodes act and the real sockets deliver.

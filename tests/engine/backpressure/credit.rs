@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Client, Config, Engine, LostReason, Pressure, SendError, Silence, Target};
-
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, STEP, TCP, assert_no_loss, pass, pass_seconds, ready, run};
@@ -54,6 +53,7 @@ fn a_pause_of_a_minute_costs_no_connection_and_no_record() {
     for way in TCP {
         let (receiver, at) = way.receiver();
         let sender = || way.sender(std::slice::from_ref(&at));
+        #[allow(clippy::large_stack_arrays, reason = "a test has the stack for six engines")]
         let mut ends = ready([receiver, sender(), sender(), sender(), sender(), sender()]);
         ends[0].engine.set_pressure(Pressure::Paused);
         for _ in 0..60 {

@@ -1,7 +1,6 @@
 //! The bytes of flow control, from raw peers.
 
 use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
-
 use wakeful_testkit::mesh::{kinds, plain};
 use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_send, head};
 use wakeful_testkit::stream::TCP;

@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 
 use wakeful::{Config, Endpoint, Event, Outbox, Server, StopReason};
-
 use wakeful_testkit::bare::{ADMIT, PROBE, RawClient, check, command};
 use wakeful_testkit::*;
 

@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, LostReason, OwnedEvent, SendError, Silence};
-
 use wakeful_testkit::*;
 
 /// A client that fills its pipe in every turn, and a server that handles a set number of records a second.
@@ -159,26 +158,4 @@ fn a_peer_that_hardly_drains_its_full_pipe_is_judged_for_silence() {
     let lost = flood.drain(250, s(40));
     let silences = [Silence::NotAskable, Silence::NoAnswer, Silence::NoAnswerUnread];
     assert!(matches!(lost, Some(LostReason::Silence(silence)) if silences.contains(&silence)), "{lost:?}");
-}
-
-/// Run this test alone, in release mode, with `--ignored --nocapture`.
-#[test]
-#[ignore = "a measurement"]
-fn measures_the_slowest_drain_rate_at_which_a_peer_still_answers_in_time() {
-    let mut flood = Flood::new();
-    flood.fill_up();
-    println!("{} records fit between the host and a server that reads none", flood.sent);
-    for rate in [250, 1_000, 2_000, 3_000, 4_000, 5_000, 6_000, 8_000] {
-        let mut flood = Flood::new();
-        flood.fill_up();
-        let begin = Instant::now();
-        let lost = flood.drain(rate, s(60));
-        println!(
-            "{rate:>6} a second: {lost:?}; handled {} of {} sent, {} times no room, in {:?}",
-            flood.handled,
-            flood.sent,
-            flood.blocked,
-            begin.elapsed()
-        );
-    }
 }

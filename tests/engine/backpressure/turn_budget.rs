@@ -5,7 +5,6 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Event, Outbox};
-
 use wakeful_testkit::bare::RawClient;
 use wakeful_testkit::*;
 

@@ -1,4 +1,5 @@
 //! ClientServer over real loopback sockets.
+
 use wakeful::*;
 use wakeful_testkit::*;
 
@@ -91,12 +92,10 @@ fn a_draining_host_makes_no_new_calls_and_keeps_its_connections() {
 /// libzmq needs the interface of an IPv6 address as a number. `resolve` turns an interface's name into that
 /// number.
 #[test]
+#[ignore = "needs IPv6 on loopback"]
 fn an_ipv6_endpoint_with_an_interface_number_can_be_bound_and_dialled() {
     let has_loopback = std::fs::read_to_string("/proc/net/if_inet6").is_ok_and(|all| all.contains(" lo\n"));
-    if !has_loopback {
-        eprintln!("SKIPPED: this machine has no IPv6 loopback");
-        return;
-    }
+    assert!(has_loopback, "this test needs IPv6 on loopback");
     let mut server = Node::new();
     let bind = "tcp://[::1%1]:0".parse().unwrap();
     let bound = server.engine.serve(Server::new(channel(), rid("server"), bind)).unwrap();

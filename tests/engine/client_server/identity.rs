@@ -6,7 +6,6 @@ use std::time::Instant;
 use wakeful::{
     Client, Config, DueReason, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Rid, Server, Silence,
 };
-
 use wakeful_testkit::bare::{ACK, PROBE, REJECT, RawClient, check, command};
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::steps::*;

@@ -191,6 +191,7 @@ fn input_found_by_a_call_between_turns_makes_the_next_turn_due_now() {
 
 /// libzmq reports such an endpoint with the name of the interface, which an endpoint cannot have.
 #[test]
+#[ignore = "needs a link-local IPv6 address"]
 fn a_server_can_listen_at_a_link_local_address() {
     let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     // The columns are the address, the number of the interface, the prefix, the scope, flags and a name. An
@@ -198,7 +199,7 @@ fn a_server_can_listen_at_a_link_local_address() {
     let columns = addresses.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let Some(columns) = columns.into_iter().find(|each| each[0].starts_with("fe80") && each[4] == "80")
     else {
-        return eprintln!("SKIPPED: this machine has no link-local address");
+        panic!("this test needs a link-local address");
     };
     let address = Ipv6Addr::from(u128::from_str_radix(columns[0], 16).unwrap());
     let scope = u32::from_str_radix(columns[1], 16).unwrap();

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use wakeful::{Client, Config, LostReason, NoRoute, OwnedEvent, RequestId, SendError, Unanswered};
-
 use wakeful_testkit::bare::{RawClient, RawServer};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{channel_request, reply};

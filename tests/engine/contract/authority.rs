@@ -5,13 +5,13 @@ use wakeful::{
     Owner, PublisherDescriptor, SecurityId, ServerDescriptor, Silence, Subscriber, TopologyName,
     Unavailability,
 };
-
-use super::scene::{MeshScene, Scene, name};
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::raw_mesh::{RawNode, host};
 use wakeful_testkit::{Node, channel, generation, rid, s};
+
+use super::scene::{MeshScene, Scene, name};
 
 /// Returns the owner of an object: the raw node of the scene.
 fn owner(scene: &MeshScene) -> Owner {

@@ -7,10 +7,10 @@ use wakeful::{
     CHECK_INTERVAL, Config, LastFailure, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RouteState,
     SendError, Silence,
 };
-
-use super::scene::{Scene, name};
 use wakeful_testkit::raw::{self, Raw, channel_request, channel_send, probe, reply};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
+
+use super::scene::{Scene, name};
 
 /// Asserts that peer 0 was judged at exactly `at`, and that no other connection ended.
 #[track_caller]

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use wakeful::{
     Completion, Config, Event, LostReason, Outbox, OwnedEvent, Pressure, Silence, StopReason, Subscriber,
 };
-
-use super::scene::{Scene, name};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC};
 use wakeful_testkit::raw::{self, Raw, channel_send, reply};
 use wakeful_testkit::zmtp::{Trap, record};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
+
+use super::scene::{Scene, name};
 
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.

@@ -1,10 +1,10 @@
 //! Contract §10, "Failure isolation and authority", for ClientServer.
 
 use wakeful::{HostState, LostReason, NoRoute, OwnedEvent, RejectReason, SendError, Silence};
-
-use super::scene::{Scene, name};
 use wakeful_testkit::raw::{self, channel_send, head, reject, reply};
 use wakeful_testkit::{CHANNEL, channel, s};
+
+use super::scene::{Scene, name};
 
 /// How peer 0 fails, and the reason that the host gets.
 type Failing = (fn(&mut Scene), LostReason);

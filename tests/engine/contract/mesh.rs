@@ -7,14 +7,14 @@ use wakeful::{
     Failure, HostState, LastFailure, LostReason, NoRoute, OwnedEvent, RejectReason, RouteState, SendError,
     Silence,
 };
-
-use super::scene::{MeshScene, name};
 use wakeful_testkit::mesh::{mesh, named, plain, weight};
 use wakeful_testkit::raw::{
     self, ADMIT, Admission, Seen, UPDATE, ack, channel_request, channel_send, head, probe, reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_request, node_send};
 use wakeful_testkit::{Node, rid, s, until};
+
+use super::scene::{MeshScene, name};
 
 /// Asserts that peer 0 was judged at exactly `at`, and that no other pair ended.
 #[track_caller]

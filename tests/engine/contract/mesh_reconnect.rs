@@ -6,14 +6,14 @@ use wakeful::{
     Dialler, Endpoint, Failure, LostReason, NoRoute, NodeDescriptor, NodeEndpoint, ObjectRole, OwnedEvent,
     RejectReason, RouteState, SecurityId, SendError, Silence, Unanswered,
 };
-
-use super::scene::{MeshScene, name};
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{
     self, ADMIT, Admission, HELLO, ack, channel_request, channel_send, head, probe, reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send};
 use wakeful_testkit::{Node, generation, ms, rid, s, settle, token_in, until};
+
+use super::scene::{MeshScene, name};
 
 /// Breaks a pair that the engine has dialled, by a protocol error.
 pub fn lose(scene: &mut MeshScene) {

@@ -4,14 +4,14 @@
 use std::collections::HashMap;
 
 use wakeful::{Endpoint, LostReason, OwnedEvent, Registration, RequestId, Unanswered};
-
-use super::mesh_reconnect::{lose, next_hello};
-use super::scene::{MeshScene, name};
-use super::termination::{Dice, ending, nothing_remains};
 use wakeful_testkit::mesh::{application, listening, mesh, named};
 use wakeful_testkit::raw::{self, ADMIT, HELLO, Seen, channel_request, head, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request};
 use wakeful_testkit::{Node, ms, rid, s, token_in, until};
+
+use super::mesh_reconnect::{lose, next_hello};
+use super::scene::{MeshScene, name};
+use super::termination::{Dice, ending, nothing_remains};
 
 fn request(scene: &mut MeshScene, peer: usize) -> RequestId {
     scene.node.outbox().request((&mesh(), &rid(&name(peer))), &[b"?"], s(60)).unwrap()

@@ -6,13 +6,13 @@ use std::iter::repeat_n;
 use wakeful::{
     Client, Config, Event, HostState, LostReason, Outbox, OwnedEvent, Pressure, Server, Subscriber,
 };
-
-use super::scene::{MeshScene, Scene};
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::{self, ACK, ADMIT, HELLO, Raw, channel_send, head, pack, probe, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_send};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, until};
+
+use super::scene::{MeshScene, Scene};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 

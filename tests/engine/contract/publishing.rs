@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use wakeful::{Endpoint, OwnedEvent, RegisterError, SendError, Subscriber};
-
 use wakeful_testkit::fanout::{PAYLOAD, RawSubscriber, Record, TOPIC, publisher_node, ticks};
 use wakeful_testkit::{Node, ms, s};
 

@@ -5,10 +5,10 @@ use wakeful::{
     Client, Failure, LostReason, NoRoute, OwnedEvent, RejectReason, RouteState, SecurityId, SendError,
     Silence, Unanswered,
 };
-
-use super::scene::{Scene, name};
 use wakeful_testkit::raw::{self, Admission, Raw, channel_request, channel_send, head, reply};
 use wakeful_testkit::{CHANNEL, Node, channel, generation, rid, s, token_in, until};
+
+use super::scene::{Scene, name};
 
 /// Creates a client that has lost its server. The server has announced its stop, but still listens.
 fn client_after_a_loss() -> Scene {

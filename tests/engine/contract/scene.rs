@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Client, LostReason, OwnedEvent, RouteState};
-
 use wakeful_testkit::raw::{Raw, ack};
 use wakeful_testkit::raw_mesh::{APPLICATION, RawNode, host};
 use wakeful_testkit::{Node, channel, ms, rid, s};

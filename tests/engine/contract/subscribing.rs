@@ -10,7 +10,6 @@ use wakeful::{
     Counters, Failure, Generation, HostState, LastFailure, LostReason, OwnedEvent, PublisherDescriptor,
     RegisterError, Registration, RouteState, Silence, Subscriber,
 };
-
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, Record, Stage, TOPIC, ticks};
 use wakeful_testkit::{Node, generation, ms, rid, s, until};
 

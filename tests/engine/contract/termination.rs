@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use wakeful::{Client, DueReason, Endpoint, HostState, LostReason, OwnedEvent, RequestId, Unanswered};
-
-use super::scene::{Scene, name};
 use wakeful_testkit::raw::{self, Raw, Seen, channel_request, head, reply};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, token_in, until};
+
+use super::scene::{Scene, name};
 
 /// A small random generator. A race can be repeated from its seed.
 pub struct Dice(pub u64);

@@ -1,7 +1,6 @@
 //! Classic fanout with engines on both ends, over real loopback sockets in virtual time (contract §4).
 
 use wakeful::*;
-
 use wakeful_testkit::*;
 
 fn ticks() -> ChannelName {

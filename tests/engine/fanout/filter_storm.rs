@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::FILTER_BYTES_MAX;
-
 use wakeful_testkit::fanout::{publisher_node, ticks};
 use wakeful_testkit::zmtp::{connect, record, shake_hands};
 
@@ -52,13 +51,5 @@ fn endless_filter_changes_of_a_subscriber_block_no_call_of_its_publisher() {
             longest < Duration::from_millis(700),
             "with filters of {bytes} bytes, a call took {longest:?}"
         );
-    }
-}
-
-#[test]
-#[ignore = "a measurement, to be run in release mode"]
-fn measures_the_longest_call_of_a_publisher_in_a_storm_of_filters() {
-    for bytes in [1, 16, 64, FILTER_BYTES_MAX] {
-        println!("{bytes} bytes: {:?}", storm(bytes));
     }
 }

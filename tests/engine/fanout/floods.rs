@@ -6,7 +6,6 @@ use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
-
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
 use wakeful_testkit::{Node, ms, s};

@@ -1,11 +1,11 @@
 //! Publishers that are plain pyzmq sockets and know nothing of wakeful.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 
 use wakeful::{LostReason, Silence, Subscriber};
-
 use wakeful_testkit::fanout::{PAYLOAD, Record, Stage, TOPIC, ticks};
+use wakeful_testkit::python::python;
 use wakeful_testkit::{Node, ms, s};
 
 /// Binds a PUB socket and prints its endpoint. Then publishes one record for each input line: the frames in
@@ -45,24 +45,10 @@ impl Snake {
     }
 }
 
-fn is_absent() -> bool {
-    let import = Command::new("python3").args(["-c", "import zmq"]).stderr(Stdio::null()).status();
-    !import.is_ok_and(|status| status.success())
-}
-
-/// Starts a Python publisher and a subscriber that has received one record of it. Returns `None` if pyzmq is
-/// missing.
-fn heard() -> Option<(Snake, Stage)> {
-    if is_absent() {
-        eprintln!("SKIPPED: python3 with pyzmq is absent here");
-        return None;
-    }
-    let mut child = Command::new("python3")
-        .args(["-c", SCRIPT])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+/// Starts a Python publisher and a subscriber that has received one record of it.
+fn heard() -> (Snake, Stage) {
+    let mut child =
+        python().args(["-c", SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut endpoint = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut endpoint).unwrap();
     let mut snake = Snake { stdin: child.stdin.take().unwrap(), child };
@@ -83,7 +69,7 @@ fn heard() -> Option<(Snake, Stage)> {
     stage.raws.push(wakeful_testkit::fanout::RawPublisher::new());
     stage.beats.push(false);
     stage.raws[0].endpoint = endpoint.trim().parse().unwrap();
-    Some((snake, stage))
+    (snake, stage)
 }
 
 /// Publishes one record from Python and waits until the subscriber has received it.
@@ -95,8 +81,9 @@ fn publish(snake: &mut Snake, stage: &mut Stage, record: &Record) {
 /// Records with one frame and with several frames are application records. A frame may be empty. With such
 /// records alone a publisher stays ready. Without any record it is lost after 15 s of watched time.
 #[test]
+#[ignore = "needs pyzmq"]
 fn a_plain_pyzmq_publisher_stays_with_traffic_and_is_lost_without() {
-    let Some((mut snake, mut stage)) = heard() else { return };
+    let (mut snake, mut stage) = heard();
     assert_eq!(stage.became_ready().len(), 1);
     let mut last = stage.elapsed();
     for number in 0..12_u8 {
@@ -116,8 +103,9 @@ fn a_plain_pyzmq_publisher_stays_with_traffic_and_is_lost_without() {
 /// A malformed record on the beacon's topic ends the connection at once, every time. The next socket is ready
 /// with its first record.
 #[test]
+#[ignore = "needs pyzmq"]
 fn a_pyzmq_publisher_that_sends_a_malformed_beacon_is_lost_and_ready_again_on_a_new_socket() {
-    let Some((mut snake, mut stage)) = heard() else { return };
+    let (mut snake, mut stage) = heard();
     let broken: [&[&[u8]]; 4] =
         [&[TOPIC], &[TOPIC, b"\x5A\x46\x01\x02"], &[TOPIC, b"", PAYLOAD], &[TOPIC, PAYLOAD, b"x"]];
     for (times, frames) in (1..).zip(broken) {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent, Silence};
-
 use wakeful_testkit::fanout::{RawPublisher, Stage};
 use wakeful_testkit::{ms, s};
 

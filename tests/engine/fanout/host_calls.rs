@@ -6,7 +6,6 @@ use wakeful::{
     Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Publisher, PublisherDescriptor,
     Subscriber,
 };
-
 use wakeful_testkit::fanout::{RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::{Node, generation, ms, rid, settle, until};
 

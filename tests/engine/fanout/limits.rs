@@ -5,7 +5,6 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use wakeful::{FILTER_BYTES_MAX, Failure, LostReason, MESSAGE_BYTES_MIN, OwnedEvent, Silence, Subscriber};
-
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::zmtp::{Trap, connect, is_closed, large, record, shake_hands};
 use wakeful_testkit::{Node, ms, s};

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, OwnedEvent, RouteState, Subscriber};
-
 use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, publisher_node, ticks,
 };

@@ -7,7 +7,6 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use wakeful::{Endpoint, Failure, LastFailure, LostReason, OwnedEvent, RouteState, Silence, Subscriber};
-
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::zmtp::{Trap, connect, greeting, is_closed, large, ready, record, shake_hands};
 use wakeful_testkit::{ms, s};

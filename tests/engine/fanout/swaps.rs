@@ -1,7 +1,6 @@
 //! The host changes its publishers and its filters again and again while all publishers send.
 
 use wakeful::{LostReason, OwnedEvent, PublisherDescriptor, PublisherInfo, Subscriber};
-
 use wakeful_testkit::fanout::{RawPublisher, Stage, TOPIC, ticks};
 use wakeful_testkit::{generation, ms, rid};
 

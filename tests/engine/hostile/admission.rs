@@ -1,10 +1,10 @@
 //! How a server treats raw peers: which hellos it admits, which it refuses, and which rejects it sends.
 
 use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
+use wakeful_testkit::{CHANNEL, channel, ms, rid};
 
 use super::raw::{self, Admission, Stranger};
 use super::scene::Scene;
-use wakeful_testkit::{CHANNEL, channel, ms, rid};
 
 fn hello(rid: &str) -> Admission {
     Admission::client(CHANNEL, rid)

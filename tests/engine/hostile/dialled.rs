@@ -7,9 +7,9 @@ use wakeful::{
     Client, Endpoint, Failure, Generation, IntentStatus, LostReason, OwnedEvent, RejectReason, Rid,
     RouteState, SecurityId,
 };
+use wakeful_testkit::{Node, channel, ms, rid, s, until};
 
 use super::raw::{self, Admission, Frames, Stranger};
-use wakeful_testkit::{Node, channel, ms, rid, s, until};
 
 const CHANNEL: &str = "trap";
 

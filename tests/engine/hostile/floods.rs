@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent};
+use wakeful_testkit::{CHANNEL, ms, s};
 
 use super::raw::{self, Admission, Frames, Stranger};
 use super::scene::Scene;
-use wakeful_testkit::{CHANNEL, ms, s};
 
 /// Keeps the raw peer's pipe full with these records. Checks how long the neighbour waits for each of 200
 /// messages.

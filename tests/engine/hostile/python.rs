@@ -2,16 +2,10 @@
 //! pyzmq.
 
 use wakeful::{LostReason, OwnedEvent};
+use wakeful_testkit::python::Script;
+use wakeful_testkit::{CHANNEL, rid};
 
 use super::scene::Scene;
-use wakeful_testkit::python::{Script, is_absent};
-use wakeful_testkit::{CHANNEL, UNDER_KEYS, rid};
-
-/// These tests are left out if pyzmq is missing. They are also left out in a run with keys, because their
-/// scripts know no keys.
-fn is_left_out() -> bool {
-    is_absent() || std::env::var_os(UNDER_KEYS).is_some()
-}
 
 fn start_script(scene: &Scene, script: &str) -> Script {
     Script::start(script, &[scene.endpoint.as_str(), CHANNEL])
@@ -22,11 +16,9 @@ fn comes_to(snake: &Script, scene: &mut Scene, step: &str) {
 }
 
 #[test]
+#[ignore = "needs pyzmq"]
 fn a_python_peer_connects_falls_silent_is_lost_and_reconnects() {
-    if is_left_out() {
-        return;
-    }
-    let mut scene = Scene::new();
+    let mut scene = Scene::without_keys();
     scene.server.inbox.echo = true;
     let mut snake = start_script(&scene, "life.py");
     comes_to(&snake, &mut scene, "ready");
@@ -62,11 +54,9 @@ fn a_python_peer_connects_falls_silent_is_lost_and_reconnects() {
 
 /// A bad pack ends its own connection. Nothing of it is delivered, and the neighbour gets no event.
 #[test]
+#[ignore = "needs pyzmq"]
 fn python_packs_are_read_and_bad_packs_end_only_their_own_connection() {
-    if is_left_out() {
-        return;
-    }
-    let mut scene = Scene::new();
+    let mut scene = Scene::without_keys();
     scene.server.inbox.echo = true;
     let mut snake = start_script(&scene, "packs.py");
     comes_to(&snake, &mut scene, "answered");

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use wakeful::Endpoint;
-
 use wakeful_testkit::raw;
 
 pub use wakeful_testkit::raw::{

@@ -1,10 +1,10 @@
 //! Records that WIRE.md does not allow. Each comes on its own connection, dozens of them at once.
 
 use wakeful::{LostReason, OwnedEvent};
+use wakeful_testkit::CHANNEL;
 
 use super::raw::{self, Admission, Frames};
 use super::scene::{Case, Scene, let_loose};
-use wakeful_testkit::CHANNEL;
 
 const INVALID: u32 = 11;
 const NOT_ADMITTED: u32 = 14;

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
+use wakeful_testkit::{CHANNEL, Node, any, channel, rid};
 
 use super::raw::{self, Admission, Frames, Stranger};
-use wakeful_testkit::{CHANNEL, Node, channel, rid};
 
 pub struct Scene {
     pub server: Node,
@@ -24,6 +24,17 @@ impl Scene {
         let mut server = Node::with(config);
         let bind = "tcp://127.0.0.1:0".parse().unwrap();
         let endpoint = server.serve(set(Server::new(channel(), rid("server"), bind)));
+        Self::around(server, endpoint)
+    }
+
+    /// Creates a scene for peers that know no keys. Its server has none, even in a run under keys.
+    pub fn without_keys() -> Self {
+        let mut server = Node::new();
+        let bound = server.engine.serve(Server::new(channel(), rid("server"), any())).unwrap();
+        Self::around(server, Endpoint::try_from(&bound).unwrap())
+    }
+
+    fn around(server: Node, endpoint: Endpoint) -> Self {
         let mut neighbour = Node::new();
         neighbour.engine.connect(Client::new(channel(), rid("neighbour")).server(endpoint.clone())).unwrap();
         let mut scene = Self { server, neighbour, endpoint, context: zmq::Context::new(), said: 0 };

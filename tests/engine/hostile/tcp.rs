@@ -1,17 +1,16 @@
 //! CASES 59: telnet, port scans, half-open connections and garbage at a server's port.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use wakeful::{Endpoint, OwnedEvent};
+use wakeful::OwnedEvent;
+use wakeful_testkit::zmtp::{connect, curve_greeting, greeting, ready, record, shake_hands};
+use wakeful_testkit::{CHANNEL, ms, s};
 
 use super::raw::Admission;
 use super::scene::Scene;
-use wakeful_testkit::zmtp::{connect, curve_greeting, greeting, ready, record, shake_hands};
-use wakeful_testkit::{CHANNEL, Node, UNDER_KEYS, ms, s, until};
 
 const CONNECTIONS: usize = 10_000;
 const OPEN_AT_ONCE: usize = 200;
@@ -124,76 +123,11 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
     scene.neighbour_is_served();
 }
 
-/// The server process of [`a_client_connects_once_foreign_connections_free_their_file_descriptors`]. It serves
-/// until its standard input ends, then prints how long its longest turn took.
-#[test]
-#[ignore = "another test starts it, in a process of its own"]
-fn serves_with_few_file_descriptors() {
-    let (mut node, endpoint) = Node::server("server");
-    println!("listening {endpoint}");
-    let (tell, ended) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        let _ = std::io::stdin().read_to_end(&mut Vec::new());
-        tell.send(())
-    });
-    let mut longest = Duration::ZERO;
-    let began = Instant::now();
-    while ended.try_recv().is_err() && began.elapsed() < s(30) {
-        node.engine.wait(Some(ms(5))).unwrap();
-        let turn = Instant::now();
-        let _ = node.engine.turn(&mut node.inbox);
-        longest = longest.max(turn.elapsed());
-    }
-    println!("longest turn {}", longest.as_millis());
-}
-
-#[test]
-fn a_client_connects_once_foreign_connections_free_their_file_descriptors() {
-    let mut child = Command::new("sh")
-        .args(["-c", "ulimit -n 60 && exec \"$@\"", "sh"])
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "hostile::tcp::serves_with_few_file_descriptors", "--ignored", "--nocapture"])
-        .env_remove(UNDER_KEYS)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut said = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let mut hears =
-        |word: &str| said.find_map(|line| Some(line.split_once(word)?.1.trim().to_owned())).unwrap();
-    let endpoint: Endpoint = hears("listening ").parse().unwrap();
-    let address: SocketAddr = endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
-    // Sixty connections exhaust the process. The kernel queues the others.
-    let open: Vec<TcpStream> =
-        (0..200).map(|_| TcpStream::connect_timeout(&address, s(5)).unwrap()).collect();
-    std::thread::sleep(ms(200));
-    let mut client = Node::client("client", &endpoint);
-    let began = Instant::now();
-    while began.elapsed() < ms(200) {
-        let _ = client.turn();
-        client.engine.wait(Some(ms(1))).unwrap();
-    }
-    assert_eq!(client.ready_peers(), 0, "the client got a descriptor, but none should be left");
-    drop(open);
-    until(&mut [&mut client], "the client is ready", |nodes| {
-        nodes[0].now += ms(1);
-        nodes[0].ready_peers() == 1
-    });
-    drop(child.stdin.take());
-    let longest: u64 = hears("longest turn ").parse().unwrap();
-    assert!(child.wait().unwrap().success());
-    println!("the longest turn took {longest} ms");
-    assert!(longest < 500, "a turn took {longest} ms while nothing could be accepted");
-}
-
 /// libzmq copies a peer's routing id into each record. A long id would make each small record a large one,
 /// and no limit of the engine would count it.
 #[test]
 fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
-    if std::env::var_os(UNDER_KEYS).is_some() {
-        return;
-    }
-    let mut scene = Scene::new();
+    let mut scene = Scene::without_keys();
     for (length, places) in [(255, 1), (256, 0), (1 << 20, 0)] {
         let mut stream = connect(&scene.endpoint);
         shake_hands(&mut stream, "DEALER", &vec![b'x'; length]).unwrap();
@@ -210,36 +144,4 @@ fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
         });
         assert_eq!(admitted(&scene) - before, places, "{length} bytes");
     }
-}
-
-/// A ROUTER gives each peer an id: a zero byte and a counter. The counter begins at a number from `rand()`,
-/// which nothing seeds. A peer can claim the next id in a raw handshake. libzmq then aborts when it gives
-/// that id to the next peer.
-#[test]
-#[ignore = "libzmq 4.3.4 aborts the process (socket_base.cpp, add_out_pipe); and an authenticator does not get the id that a peer claims"]
-fn a_peer_that_claims_the_next_routing_id_does_not_abort_the_server() {
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "hostile::tcp::serves_with_few_file_descriptors", "--ignored", "--nocapture"])
-        .env_remove(UNDER_KEYS)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut said = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let line = said.find(|line| line.contains("listening ")).unwrap();
-    let endpoint: Endpoint = line.split_once("listening ").unwrap().1.trim().parse().unwrap();
-    let address: SocketAddr = endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
-    let claims: Vec<TcpStream> = (0..8)
-        .map(|at| {
-            let mut stream = TcpStream::connect(address).unwrap();
-            let id = 0x6B8B_4567_u32 + at;
-            shake_hands(&mut stream, "DEALER", &[&[0][..], &id.to_be_bytes()].concat()).unwrap();
-            stream.write_all(&[0, 1, b'x']).unwrap();
-            stream
-        })
-        .collect();
-    let mut client = Node::client("client", &endpoint);
-    until(&mut [&mut client], "the client is ready", |nodes| nodes[0].ready_peers() == 1);
-    drop((claims, child.stdin.take()));
-    assert!(child.wait().unwrap().success());
 }

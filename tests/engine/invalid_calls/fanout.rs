@@ -6,7 +6,6 @@ use wakeful::{
     BindEndpoint, ChannelName, Endpoint, Engine, FILTER_BYTES_MAX, Generation, IoError, MESSAGE_BYTES_MIN,
     NameError, Publisher, PublisherDescriptor, RegisterError, SendError, Subscriber, TopologyName,
 };
-
 use wakeful_testkit::fanout::{TOPIC, publisher_node, ticks};
 use wakeful_testkit::{Node, generation, rid};
 

@@ -9,7 +9,6 @@ use wakeful::{
     NodeEndpoint, ObjectRole, OwnedEvent, Publisher, RegisterError, ReplyToken, SERVES_MAX, SecurityId,
     SendError, Server, Subscriber, TopologyName,
 };
-
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw_mesh::RawNode;
 use wakeful_testkit::{Node, generation, rid, s, settle, until};

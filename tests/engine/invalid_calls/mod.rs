@@ -2,4 +2,5 @@
 
 mod client_server;
 mod fanout;
+mod keys;
 mod mesh;

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use wakeful::{Config, Delivery, Engine, LostReason, OwnedEvent, Pressure, Registration, SendError};
-
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, pass, pass_seconds, ready, run};

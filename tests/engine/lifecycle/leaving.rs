@@ -7,7 +7,6 @@ use wakeful::{
     Client, Config, DueReason, HostState, LostReason, NoRoute, OwnedEvent, Publisher, SendError, StateError,
     Unanswered, Unfinished,
 };
-
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self, REPLY, Raw, channel_request, channel_send};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, pass_all, rid, s, settle, token_in, until};

@@ -3,7 +3,6 @@
 use wakeful::{
     Client, HostState, LostReason, NoRoute, OwnedEvent, Registration, RouteState, SendError, StateError,
 };
-
 use wakeful_testkit::mesh::{application, mesh, plain};
 use wakeful_testkit::raw::{self, ADMIT, HELLO, PROBE, REPLY, Raw, channel_request, channel_send, head};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host};

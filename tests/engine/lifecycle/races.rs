@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use wakeful::{
     Client, DeclineReason, Endpoint, OwnedEvent, Registration, ReplyToken, RequestId, Server, Unanswered,
 };
-
 use wakeful_testkit::{Node, channel, ms, rid, s, settle, until};
 
 /// At least 60 races run. More follow, up to 1,000, until each kind of end has occurred five times.

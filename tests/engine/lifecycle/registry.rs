@@ -7,7 +7,6 @@ use wakeful::{
     Client, Descriptors, Endpoint, Failure, LostReason, NoRoute, OwnedEvent, RegisterError, RejectReason,
     Rid, SecurityId, SendError, Server, ServerDescriptor, TopologyName,
 };
-
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::{Node, channel, generation, ms, pass_all, rid, s, settle, until};
 

@@ -6,7 +6,6 @@ use wakeful::{
     BindEndpoint, Client, Endpoint, IoError, LostReason, OwnedEvent, Publisher, RegisterError, Registration,
     SendError, Server, Subscriber, Unanswered,
 };
-
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw::{self, Raw, Seen, channel_request};
 use wakeful_testkit::raw_mesh::{COMPLETION, RawNode};

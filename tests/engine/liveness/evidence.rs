@@ -4,7 +4,6 @@ use wakeful::{
     CHECK_INTERVAL, Counters, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RejectReason, RouteState,
     SECOND_LOOK, SendError, Silence, Unanswered,
 };
-
 use wakeful_testkit::bare::{ACK, PROBE, RawClient, RawServer, check};
 use wakeful_testkit::proxy::{Proxy, Way};
 use wakeful_testkit::steps::*;

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
-
-use super::peers::{Kind, Peer, listening};
 use wakeful_testkit::raw_mesh::{RawNode, host};
 use wakeful_testkit::{Node, ms, s, settle};
+
+use super::peers::{Kind, Peer, listening};
 
 const KINDS: [Kind; 2] = [Kind::Server, Kind::Mesh];
 

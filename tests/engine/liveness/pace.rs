@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use wakeful::{CHECK_INTERVAL, Client, OwnedEvent, PEER_DEADLINE, SECOND_LOOK, Subscriber, WATCH_STEP};
-
-use super::peers::{Kind, Peer, listening};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, TOPIC, ticks};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::{Node, channel, ms, rid, s, settle, until};
+
+use super::peers::{Kind, Peer, listening};
 
 /// The time until a host's next turn.
 #[derive(Debug, Clone, Copy)]

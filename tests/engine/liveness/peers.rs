@@ -2,7 +2,6 @@
 //! mesh node.
 
 use wakeful::{Config, Endpoint};
-
 use wakeful_testkit::mesh::application;
 use wakeful_testkit::raw::{Raw, ack, channel_send};
 use wakeful_testkit::raw_mesh::{APPLICATION, RawNode, host, node_send};

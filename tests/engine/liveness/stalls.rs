@@ -7,7 +7,6 @@ use wakeful::{
     CHECK_INTERVAL, Config, DueReason, Endpoint, Engine, Event, LostReason, Outbox, OwnedEvent,
     PEER_DEADLINE, SECOND_LOOK, Server, Silence,
 };
-
 use wakeful_testkit::bare::{ACK, RawClient, check};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::*;

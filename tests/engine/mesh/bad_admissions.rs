@@ -3,9 +3,6 @@
 //! on the same node must not notice. Raw sockets send the records, dozens at once.
 
 use wakeful::{Config, Endpoint, LostReason, NodeDescriptor, ObjectRole, SecurityId};
-
-use super::strangers::Stage::{Admitted, Joining, Ready, Stranger};
-use super::strangers::*;
 use wakeful_testkit::mesh::{application, listening, mesh};
 use wakeful_testkit::raw::{
     self, ADMIT, Admission, HELLO, NODE_SEND, PROBE, UPDATE, ack, channel_request, channel_send, head, probe,
@@ -13,6 +10,9 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send, says};
 use wakeful_testkit::{Node, generation, rid, s};
+
+use super::strangers::Stage::{Admitted, Joining, Ready, Stranger};
+use super::strangers::*;
 
 // ---- The first record on either lane ----
 

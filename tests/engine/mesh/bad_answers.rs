@@ -5,12 +5,12 @@
 use std::time::Instant;
 
 use wakeful::{Failure, LostReason, NodeEndpoint, OwnedEvent, RejectReason};
-
-use super::strangers::*;
 use wakeful_testkit::mesh::{mesh, named, plain};
 use wakeful_testkit::raw::{self, ADMIT, Admission, HELLO, UPDATE, head, reject, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host};
 use wakeful_testkit::{Node, ms, rid, s, settle, until};
+
+use super::strangers::*;
 
 /// A raw listener's wrong answer, and the failure that the dialling host must get.
 struct Answer {

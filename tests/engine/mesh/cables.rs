@@ -14,7 +14,6 @@ use wakeful::{
     BindEndpoint, Config, Endpoint, Engine, Event, Host, Lanes, LostReason, MeshNode, NoRoute,
     NodeDescriptor, NodeEndpoint, ObjectRole, Outbox, OwnedEvent, Report, RouteState, SecurityId, SendError,
 };
-
 use wakeful_testkit::mesh::{application, mesh};
 use wakeful_testkit::{generation, ms, rid, s};
 

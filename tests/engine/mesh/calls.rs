@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
-
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::{Node, ms, pass_all, rid, s, until};
 

@@ -6,8 +6,6 @@ use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
 use wakeful::{ConnectionId, Endpoint, NodeEndpoint, OwnedEvent};
-
-use super::strangers::Scene;
 use wakeful_testkit::mesh::{enter_state, mesh, named, weight};
 use wakeful_testkit::raw::{
     self, ADMIT, Admission, HELLO, Seen, UPDATE, ack, channel_request, channel_send, head, probe, reject,
@@ -15,6 +13,8 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_request, node_send};
 use wakeful_testkit::{Node, ms, rid, s};
+
+use super::strangers::Scene;
 
 /// A small random generator. The same seed repeats a run.
 struct Dice(u64);

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use wakeful::{
     Failure, LostReason, NoRoute, NodeEndpoint, OwnedEvent, RejectReason, RouteState, SERVES_MAX, SendError,
 };
-
-use super::cables::described_as;
-use super::replacement::{second, served};
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{ADMIT, HELLO, PROBE, REJECT, SERVING, STOPPED, UPDATE, ack, head, probe, reject};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
 use wakeful_testkit::{Node, ms, rid, s, settle, until};
+
+use super::cables::described_as;
+use super::replacement::{second, served};
 
 /// Returns a raw node that serves this many channels.
 fn rich(name: &str, at: &wakeful::Endpoint, channels: usize) -> RawNode {

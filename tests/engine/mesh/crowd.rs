@@ -4,10 +4,10 @@
 use std::time::Instant;
 
 use wakeful::{LostReason, NodeDescriptor, NodeEndpoint, OwnedEvent};
-
-use super::cables::{described_as, drop_in_background};
 use wakeful_testkit::mesh::{listening, mesh};
 use wakeful_testkit::{Node, generation, ms, s};
+
+use super::cables::{described_as, drop_in_background};
 
 const NODES: usize = 16;
 const SEED: u64 = 2025;

@@ -5,12 +5,12 @@ use wakeful::{
     Descriptors, Dialler, Endpoint, Failure, LostReason, NoRoute, NodeDescriptor, ObjectRole, OwnedEvent,
     RegisterError, RejectReason, SecurityId, SendError,
 };
-
-use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{ADMIT, Admission, head};
 use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until};
+
+use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
 
 /// Returns which node dials, as this node sees its only peer.
 fn dialler(node: &Talker) -> Option<Dialler> {

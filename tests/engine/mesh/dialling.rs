@@ -4,12 +4,12 @@
 use std::net::TcpListener;
 
 use wakeful::{Endpoint, Failure, Lanes, LostReason, NodeEndpoint, OwnedEvent, RejectReason, RouteState};
-
-use super::cables::{Cable, Talker, come_to_rest, come_to_terms, described_as, drop_in_background};
 use wakeful_testkit::mesh::{kinds, listening, mesh, plain};
 use wakeful_testkit::raw::{ADMIT, HELLO, PROBE, ack, head};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode};
 use wakeful_testkit::{Node, generation, ms, rid, s, settle, until};
+
+use super::cables::{Cable, Talker, come_to_rest, come_to_terms, described_as, drop_in_background};
 
 const NAMES: [&str; 2] = ["a", "b"];
 

@@ -1,7 +1,6 @@
 //! Tests of how a pair of mesh nodes opens and ends.
 
 use wakeful::{LostReason, OwnedEvent};
-
 use wakeful_testkit::mesh::{application, count, listening, mesh_pair, plain};
 use wakeful_testkit::{Node, ms, pass_all, rid, s, settle, until};
 

@@ -4,13 +4,13 @@
 use std::cell::Cell;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
-
-use super::cables::{Cable, Talker, come_to_rest, drop_in_background};
-use super::replacement::{dialled, lost, second, served};
 use wakeful_testkit::mesh::{count, listening, mesh};
 use wakeful_testkit::raw::STOPPED;
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
 use wakeful_testkit::{Node, ms, rid, settle, until, wait_until};
+
+use super::cables::{Cable, Talker, come_to_rest, drop_in_background};
+use super::replacement::{dialled, lost, second, served};
 
 #[test]
 fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {

@@ -5,14 +5,14 @@ use wakeful::{
     Config, Endpoint, Event, Failure, LostReason, NodeDescriptor, NodeEndpoint, Outbox, OwnedEvent, Pressure,
     RejectReason, RouteState, SecurityId, Silence,
 };
-
-use super::cables::described_as;
 use wakeful_testkit::mesh::{application, kinds, listening, mesh};
 use wakeful_testkit::raw::{
     ACK, ADMIT, HELLO, NODE_REQUEST, PROBE, REJECT, STOPPED, Seen, ack, head, probe, reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_send};
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, settle, until, wait_until};
+
+use super::cables::described_as;
 
 /// Returns a node, its endpoint, and a raw peer that dialled it. The peer is ready and has answered every
 /// probe.

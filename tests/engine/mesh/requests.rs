@@ -8,7 +8,6 @@ use wakeful::{
     Config, DeclineReason, Endpoint, Event, Host, LostReason, NoRoute, Outbox, OwnedEvent, Pressure,
     ReplyToken, RequestId, SendError, Unanswered,
 };
-
 use wakeful_testkit::mesh::{application, listening, mesh, named, plain, weight};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{self, reply};

@@ -4,10 +4,10 @@ use std::net::{Ipv6Addr, TcpListener};
 use std::time::Instant;
 
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
-
-use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until};
+
+use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 
 /// Both nodes bind and dial each other. In another project, half the messages were lost in this situation.
 #[test]
@@ -167,11 +167,9 @@ fn case_40_without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict
 
 /// The host's address changes from IPv4 to IPv6.
 #[test]
+#[ignore = "needs IPv6 on loopback"]
 fn case_41_a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one_opens() {
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        eprintln!("skipped: this machine has no IPv6 loopback");
-        return;
-    }
+    assert!(TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok(), "this test needs IPv6 on loopback");
     let (mut b, at) = Talker::listens(listening("b").generation(generation(1)));
     let (mut a, _) = Talker::join(listening("a"));
     let cables = [Cable::new(), Cable::over_ipv6()];

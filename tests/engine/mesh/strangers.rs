@@ -4,13 +4,14 @@
 use std::time::Instant;
 
 use wakeful::{BindEndpoint, Config, Endpoint, Lanes, LostReason, OwnedEvent};
-
 use wakeful_testkit::mesh::{application, mesh, plain};
 use wakeful_testkit::raw::{ADMIT, Admission, HELLO, ack, channel_request, channel_send, head, probe};
 use wakeful_testkit::raw_mesh::{
     APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send, pair_of, says,
 };
 use wakeful_testkit::{Node, ms, rid, s};
+
+use Stage::{Admitted, Ready, Stranger};
 
 pub const TOPOLOGY: u32 = 2;
 pub const IDENTITY: u32 = 3;
@@ -37,8 +38,6 @@ pub enum Stage {
     Admitted,
     Ready,
 }
-
-use Stage::{Admitted, Ready, Stranger};
 
 pub struct Case {
     pub what: String,

@@ -3,10 +3,10 @@
 //! timing allows.
 
 use wakeful::{Endpoint, Lanes, NodeDescriptor};
-
-use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 use wakeful_testkit::mesh::{enter_state, listening, mesh, named, weight};
 use wakeful_testkit::{generation, ms};
+
+use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: u32 = 60;

@@ -7,7 +7,6 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use wakeful::{LostReason, Silence, Snapshot, Whom};
-
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, PROBE, Seen, channel_send, head};
 use wakeful_testkit::zmtp::{connect, record, shake_hands};

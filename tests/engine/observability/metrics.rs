@@ -6,7 +6,6 @@ use wakeful::{
     ChannelName, Client, Config, Metric, MetricKind, MetricValue, Metrics, Pressure, Publisher, Registration,
     Server, Subscriber,
 };
-
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};

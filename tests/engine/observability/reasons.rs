@@ -10,7 +10,6 @@ use wakeful::{
     Endpoint, Failure, LastFailure, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole, OwnedEvent,
     Pressure, Registration, RejectReason, SecurityId, Silence,
 };
-
 use wakeful_testkit::fanout::Stage;
 use wakeful_testkit::mesh::{listening, mesh};
 use wakeful_testkit::openmetrics::Exposed;

@@ -6,9 +6,7 @@ use wakeful::{
     NodeDescriptor, ObjectRole, Publisher, RouteState, SecurityId, SendError, Silence, Snapshot, Subscriber,
     TopologyState, TopologyStatus,
 };
-
 use wakeful_testkit::mesh::{mesh, plain};
-
 use wakeful_testkit::raw::{self, Raw, channel_send};
 use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, mute, pair, rid, s, settle, until};
 

@@ -4,7 +4,6 @@ mod received;
 mod sent;
 
 use wakeful::OwnedEvent;
-
 use wakeful_testkit::raw::{Record, channel_send, pack};
 use wakeful_testkit::{CHANNEL, ms};
 

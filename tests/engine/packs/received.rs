@@ -2,11 +2,11 @@
 //! records. No record of a malformed pack is delivered.
 
 use wakeful::{Client, Config, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
-
-use super::{Record, TAKEN, heard, let_arrive, numbered, numbers, pack};
 use wakeful_testkit::raw::{self, ACK, REPLY, Raw, channel_request, channel_send, head, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send};
 use wakeful_testkit::{self, CHANNEL, Node, channel, ms, rid, s, settle, token_in, unhurried, until};
+
+use super::{Record, TAKEN, heard, let_arrive, numbered, numbers, pack};
 
 /// Returns the events up to the answer to the peer's own probe.
 fn hear(raw: &mut Raw, node: &mut Node) -> Vec<OwnedEvent> {

@@ -8,12 +8,12 @@ use wakeful::{
     Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target,
     Unanswered,
 };
-
-use super::{heard, let_arrive, numbers, pack};
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
 use wakeful_testkit::raw::{self, ACK, PROBE, REPLY, Raw, Seen, UPDATE};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, unhurried, until};
+
+use super::{heard, let_arrive, numbers, pack};
 
 const PACK: u8 = 7;
 const ASK: &[&[u8]] = &[b"?"];

@@ -13,7 +13,6 @@ use wakeful::{
     Completion, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
     SECOND_LOOK, Silence,
 };
-
 use wakeful_testkit::bare::RawClient;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::*;

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use wakeful::{Client, Config, DueReason, Endpoint, Engine, Event, Host, Outbox, Report, Server};
-
 use wakeful_testkit::*;
 
 /// How the host waits on the engine's descriptor. That descriptor is itself a poller, so it is nested in the

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use wakeful::{
     ChannelName, Completion, Config, Event, Host, Outbox, ReplyError, ReplyToken, RequestId, SendError,
 };
+use wakeful_testkit::*;
 
 use super::follower::{Follower, Trigger, follow_until, rest};
-use wakeful_testkit::*;
 
 const STEPS: usize = 4_000;
 const CLIENTS: usize = 3;

@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, DueReason, Event, Outbox, OwnedEvent, Report, SendError};
+use wakeful_testkit::*;
 
 use super::follower::{Cause, Counts, Follower, Trigger, follow_until, rest};
-use wakeful_testkit::*;
 
 const FLOOD: usize = 10_000;
 const QUIET: usize = 500;

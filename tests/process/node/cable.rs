@@ -1,5 +1,5 @@
 //! Two nodes on two machines, joined by a cable that the tests cut. The machines are network namespaces of
-//! Linux, and the cable is a veth pair. That needs root and `ip`. Without them, these tests are skipped.
+//! Linux, and the cable is a veth pair. That needs root and `ip`.
 //! `crates/wakeful-testkit/src/proxy.rs` needs neither: it cuts connections on loopback.
 
 use std::process::Command;
@@ -23,7 +23,7 @@ struct Cable {
 }
 
 impl Cable {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let name = format!("wk{}x{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let cable = Self { server: format!("{name}s"), client: format!("{name}c") };
@@ -36,10 +36,8 @@ impl Cable {
                     && ip(&format!("-n {end} link set eth0 up"))
                     && ip(&format!("-n {end} link set lo up"))
             });
-        if !is_there {
-            eprintln!("SKIPPED: no network namespaces can be made here");
-        }
-        is_there.then_some(cable)
+        assert!(is_there, "this test needs network namespaces");
+        cable
     }
 
     /// Starts a server and a client, and waits until both are ready.
@@ -78,8 +76,9 @@ fn await_return(nodes: &mut [Node; 2]) {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn when_a_cable_is_cut_both_nodes_pass_a_verdict_and_reconnect_after_its_repair() {
-    let Some(cable) = Cable::new() else { return };
+    let cable = Cable::new();
     let mut nodes = cable.nodes();
     assert!(ip(&format!("-n {} link set eth0 down", cable.client)));
     nodes.iter_mut().for_each(await_verdict);
@@ -90,8 +89,9 @@ fn when_a_cable_is_cut_both_nodes_pass_a_verdict_and_reconnect_after_its_repair(
 /// The server receives everything, and nothing that it sends arrives. The client passes its verdict first and
 /// closes the connection. The server may hear of that before its own verdict.
 #[test]
+#[ignore = "needs network namespaces"]
 fn when_one_direction_fails_both_nodes_lose_their_peer() {
-    let Some(cable) = Cable::new() else { return };
+    let cable = Cable::new();
     let mut nodes = cable.nodes();
     assert!(ip(&format!("-n {} route add blackhole {CLIENT}/32", cable.server)));
     await_verdict(&mut nodes[1]);

@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wakeful_testkit::s;
 
 use super::long_stalls;
 use super::process::{Node, text};
-use wakeful_testkit::s;
 
 /// Waits up to `seconds` for the next line of `event` about the publisher at `endpoint`.
 fn next_of(node: &mut Node, seconds: f64, event: &str, endpoint: &str) -> Value {

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use wakeful::{OwnedEvent, ReplyToken, SendError, Target, Unanswered};
+use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
+use wakeful_testkit::{self, channel, ms, s};
 
 use super::mesh::listens;
 use super::process::Node;
-use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
-use wakeful_testkit::{self, channel, ms, s};
 
 /// How the two processes are connected.
 #[derive(Clone, Copy)]

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wakeful_testkit::s;
 
 use super::process::{Node, text};
-use wakeful_testkit::s;
 
 const ANY: &str = "tcp://127.0.0.1:0";
 

@@ -3,6 +3,7 @@
 //! about 20 s.
 
 mod cable;
+mod curve;
 mod fanout;
 mod keys;
 mod kills;
@@ -13,11 +14,13 @@ mod slow_link;
 use std::process::Command;
 use std::time::Instant;
 
-use process::{Node, binary, text};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use wakeful::{LostReason, OwnedEvent};
+use wakeful_testkit::python::python;
 use wakeful_testkit::{ms, pass_all, s, settle, until};
+
+use process::{Node, binary, text};
 
 /// Returns whether `node` reported no missed, lost or refused peer, except for the peer `but`.
 fn untroubled(node: &Node, but: &str) -> bool {
@@ -531,14 +534,11 @@ fn a_host_name_that_does_not_resolve_prints_one_line_and_exits_with_1() {
 // ---- A foreign peer ----
 
 #[test]
+#[ignore = "needs pyzmq"]
 fn a_python_peer_written_from_wire_md_connects_is_lost_and_reconnects() {
-    if !Command::new("python3").args(["-c", "import zmq"]).output().is_ok_and(|out| out.status.success()) {
-        eprintln!("SKIPPED: python3 with pyzmq is absent here");
-        return;
-    }
     let (mut server, endpoint) = Node::server("--echo");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/node_life.py");
-    let output = Command::new("python3").args([script, &endpoint]).output().unwrap();
+    let output = python().args([script, &endpoint]).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
 

@@ -8,10 +8,10 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
-use wakeful_testkit::example;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use wakeful_testkit::example;
 
 /// Returns the path of the node example. The first call builds it.
 pub fn binary() -> &'static PathBuf {

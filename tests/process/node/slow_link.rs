@@ -1,9 +1,10 @@
 //! Two nodes joined by a slow link that large records fill. The link is a proxy on loopback. From the client
 //! to the server it passes a limited number of bytes a second.
 
+use wakeful_testkit::proxy::Proxy;
+
 use super::process::Node;
 use super::untroubled;
-use wakeful_testkit::proxy::Proxy;
 
 /// The size of a request in bytes. Linux allows 128 KiB for one flag.
 const RECORD: usize = 100_000;

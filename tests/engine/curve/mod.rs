@@ -1,8 +1,5 @@
 //! Tests CURVE: encryption, and authentication by public keys. Clients with allowed keys are admitted, and a
 //! topology with keys never connects without encryption.
-//!
-//! If the linked libzmq has no CURVE, registering keys must fail with `NoCurve`. All other tests then do
-//! nothing.
 
 mod admission;
 mod failures;
@@ -15,13 +12,12 @@ use std::thread;
 use std::time::Instant;
 
 use wakeful::{
-    ChannelName, Client, Endpoint, KeyPair, Lanes, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole,
-    Publisher, RegisterError, SecurityId, Server, Subscriber,
+    ChannelName, Client, Endpoint, Lanes, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole, Publisher,
+    RegisterError, SecurityId, Server, Subscriber,
 };
-use wakeful_testkit::any;
 use wakeful_testkit::keys::{connect_dealer, pair};
 use wakeful_testkit::mesh::{listening, mesh, plain};
-use wakeful_testkit::{Node, channel, generation, ms, rid, s, until};
+use wakeful_testkit::{Node, any, channel, generation, ms, rid, s, until};
 
 const SECRET_WORDS: &[u8] = b"no wire shall show these words";
 
@@ -57,34 +53,9 @@ fn shows(heard: &Mutex<Vec<u8>>, words: &[u8]) -> bool {
 }
 
 #[test]
-fn keys_are_refused_if_libzmq_lacks_curve_and_nothing_is_registered() {
-    if zmq::has("curve") == Some(true) {
-        return;
-    }
-    let zeroes = || KeyPair {
-        public: wakeful::PublicKey::from_bytes([0; 32]),
-        secret: wakeful::SecretKey::from_bytes([0; 32]),
-    };
-    let at: Endpoint = "tcp://127.0.0.1:9".parse().unwrap();
-    let keyed = at.clone().with_key(zeroes().public);
-    let mut node = Node::new();
-    let engine = &mut node.engine;
-    let refused = [
-        engine.serve(Server::new(channel(), rid("a"), any()).keys(zeroes())).err(),
-        engine.connect(Client::new(channel(), rid("a")).server(keyed.clone())).err(),
-        engine.broadcast(Publisher::new(channel(), any()).keys(zeroes())).err(),
-        engine.subscribe(Subscriber::new(channel()).publisher(keyed.clone())).err(),
-        engine.join(listening("a").keys(zeroes())).err(),
-        engine.join(plain("a").peer(keyed)).err(),
-    ];
-    assert!(refused.iter().all(|error| *error == Some(RegisterError::NoCurve)), "{refused:?}");
-    assert!(RegisterError::NoCurve.to_string().contains("rustc-link-search"));
-    assert!(engine.snapshot().topologies.is_empty());
-}
-
-#[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_proxy_between_a_client_and_a_server_with_keys_sees_no_plain_text() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let mut server = Node::new();
     let bound = server.engine.serve(Server::new(channel(), rid("server"), any()).keys(own.clone())).unwrap();
     let (at, heard) = tap(&Endpoint::try_from(&bound).unwrap());
@@ -100,8 +71,9 @@ fn a_proxy_between_a_client_and_a_server_with_keys_sees_no_plain_text() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn all_endpoints_of_a_topology_have_keys_or_none_has() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let at: Endpoint = "tcp://127.0.0.1:9".parse().unwrap();
     let keyed = "tcp://127.0.0.1:10".parse::<Endpoint>().unwrap().with_key(own.public);
     let mut node = Node::new();
@@ -127,8 +99,9 @@ fn all_endpoints_of_a_topology_have_keys_or_none_has() {
 /// After a node has joined, the host names further peers by descriptors or by a list of endpoints. The engine
 /// must check both.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn peers_added_to_a_mesh_node_later_must_have_keys_if_and_only_if_the_node_has() {
-    let (Some(own), Some(other)) = (pair(), pair()) else { return };
+    let (own, other) = (pair(), pair());
     let at = |port: u16| format!("tcp://127.0.0.1:{port}").parse::<Endpoint>().unwrap();
     let described = |endpoint: Endpoint| NodeDescriptor {
         rid: rid("z"),
@@ -154,8 +127,9 @@ fn peers_added_to_a_mesh_node_later_must_have_keys_if_and_only_if_the_node_has()
 
 /// A request takes the application lane, and its reply the completion lane. A proxy listens on both.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn proxies_on_both_lanes_of_a_mesh_pair_see_no_plain_text() {
-    let (Some(a), Some(b)) = (pair(), pair()) else { return };
+    let (a, b) = (pair(), pair());
     let bound = [0; 2].map(|_| {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         format!("tcp://{free}")
@@ -180,8 +154,9 @@ fn proxies_on_both_lanes_of_a_mesh_pair_see_no_plain_text() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_proxy_between_a_publisher_and_a_subscriber_with_keys_sees_no_plain_text() {
-    let Some(a) = pair() else { return };
+    let a = pair();
     let ticks = ChannelName::new("ticks").unwrap();
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
     let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(a.clone())).unwrap();
@@ -199,8 +174,9 @@ fn a_proxy_between_a_publisher_and_a_subscriber_with_keys_sees_no_plain_text() {
 
 /// libzmq closes a connection under keys only after the engine has read the end of its authentication.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let ticks = ChannelName::new("ticks").unwrap();
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
     let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(own.clone())).unwrap();
@@ -229,11 +205,12 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
 
 /// Encryption makes each frame longer. The first messages fill a pack, and the last one has the largest size.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn records_and_packs_up_to_the_size_limit_arrive_under_keys() {
     const LIMIT: u32 = 4_096;
     /// The size of a message's head on this channel.
     const HEAD: usize = 12;
-    let Some(own) = pair() else { return };
+    let own = pair();
     for (count, bytes) in [(16, 236), (1, LIMIT as usize - HEAD)] {
         let mut server = Node::new();
         let wanted = Server::new(channel(), rid("server"), any()).keys(own.clone()).message_bytes_max(LIMIT);

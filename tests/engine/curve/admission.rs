@@ -8,10 +8,10 @@ use wakeful::{
     OwnedEvent, Pressure, PublicKey, Publisher, RegisterError, Registration, RejectReason, SecurityId,
     Server, Subscriber,
 };
-
-use super::{any, pair};
 use wakeful_testkit::mesh::{application, listening, mesh, plain};
 use wakeful_testkit::{Node, channel, generation, ms, rid, s, settle, until};
+
+use super::{any, pair};
 
 const SERVER: fn() -> Registration = || Registration::Server(channel());
 const CLIENT: fn() -> Registration = || Registration::Client(channel());
@@ -61,8 +61,9 @@ fn lost(node: &mut Node) -> Vec<LostReason> {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_with_an_allowed_key_connects_and_both_ends_know_the_others_key() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let (mut server, at) = server(&own, [known.public]);
     let mut client = client("client", &known, &at);
     all_ready(&mut [&mut server, &mut client]);
@@ -76,8 +77,9 @@ fn a_client_with_an_allowed_key_connects_and_both_ends_know_the_others_key() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn an_empty_key_list_refuses_every_client_and_no_list_admits_every_client() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let (mut server, at) = server::<AllowedKey>(&own, []);
     let mut client = client("client", &known, &at);
     is_refused(&mut server, &mut client, Failure::KeyRefused);
@@ -87,8 +89,9 @@ fn an_empty_key_list_refuses_every_client_and_no_list_admits_every_client() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_bound_key_and_its_rid_and_security_identity_are_accepted_only_together() {
-    let (Some(own), Some(bound), Some(free)) = (pair(), pair(), pair()) else { return };
+    let (own, bound, free) = (pair(), pair(), pair());
     let list = [
         AllowedKey::new(bound.public).rid(rid("bound")).security(identity("ops")),
         AllowedKey::new(free.public),
@@ -114,8 +117,9 @@ fn a_bound_key_and_its_rid_and_security_identity_are_accepted_only_together() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_new_key_list_ends_only_the_connections_of_removed_keys_in_the_next_turn() {
-    let (Some(own), Some(stays), Some(goes)) = (pair(), pair(), pair()) else { return };
+    let (own, stays, goes) = (pair(), pair(), pair());
     let (mut server, at) = server(&own, [stays.public, goes.public]);
     let (mut one, mut other) = (client("stays", &stays, &at), client("goes", &goes, &at));
     until(&mut [&mut server, &mut one, &mut other], "both", |nodes| nodes[0].ready_peers() == 2);
@@ -141,8 +145,9 @@ fn a_new_key_list_ends_only_the_connections_of_removed_keys_in_the_next_turn() {
 
 /// The host is paused, so the client's last message waits when the key is revoked.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_lost_peer_whose_key_is_revoked_delivers_no_more_records() {
-    let (Some(own), Some(goes)) = (pair(), pair()) else { return };
+    let (own, goes) = (pair(), pair());
     let (mut server, at) = server(&own, [goes.public]);
     let mut client = client("goes", &goes, &at);
     all_ready(&mut [&mut server, &mut client]);
@@ -161,8 +166,9 @@ fn a_lost_peer_whose_key_is_revoked_delivers_no_more_records() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn binding_a_key_to_another_rid_ends_the_connection_of_its_owner() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let (mut server, at) = server(&own, [known.public]);
     let mut client = client("client", &known, &at);
     all_ready(&mut [&mut server, &mut client]);
@@ -177,8 +183,9 @@ fn binding_a_key_to_another_rid_ends_the_connection_of_its_owner() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_key_bound_to_the_empty_security_identity_reserves_nothing() {
-    let (Some(own), Some(bound), Some(free)) = (pair(), pair(), pair()) else { return };
+    let (own, bound, free) = (pair(), pair(), pair());
     let nameless = AllowedKey::new(bound.public).security(SecurityId::default());
     let (mut server, at) = server(&own, [nameless, free.public.into()]);
     let mut client = client("free", &free, &at);
@@ -186,8 +193,9 @@ fn a_key_bound_to_the_empty_security_identity_reserves_nothing() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_that_changes_between_two_allowed_keys_is_never_lost_as_revoked() {
-    let (Some(own), Some(old), Some(new)) = (pair(), pair(), pair()) else { return };
+    let (own, old, new) = (pair(), pair(), pair());
     let (mut server, at) = server(&own, [old.public]);
     let mut client = client("client", &old, &at);
     all_ready(&mut [&mut server, &mut client]);
@@ -213,8 +221,9 @@ fn a_client_that_changes_between_two_allowed_keys_is_never_lost_as_revoked() {
 
 /// The two lanes of a pair need the same key. So a change of keys must also work between the two dials.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_mesh_node_can_change_its_keys_at_any_point_of_a_handshake_without_a_failed_attempt() {
-    let (Some(own), Some(old), Some(new)) = (pair(), pair(), pair()) else { return };
+    let (own, old, new) = (pair(), pair(), pair());
     for turns in (0..40).map(Some).chain([None]) {
         let node = listening("a").keys(own.clone()).allowed_keys([old.public, new.public]);
         let (mut node, bound) = Node::join(node);
@@ -245,8 +254,9 @@ fn a_mesh_node_can_change_its_keys_at_any_point_of_a_handshake_without_a_failed_
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_mesh_nodes_key_list_applies_to_nodes_that_dial_it_and_to_nodes_that_it_dials() {
-    let (Some(a), Some(b), Some(c)) = (pair(), pair(), pair()) else { return };
+    let (a, b, c) = (pair(), pair(), pair());
     let list = [AllowedKey::new(b.public).rid(rid("b"))];
     let (mut node, bound) = Node::join(listening("a").keys(a.clone()).allowed_keys(list));
     let at = application(&bound.unwrap()).with_key(a.public);
@@ -275,8 +285,9 @@ fn a_mesh_nodes_key_list_applies_to_nodes_that_dial_it_and_to_nodes_that_it_dial
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_revoked_key_ends_a_mesh_connection_that_this_node_dialled() {
-    let (Some(a), Some(b)) = (pair(), pair()) else { return };
+    let (a, b) = (pair(), pair());
     let (mut peer, bound) = Node::join(listening("b").keys(b.clone()));
     let at = application(&bound.unwrap()).with_key(b.public);
     let (mut node, _) = Node::join(listening("a").keys(a).allowed_keys([b.public]).peer(at));
@@ -295,8 +306,9 @@ fn a_revoked_key_ends_a_mesh_connection_that_this_node_dialled() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_rid_configured_with_an_endpoint_is_accepted_only_with_that_endpoints_key() {
-    let (Some(a), Some(b), Some(c)) = (pair(), pair(), pair()) else { return };
+    let (a, b, c) = (pair(), pair(), pair());
     // No node listens at the endpoint of "0". So the first node that uses this RID is the thief.
     let expected = wakeful::NodeEndpoint {
         endpoint: "tcp://127.0.0.1:9".parse::<Endpoint>().unwrap().with_key(b.public),
@@ -318,8 +330,9 @@ fn a_rid_configured_with_an_endpoint_is_accepted_only_with_that_endpoints_key() 
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_secret_key_given_as_a_public_key_is_refused() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let shown = PublicKey::from_bytes(*own.secret.expose());
     let mixed_up = KeyPair { public: shown, secret: own.secret.clone() };
     let at = "tcp://127.0.0.1:9".parse::<Endpoint>().unwrap();
@@ -340,8 +353,9 @@ fn a_secret_key_given_as_a_public_key_is_refused() {
 /// A complete descriptor also applies to a node that dials this one (contract §5). The descriptor's endpoint has
 /// the node's key.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_described_node_is_accepted_only_with_the_key_in_its_descriptor() {
-    let (Some(a), Some(b), Some(c)) = (pair(), pair(), pair()) else { return };
+    let (a, b, c) = (pair(), pair(), pair());
     let (mut node, bound) = Node::join(listening("a").keys(a.clone()));
     let at = application(&bound.unwrap()).with_key(a.public);
     let described = NodeDescriptor {
@@ -361,8 +375,9 @@ fn a_described_node_is_accepted_only_with_the_key_in_its_descriptor() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn invalid_key_lists_are_refused_and_change_nothing() {
-    let (Some(own), Some(known), Some(other)) = (pair(), pair(), pair()) else { return };
+    let (own, known, other) = (pair(), pair(), pair());
     let mut node = Node::new();
     let twice = RegisterError::KeyTwice { key: known.public };
     let unbound = RegisterError::SubscriberKeyBound { key: known.public };
@@ -410,8 +425,9 @@ fn invalid_key_lists_are_refused_and_change_nothing() {
 
 /// ZeroMQ cannot close the connection of a single subscriber.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_revoked_key_cannot_subscribe_again_but_its_open_subscription_goes_on() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let ticks: wakeful::ChannelName = "ticks".parse().unwrap();
     let mut publisher = Node::new();
     let bound = Publisher::new(ticks.clone(), any()).keys(own.clone()).allowed_keys([known.public]);
@@ -441,8 +457,9 @@ fn a_revoked_key_cannot_subscribe_again_but_its_open_subscription_goes_on() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn an_authentication_request_wakes_the_host_and_waits_for_its_turn() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let (mut server, at) = server(&own, [known.public]);
     let _ = server.turn();
     let mut client = client("client", &known, &at);
@@ -461,14 +478,14 @@ fn an_authentication_request_wakes_the_host_and_waits_for_its_turn() {
 }
 
 /// Returns a server and as many clients, which all ask to be admitted. Their key is not allowed.
-fn knocks(count: u64) -> Option<(Node, Vec<zmq::Socket>)> {
-    let (own, stranger) = (pair()?, pair()?);
+fn knocks(count: u64) -> (Node, Vec<zmq::Socket>) {
+    let (own, stranger) = (pair(), pair());
     let (server, at) = server::<AllowedKey>(&own, []);
     let context = zmq::Context::new();
     let sockets = (0..count).map(|_| super::connect_dealer(&context, &at, &own, &stranger)).collect();
     // ZeroMQ's threads do the handshakes during this time.
     std::thread::park_timeout(ms(500));
-    Some((server, sockets))
+    (server, sockets)
 }
 
 fn refused(node: &Node) -> u64 {
@@ -476,9 +493,10 @@ fn refused(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_turn_answers_at_most_32_authentication_requests_and_reports_the_rest_as_work_left() {
     const KNOCKS: u64 = 100;
-    let Some((mut server, _sockets)) = knocks(KNOCKS) else { return };
+    let (mut server, _sockets) = knocks(KNOCKS);
     let mut turns = Vec::new();
     until(&mut [&mut server], "all requests answered", |nodes| {
         let before = refused(nodes[0]);
@@ -491,8 +509,9 @@ fn a_turn_answers_at_most_32_authentication_requests_and_reports_the_rest_as_wor
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_turn_answers_more_authentication_requests_if_the_last_turn_was_long_ago() {
-    let Some((mut server, _sockets)) = knocks(100) else { return };
+    let (mut server, _sockets) = knocks(100);
     let _ = server.pass(s(1));
     assert!(refused(&server) > 64, "{}", refused(&server));
 }

@@ -9,9 +9,9 @@ use std::thread::JoinHandle;
 use wakeful::{
     AllowedKey, Client, Endpoint, Failure, KeyPair, LastFailure, OwnedEvent, RejectReason, Server, Subscriber,
 };
+use wakeful_testkit::{Node, channel, ms, rid, settle, until};
 
 use super::{any, pair};
-use wakeful_testkit::{Node, channel, ms, rid, settle, until};
 
 /// Starts a server with the keys `own`. It admits only clients with `allowed` keys, or all clients if that is
 /// `None`.
@@ -59,8 +59,9 @@ fn client(own: Option<KeyPair>, at: Endpoint) -> Node {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_whose_key_is_not_allowed_reports_key_refused() {
-    let (Some(own), Some(known), Some(other)) = (pair(), pair(), pair()) else { return };
+    let (own, known, other) = (pair(), pair(), pair());
     let (mut server, at) = server(&own, Some(vec![known.public.into()]));
     let mut client = client(Some(other), at.with_key(own.public));
     fails(&mut server, &mut client, Failure::KeyRefused);
@@ -69,8 +70,9 @@ fn a_client_whose_key_is_not_allowed_reports_key_refused() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_with_a_wrong_key_for_its_server_reports_wrong_key() {
-    let (Some(own), Some(other)) = (pair(), pair()) else { return };
+    let (own, other) = (pair(), pair());
     let (mut server, at) = server(&own, None);
     let mut client = client(None, at.with_key(other.public));
     fails(&mut server, &mut client, Failure::WrongKey);
@@ -80,8 +82,9 @@ fn a_client_with_a_wrong_key_for_its_server_reports_wrong_key() {
 
 /// A new list with another key for the same address does not change which server is expected there.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_server_whose_key_has_changed_must_still_have_the_expected_rid() {
-    let (Some(own), Some(before)) = (pair(), pair()) else { return };
+    let (own, before) = (pair(), pair());
     let (mut server, at) = server(&own, None);
     let mut client = Node::new();
     let expects = Client::new(channel(), rid("client"));
@@ -127,8 +130,9 @@ fn patient(mechanism: &[u8]) -> (JoinHandle<()>, Endpoint) {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_with_keys_reports_that_its_server_has_none() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let (patient, at) = patient(b"NULL");
     fails(&mut Node::new(), &mut client(None, at.with_key(own.public)), Failure::NoKeys);
     patient.join().unwrap();
@@ -138,8 +142,9 @@ fn a_client_with_keys_reports_that_its_server_has_none() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_client_without_keys_reports_that_its_server_requires_them() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let (patient, at) = patient(b"CURVE");
     fails(&mut Node::new(), &mut client(None, at), Failure::KeysWanted);
     patient.join().unwrap();
@@ -151,8 +156,9 @@ fn a_client_without_keys_reports_that_its_server_requires_them() {
 /// The listener closes each connection before it sends a greeting. libzmq reports this exactly like a wrong
 /// key.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_connection_closed_before_the_greeting_is_reported_as_wrong_key() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let at: Endpoint = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
     let cutter = std::thread::spawn(move || {
@@ -170,8 +176,9 @@ fn a_connection_closed_before_the_greeting_is_reported_as_wrong_key() {
 /// A server whose host does not turn answers no authentication request. In the end its libzmq closes the
 /// connection. The listener here does the same after 10 s of virtual time.
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_connection_closed_after_a_long_silence_is_reported_as_timed_out() {
-    let Some(own) = pair() else { return };
+    let own = pair();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let at: Endpoint = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
     let mut client = client(None, at.with_key(own.public));
@@ -189,8 +196,9 @@ fn a_connection_closed_after_a_long_silence_is_reported_as_timed_out() {
 }
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn a_subscriber_whose_key_is_not_allowed_reports_key_refused() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     let mut publisher = Node::new();
     let ticks: wakeful::ChannelName = "ticks".parse().unwrap();
     let bound = publisher

@@ -1,17 +1,15 @@
 //! Tests CURVE with a peer in Python, which shares no code with this crate.
 
 use wakeful::{AllowedKey, OwnedEvent, Server};
-
-use super::{any, pair};
-use wakeful_testkit::python::{Script, is_absent};
+use wakeful_testkit::python::Script;
 use wakeful_testkit::{CHANNEL, Node, channel, rid, until};
 
+use super::{any, pair};
+
 #[test]
+#[ignore = "needs a libzmq with CURVE, and pyzmq"]
 fn a_python_peer_is_admitted_only_with_its_own_key_and_rid() {
-    let (Some(own), Some(snakes)) = (pair(), pair()) else { return };
-    if is_absent() {
-        return;
-    }
+    let (own, snakes) = (pair(), pair());
     let mut node = Node::new();
     let allowed = AllowedKey::new(snakes.public).rid(rid("snake"));
     let server = Server::new(channel(), rid("server"), any()).keys(own.clone()).allowed_keys([allowed]);

@@ -1,17 +1,16 @@
 //! Tests 10,000 refused connection attempts. The clients know the server's public key, but the server does
 //! not allow their own key.
 
-use std::fs;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
+use wakeful_testkit::{Node, any, channel, keys::pair, ms, rid, s, until};
 
-use wakeful_testkit::{Node, channel, ms, rid, s, until};
-use wakeful_testkit::{any, keys::pair};
+use crate::child::descriptors;
 
 const ATTEMPTS: u64 = 10_000;
 /// The attempts of the first round. They bring memory and descriptors to the level that refused clients need.
@@ -24,7 +23,7 @@ const ROUND_TRIPS: usize = 200;
 /// Connects clients with a key that is not allowed, until `refused` reaches `attempts`.
 fn connect_until_refused(at: &Endpoint, server: &KeyPair, attempts: u64, refused: &AtomicU64) {
     let context = zmq::Context::new();
-    let own = pair().unwrap();
+    let own = pair();
     let begin = Instant::now();
     while refused.load(Ordering::Relaxed) < attempts {
         let before = refused.load(Ordering::Relaxed);
@@ -55,10 +54,6 @@ fn median(server: &mut Node, client: &mut Node) -> Duration {
     trips[ROUND_TRIPS / 2]
 }
 
-fn descriptors() -> usize {
-    fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
-}
-
 /// Returns the resident memory in MiB, or 0 if the system does not report it.
 fn memory() -> usize {
     let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
@@ -71,12 +66,14 @@ fn memory() -> usize {
 const ALONE: &str = "KEYS_ALONE";
 
 #[test]
+#[ignore = "needs a libzmq with CURVE"]
 fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips() {
-    let (Some(own), Some(known)) = (pair(), pair()) else { return };
+    let (own, known) = (pair(), pair());
     if std::env::var_os(ALONE).is_none() {
-        let name = "refused_keys::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips";
+        let name =
+            "curve::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips";
         let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", name])
+            .args(["--exact", "--ignored", "--nocapture", name])
             .env(ALONE, "yes")
             .output()
             .unwrap();
