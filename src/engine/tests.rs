@@ -4,14 +4,52 @@
 //!
 //! The last tests are about a stop, and about the cost of a new list of peers.
 
-#[allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
-mod crowding;
-
 use std::net::TcpListener;
+use std::time::Duration;
 
-use crowding::{config, one_flood, starvation, three_floods, unfairness};
+use wakeful_testkit::CHANNEL;
+use wakeful_testkit::crowding::{Crowded, Heard, one_flood, starvation, three_floods, unfairness};
 
-use crate::{ChannelName, Config, Endpoint, Engine, Inbox, Subscriber};
+use crate::{ChannelName, Client, Config, Endpoint, Engine, Event, Inbox, Outbox, Rid, Subscriber};
+
+impl Crowded for Engine {
+    fn listen_to(&mut self, publishers: &[&str]) {
+        let all = publishers.iter().map(|publisher| publisher.parse().unwrap());
+        let subscriber = Subscriber::new(ChannelName::new("flood").unwrap()).filter(b"");
+        self.subscribe(all.fold(subscriber, Subscriber::publisher)).unwrap();
+    }
+
+    fn dial(&mut self, server: &str) {
+        let client = Client::new(ChannelName::new(CHANNEL).unwrap(), Rid::new("host").unwrap());
+        self.connect(client.server(server.parse().unwrap())).unwrap();
+    }
+
+    fn step(&mut self, mut host: impl FnMut(Heard)) {
+        let _ = self.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
+            host(match event {
+                Event::PublisherReady { .. } | Event::Ready { .. } => Heard::Ready,
+                Event::PublisherLost { .. } | Event::Lost { .. } => Heard::Lost,
+                Event::Published { parts, .. } => Heard::Flooder(parts.get(0).unwrap()[0]),
+                _ => Heard::Other,
+            });
+        });
+    }
+
+    fn idle(&mut self, at_most: Duration) {
+        self.wait(Some(at_most)).unwrap();
+    }
+}
+
+/// Returns settings under which a turn has time for the shares of only two of the three flooders. So each
+/// turn begins with another flooder.
+fn config() -> Config {
+    Config {
+        share_time_max: Duration::from_micros(500),
+        receiving_time_max: Duration::from_millis(1),
+        seed: Some(7),
+        ..Config::default()
+    }
+}
 
 fn capped() -> Engine {
     Engine::new(config()).unwrap()

@@ -13,4 +13,5 @@ mod liveness;
 mod mesh;
 mod observability;
 mod packs;
+mod requests;
 mod wakeups;

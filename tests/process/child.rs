@@ -12,12 +12,12 @@ use crate::{descriptor_counts, exhaustion, failing_poller, fork, leaks, log_volu
 const SCENE: &str = "WAKEFUL_SCENE";
 
 /// Starts a scene. The first argument is its name.
-pub fn start(arguments: &[&str]) -> Scene {
+pub fn start(arguments: &[&str]) -> Process {
     start_with(arguments, &[])
 }
 
 /// Starts a scene with these environment variables.
-pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Scene {
+pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Process {
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["child::a_scene_runs_in_a_process_of_its_own", "--exact", "--nocapture"])
         .env(SCENE, arguments.join(" "))
@@ -28,18 +28,18 @@ pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Scene {
         .spawn()
         .unwrap();
     let (stdin, stdout) = (child.stdin.take(), BufReader::new(child.stdout.take().unwrap()));
-    Scene { child, stdin, stdout }
+    Process { child, stdin, stdout }
 }
 
 /// A scene that runs in a child process. Dropping this ends the process.
-pub struct Scene {
+pub struct Process {
     pub child: Child,
     /// Closing this ends the scene.
     pub stdin: Option<ChildStdin>,
     stdout: BufReader<ChildStdout>,
 }
 
-impl Scene {
+impl Process {
     /// Returns the text after `word: ` in the next line that has it. Skips all other lines, such as those of
     /// the test harness.
     pub fn said(&mut self, word: &str) -> String {
@@ -54,7 +54,7 @@ impl Scene {
     }
 }
 
-impl Drop for Scene {
+impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
-use wakeful_testkit::{Node, any, channel, keys::pair, ms, rid, s, until};
+use wakeful_testkit::{Node, any, channel, keys::pair, ms, rid, s, until, until_ready};
 
 use crate::child::descriptors;
 
@@ -89,7 +89,7 @@ fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_ro
     let mut client = Node::new();
     let to = at.clone().with_key(own.public);
     client.engine.connect(wakeful::Client::new(channel(), rid("client")).keys(known).server(to)).unwrap();
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut server, &mut client], 1);
     let before = median(&mut server, &mut client);
     let mut levels = Vec::new();
     let refused = Arc::new(AtomicU64::new(0));

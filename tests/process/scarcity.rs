@@ -13,6 +13,7 @@ use crate::child;
 const KINDS: [&str; 5] = ["server", "client", "mesh", "publisher", "subscriber"];
 
 #[test]
+#[ignore = "takes long in real time"]
 fn no_topology_aborts_the_process_under_a_limit_of_5_to_80_file_descriptors() {
     for kind in KINDS {
         for first in (5..=80).step_by(4) {

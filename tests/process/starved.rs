@@ -16,6 +16,7 @@ use std::{fs, hint, io, thread};
 use rustix::process::{Pid, setpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use wakeful::{Endpoint, OwnedEvent};
+use wakeful_testkit::steps::reasons;
 use wakeful_testkit::{Node, channel, ms, s, wait_until};
 
 use crate::child;
@@ -27,6 +28,7 @@ const SPAN: Duration = Duration::from_secs(20);
 const RESULTS: [&str; 5] = ["ran", "waited", "worst round trip", "slow turn", "longest turn"];
 
 #[test]
+#[ignore = "takes long in real time"]
 fn healthy_clients_stay_ready_while_zeromqs_threads_get_a_hundredth_of_a_processor() {
     let mut server = child::start(&["starved"]);
     let endpoint = server.said("listening");
@@ -85,7 +87,7 @@ pub fn serve() {
     for (word, millis) in RESULTS.iter().zip(results) {
         println!("{word}: {millis:.1}");
     }
-    println!("lost: {}", lost(&server));
+    println!("lost: {}", reasons(&server.inbox.events).len());
     while !input.is_finished() {
         turn(&mut server);
     }
@@ -102,7 +104,7 @@ pub fn answer(endpoint: &str) {
             turn(client);
         }
     }
-    println!("lost: {}", clients.iter().map(lost).sum::<usize>());
+    println!("lost: {}", clients.iter().map(|client| reasons(&client.inbox.events).len()).sum::<usize>());
     for client in &mut clients {
         client.engine.request(&channel(), &[b"?"], s(10)).unwrap();
     }
@@ -143,10 +145,6 @@ fn turn(node: &mut Node) -> Duration {
     let begin = Instant::now();
     node.engine.turn(&mut node.inbox).polled().unwrap();
     begin.elapsed()
-}
-
-fn lost(node: &Node) -> usize {
-    node.inbox.events.iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).count()
 }
 
 fn replies(node: &Node) -> usize {

@@ -7,6 +7,8 @@
 
 mod source;
 
+use std::sync::OnceLock;
+
 use source::Scope::{Shipped, TestsToo};
 use source::{File, code_lines, house, item_end, rust_files, test_modules};
 
@@ -436,8 +438,11 @@ fn every_path_in_the_documentation_exists() {
 fn every_report_and_every_clause_cited_in_a_comment_exists() {
     let (cases, contract) = (document("tests/cases.md"), document("docs/contract.md"));
     let mut lost = Vec::new();
-    for (path, text) in ["src", "tests", "benches", "examples"].into_iter().flat_map(rust_files) {
-        for cited in numbers_after(&text, "CASES ") {
+    for (path, text) in
+        ["src", "tests", "benches", "examples", "crates/wakeful-testkit"].into_iter().flat_map(rust_files)
+    {
+        for cited in numbers_after(&text, "CASES ").chain(numbers_after(&text, "fn case_")) {
+            let cited = cited.trim_start_matches('0');
             if !cases.contains(&format!("\n| {cited} |")) {
                 lost.push(format!("{path}: CASES {cited}"));
             }
@@ -584,7 +589,8 @@ fn passes(rule: Rule, path: &str, text: &str) {
 
 #[track_caller]
 fn whole_house(rule: Rule) {
-    let files = house();
+    static SOURCES: OnceLock<Vec<File>> = OnceLock::new();
+    let files = SOURCES.get_or_init(house);
     assert!(files.iter().any(|file| file.path == "src/lib.rs"), "src/lib.rs was not found");
     let breaches: Vec<String> = files.iter().flat_map(rule).collect();
     assert!(breaches.is_empty(), "\n{}", breaches.join("\n"));

@@ -2,7 +2,6 @@
 
 use wakeful::{Endpoint, OwnedEvent};
 
-use crate::raw::CHANNEL_REQUEST;
 pub use crate::raw::{ACK, ADMIT, HELLO, PROBE, REJECT};
 use crate::raw::{Admission, channel_send, head, receive};
 use crate::{CHANNEL, Node, until};
@@ -96,77 +95,5 @@ impl RawClient {
     /// Closes the socket after everything that it sent has left.
     pub fn leave(self) {
         self.socket.set_linger(-1).unwrap();
-    }
-}
-
-/// A raw server for one client, with one bound ROUTER. It sends only what a test tells it to send.
-pub struct RawServer {
-    socket: zmq::Socket,
-    pub endpoint: Endpoint,
-    /// The route of the last record that came.
-    route: Vec<u8>,
-}
-
-impl RawServer {
-    pub fn listen(context: &zmq::Context) -> Self {
-        let socket = context.socket(zmq::ROUTER).unwrap();
-        socket.set_identity(b"A").unwrap();
-        socket.set_linger(0).unwrap();
-        socket.set_router_mandatory(true).unwrap();
-        socket.bind("tcp://127.0.0.1:*").unwrap();
-        let bound = socket.get_last_endpoint().unwrap().unwrap();
-        Self { socket, endpoint: bound.parse().unwrap(), route: Vec::new() }
-    }
-
-    pub fn receive(&mut self) -> Option<Frames> {
-        let mut record = receive(&self.socket)?;
-        self.route = record.remove(0);
-        Some(record)
-    }
-
-    pub fn send(&self, frames: &[&[u8]]) {
-        let frames = [&[self.route.as_slice()], frames].concat();
-        self.socket.send_multipart(frames, zmq::DONTWAIT).unwrap();
-    }
-
-    /// Waits for a client's hello and admits it. Returns when the server is ready at the client.
-    pub fn admit(&mut self, client: &mut Node) {
-        let mut hello = None;
-        until(&mut [client], "a hello", |_| {
-            // Unread records of an earlier connection come first.
-            hello = std::iter::from_fn(|| self.receive()).find(|record| command(record) == HELLO);
-            hello.is_some()
-        });
-        let pair = Admission::read(&hello.unwrap()[0][5..]).pair;
-        let admit = Admission { generation: 9, ..Admission::server("server", self.endpoint.as_str(), pair) };
-        self.send(&[&head(ADMIT, &admit.bytes())]);
-        until(&mut [client], "ready", |nodes| nodes[0].ready_peers() == 1);
-    }
-
-    /// Reads all records, and returns the ids of the probes among them.
-    pub fn probes(&mut self) -> Vec<u64> {
-        std::iter::from_fn(|| self.receive())
-            .filter(|record| command(record) == PROBE)
-            .map(|record| number(&record))
-            .collect()
-    }
-
-    /// Reads until a request comes, and answers every probe before it. Returns the request's correlation.
-    pub fn request(&mut self, client: &mut Node) -> u64 {
-        let mut correlation = None;
-        until(&mut [client], "a request", |_| {
-            while let Some(record) = self.receive() {
-                match command(&record) {
-                    PROBE => self.send(&[&check(ACK, number(&record))]),
-                    CHANNEL_REQUEST => {
-                        correlation = Some(number(&record));
-                        return true;
-                    }
-                    _ => {}
-                }
-            }
-            false
-        });
-        correlation.unwrap()
     }
 }

@@ -5,15 +5,18 @@
 #![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
 
 pub mod bare;
+pub mod crowding;
 pub mod example;
 pub mod fanout;
 pub mod keys;
 pub mod mesh;
 pub mod openmetrics;
+pub mod peer;
 pub mod proxy;
 pub mod python;
 pub mod raw;
 pub mod raw_mesh;
+pub mod scene;
 pub mod steps;
 pub mod stream;
 pub mod zmtp;
@@ -86,6 +89,11 @@ impl Host for Log {
     }
 }
 
+/// The default settings, with a fixed seed.
+pub fn seeded() -> Config {
+    Config { seed: Some(7), ..Config::default() }
+}
+
 /// Settings with long time caps. Even a slow build on a busy machine does not reach them, so only the caps on
 /// count and bytes end a share.
 pub fn unhurried() -> Config {
@@ -95,7 +103,7 @@ pub fn unhurried() -> Config {
 
 impl Node {
     pub fn new() -> Self {
-        Self::with(Config { seed: Some(7), ..Config::default() })
+        Self::with(seeded())
     }
 
     pub fn with(config: Config) -> Self {
@@ -104,12 +112,7 @@ impl Node {
 
     /// Makes a node that offers no flow control, like a peer of an earlier release.
     pub fn without_credit() -> Self {
-        Self::of(
-            Engine::builder(Config { seed: Some(7), ..Config::default() })
-                .flow_control(false)
-                .build()
-                .unwrap(),
-        )
+        Self::of(Engine::builder(seeded()).flow_control(false).build().unwrap())
     }
 
     pub fn of(engine: Engine) -> Self {
@@ -124,7 +127,7 @@ impl Node {
 
     /// Starts a server of the usual channel and returns its endpoint.
     pub fn server(name: &str) -> (Self, Endpoint) {
-        Self::server_with(Config { seed: Some(7), ..Config::default() }, name)
+        Self::server_with(seeded(), name)
     }
 
     /// Starts a server of the usual channel with the test's own settings.
@@ -259,4 +262,32 @@ pub fn pair_with(client: Node) -> (Node, Node) {
 /// Returns the endpoint that binds any free port on loopback.
 pub fn any() -> BindEndpoint {
     "tcp://127.0.0.1:0".parse().unwrap()
+}
+
+/// A small random generator. A race can be repeated from its seed.
+pub struct Dice(pub u64);
+
+impl Dice {
+    pub fn roll(&mut self, sides: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        (self.0 >> 33) % sides
+    }
+
+    pub fn index(&mut self, length: usize) -> usize {
+        self.roll(length as u64) as usize
+    }
+
+    pub fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
+        (!of.is_empty()).then(|| of[self.index(of.len())])
+    }
+}
+
+/// Turns all nodes until each has this many ready peers.
+pub fn until_ready(nodes: &mut [&mut Node], peers: usize) {
+    until(nodes, "all ready", |nodes| nodes.iter().all(|node| node.ready_peers() == peers));
+}
+
+/// Turns all nodes until the first has recorded the loss of a peer.
+pub fn until_lost(nodes: &mut [&mut Node]) {
+    until(nodes, "a lost peer", |nodes| !steps::lost(&nodes[0].inbox.events).is_empty());
 }

@@ -1,11 +1,11 @@
 //! Shared parts of the RouteMesh tests: nodes of one mesh on loopback, driven in virtual time.
 
 use wakeful::{
-    BindEndpoint, ChannelName, Config, Endpoint, Engine, Lanes, MeshName, MeshNode, Outbox, OwnedEvent,
-    Weight,
+    BindEndpoint, ChannelName, Config, Endpoint, Engine, Lanes, MeshName, MeshNode, NodeDescriptor,
+    ObjectRole, Outbox, OwnedEvent, SecurityId, Weight,
 };
 
-use super::{Node, rid, until};
+use super::{Node, generation, rid, until};
 
 pub const MESH: &str = "lobby";
 
@@ -113,4 +113,10 @@ pub fn enter_state(engine: &mut Engine, number: usize) {
         3 => engine.fail(),
         _ => engine.resume(),
     };
+}
+
+/// Describes a node that has no security identity and no role, and serves nothing.
+pub fn node_descriptor(name: &str, run: u64, endpoint: Option<Endpoint>) -> NodeDescriptor {
+    let (security, role, serves) = (SecurityId::default(), ObjectRole::None, Vec::new());
+    NodeDescriptor { rid: rid(name), generation: generation(run), security, role, serves, endpoint }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{LostReason, OwnedEvent};
+use wakeful::{LostReason, OwnedEvent, ReplyToken, RequestId};
 
 use crate::{Node, ms, rid, s, until};
 
@@ -30,15 +30,6 @@ pub fn arrive(node: &mut Node, mut others: impl FnMut()) {
         let _ = node.turn();
         others();
         node.engine.wait(Some(ms(1))).unwrap();
-    }
-}
-
-/// Waits until `done` returns true, without turning any node. Panics after 10 s.
-pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let begin = Instant::now();
-    while !done() {
-        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
-        std::thread::yield_now();
     }
 }
 
@@ -96,4 +87,72 @@ pub fn meet(server: &mut Node, client: &mut Node) {
     });
     server.events();
     client.events();
+}
+
+pub fn replied(request: RequestId, part: &[u8]) -> OwnedEvent {
+    OwnedEvent::Replied { request, parts: vec![part.to_vec()] }
+}
+
+/// Returns why each peer or publisher was lost, in order.
+pub fn reasons(events: &[OwnedEvent]) -> Vec<LostReason> {
+    let reason = |event: &OwnedEvent| match event {
+        OwnedEvent::Lost { reason, .. } | OwnedEvent::PublisherLost { reason, .. } => Some(*reason),
+        _ => None,
+    };
+    events.iter().filter_map(reason).collect()
+}
+
+/// Takes a node's events, and returns the [`reasons`] among them.
+pub fn losses(node: &mut Node) -> Vec<LostReason> {
+    reasons(&node.events())
+}
+
+/// Waits for the next request at the first node, and returns its token.
+pub fn next_token(nodes: &mut [&mut Node]) -> ReplyToken {
+    let mut token = None;
+    until(nodes, "the request", |nodes| {
+        token = nodes[0].events().into_iter().find_map(|event| match event {
+            OwnedEvent::Request { token, .. } => Some(token),
+            _ => None,
+        });
+        token.is_some()
+    });
+    token.unwrap()
+}
+
+/// Two engines that are turned together: the one under test, and a healthy neighbour.
+pub trait Neighbours: Sized {
+    /// Returns the engine under test first.
+    fn nodes(&mut self) -> [&mut Node; 2];
+
+    /// Turns both nodes until `done` returns true. Panics after 10 s of real time.
+    fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
+        let begin = Instant::now();
+        loop {
+            let _ = self.nodes().map(Node::turn);
+            if done(self) {
+                return;
+            }
+            let [node, _] = self.nodes();
+            assert!(begin.elapsed() < s(10), "not in 10 s: {what}: {:?}", node.engine.snapshot());
+            node.engine.wait(Some(ms(1))).unwrap();
+        }
+    }
+
+    fn settle(&mut self) {
+        let begin = Instant::now();
+        self.until("time", |_| begin.elapsed() > ms(30));
+    }
+}
+
+/// Returns why the node lost a peer. Panics if the node reported that loss twice.
+pub fn loss_of(node: &Node, name: &str) -> Option<LostReason> {
+    let mut reasons = lost(&node.inbox.events).into_iter().filter(|(peer, _)| peer == name);
+    let reason = reasons.next();
+    assert!(reasons.next().is_none(), "{name} was lost twice");
+    reason.map(|(_, reason)| reason)
+}
+
+pub fn is_lost(event: &OwnedEvent) -> bool {
+    matches!(event, OwnedEvent::Lost { .. })
 }

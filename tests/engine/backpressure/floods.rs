@@ -10,7 +10,7 @@ use wakeful_testkit::*;
 #[test]
 fn case_17_a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served() {
     const FLOOD: usize = 10_000;
-    let mut server = Node::with(Config { queue_frames_max: 10_000, seed: Some(7), ..Config::default() });
+    let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, LostReason, OwnedEvent, SendError, Silence};
+use wakeful_testkit::steps::losses;
 use wakeful_testkit::*;
 
 /// A client that fills its pipe in every turn, and a server that handles a set number of records a second.
@@ -20,16 +21,13 @@ struct Flood {
 impl Flood {
     fn new() -> Self {
         // Only the record cap may end a share, so that one turn of the server handles 64 records.
-        let config =
-            Config { share_time_max: ms(10), receiving_time_max: ms(20), seed: Some(7), ..Config::default() };
+        let config = Config { share_time_max: ms(10), receiving_time_max: ms(20), ..seeded() };
         let mut server = Node::with(config);
         let bind = "tcp://127.0.0.1:0".parse().unwrap();
         let bound = server.engine.serve(wakeful::Server::new(channel(), rid("server"), bind)).unwrap();
         let mut client =
             Node::without_credit().dialling("client", &wakeful::Endpoint::try_from(&bound).unwrap());
-        until(&mut [&mut server, &mut client], "both ready", |nodes| {
-            nodes.iter().all(|node| node.ready_peers() == 1)
-        });
+        until_ready(&mut [&mut server, &mut client], 1);
         settle(&mut [&mut server, &mut client]);
         server.events();
         client.events();
@@ -75,7 +73,9 @@ impl Flood {
             assert!(begin.elapsed() < s(10), "no record in 10 s: the pipe is empty");
         }
         let _ = self.client.turn();
-        if let Some(lost) = lost(&self.server.events()).or_else(|| lost(&self.client.events())) {
+        if let Some(lost) =
+            losses(&mut self.server).first().copied().or_else(|| losses(&mut self.client).first().copied())
+        {
             return Some(lost);
         }
         self.fill();
@@ -105,13 +105,6 @@ impl Flood {
         }
         None
     }
-}
-
-fn lost(events: &[OwnedEvent]) -> Option<LostReason> {
-    events.iter().find_map(|event| match event {
-        OwnedEvent::Lost { reason, .. } => Some(*reason),
-        _ => None,
-    })
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn an_ipv6_endpoint_with_an_interface_number_can_be_bound_and_dialled() {
     let bound = server.engine.serve(Server::new(channel(), rid("server"), bind)).unwrap();
     let port = bound.to_string().rsplit_once(':').unwrap().1.to_owned();
     let mut client = Node::client("client", &format!("tcp://[::1%1]:{port}").parse().unwrap());
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut server, &mut client], 1);
 }
 
 #[test]

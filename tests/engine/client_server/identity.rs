@@ -19,8 +19,7 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
         queue_frames_max: 10_000,
         share_time_max: ms(10),
         receiving_time_max: ms(100),
-        seed: Some(7),
-        ..Config::default()
+        ..seeded()
     });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
@@ -129,7 +128,7 @@ fn case_35_late_records_of_a_replaced_connection_change_nothing() {
 }
 
 /// The original case had 500 clients, each in its own process. This test has 100 engines. The simulation in
-/// `src/state/backoff.rs` has 400 clients. It shows that less than a third of them try in any second, once
+/// `src/state/dial/backoff.rs` has 400 clients. It shows that less than a third of them try in any second, once
 /// the range of their waits is wide enough.
 #[test]
 fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait() {

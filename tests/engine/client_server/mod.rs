@@ -3,4 +3,3 @@
 mod calls;
 mod identity;
 mod phases;
-mod requests;

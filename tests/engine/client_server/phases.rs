@@ -1,4 +1,4 @@
-//! Corner cases that a review of the engine found: phases, callbacks and shutdown meet.
+//! Corner cases in which phases, callbacks and shutdown meet.
 
 use std::collections::VecDeque;
 use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -8,7 +8,7 @@ use wakeful::{
     Outbox, OwnedEvent, Pressure, RouteState, Server, Unanswered,
 };
 use wakeful_testkit::raw::{self, Raw, Seen};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, seeded, settle, until, until_lost};
 
 /// The draining state in an admission. Such a node takes no new work.
 const DRAINING: u8 = 3;
@@ -145,9 +145,7 @@ fn a_peer_is_lost_even_if_its_last_held_message_used_up_a_turn() {
     let _ = node.engine.turn_at(node.now, &mut host);
     assert_eq!(heard, 1);
     raw.kill();
-    until(&mut [&mut node], "the loss", |nodes| {
-        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
-    });
+    until_lost(&mut [&mut node]);
 }
 
 #[test]
@@ -215,7 +213,7 @@ fn a_server_can_listen_at_a_link_local_address() {
 #[test]
 fn a_request_above_the_limit_uses_up_no_servers_turn() {
     let [(mut one, at_one), (mut two, at_two)] = ["one", "two"].map(Node::server);
-    let mut client = Node::with(Config { requests_max: 2, seed: Some(7), ..Config::default() });
+    let mut client = Node::with(Config { requests_max: 2, ..seeded() });
     client.engine.connect(Client::new(channel(), rid("client")).server(at_one).server(at_two)).unwrap();
     until(&mut [&mut client, &mut one, &mut two], "both ready", |nodes| nodes[0].ready_peers() == 2);
     let mut open = VecDeque::new();

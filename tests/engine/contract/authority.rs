@@ -1,17 +1,15 @@
 //! Contract §10, "Failure isolation and authority": the Store, leases and authority (contract §7 and §8).
 
 use wakeful::{
-    Authority, AuthorityError, Client, Evidence, Lease, Lookup, LostReason, NodeDescriptor, ObjectRole,
-    Owner, PublisherDescriptor, SecurityId, ServerDescriptor, Silence, Subscriber, TopologyName,
-    Unavailability,
+    Authority, AuthorityError, Client, Evidence, Lease, Lookup, LostReason, Owner, PublisherDescriptor,
+    SecurityId, ServerDescriptor, Silence, Subscriber, TopologyName, Unavailability,
 };
 use wakeful_testkit::fanout::{RawPublisher, ticks};
-use wakeful_testkit::mesh::mesh;
+use wakeful_testkit::mesh::{mesh, node_descriptor};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::raw_mesh::{RawNode, host};
+use wakeful_testkit::scene::{MeshScene, Probed, Scene, name};
 use wakeful_testkit::{Node, channel, generation, rid, s};
-
-use super::scene::{MeshScene, Scene, name};
 
 /// Returns the owner of an object: the raw node of the scene.
 fn owner(scene: &MeshScene) -> Owner {
@@ -40,14 +38,7 @@ fn checks_go_on_while_the_store_cannot_be_read() {
     stays_ready(scene, &TopologyName::ClientServer(channel()));
 
     let raw = RawNode::listening(&name(0));
-    let node = NodeDescriptor {
-        rid: rid(&name(0)),
-        generation: generation(raw.admission.generation),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: Some(raw.at()),
-    };
+    let node = node_descriptor(&name(0), raw.admission.generation, Some(raw.at()));
     let (mut engine, _) = Node::join(wakeful::MeshNode::new(mesh(), rid("node")));
     engine.engine.set_descriptors(&mesh(), &[node]).unwrap();
     let mut raws = vec![raw];
@@ -56,7 +47,7 @@ fn checks_go_on_while_the_store_cannot_be_read() {
     stays_ready(scene, &TopologyName::RouteMesh(mesh()));
 }
 
-fn stays_ready<P: super::scene::Peer>(mut scene: Scene<P>, topology: &TopologyName) {
+fn stays_ready<P: Probed>(mut scene: Scene<P>, topology: &TopologyName) {
     scene.answers = vec![true];
     scene.ack(0, scene.asked(0));
     for second in 1..=61 {

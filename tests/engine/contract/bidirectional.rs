@@ -1,5 +1,5 @@
-//! Contract §10, "Bidirectional check", for ClientServer. Most tests run twice: with the engine as the server, and
-//! as the client.
+//! Contract §10, "Bidirectional check", for ClientServer and RouteMesh. Most tests run in both, with the engine
+//! at either end. [`super::mesh`] has the tests of a pair's two lanes.
 
 use std::time::Duration;
 
@@ -7,24 +7,17 @@ use wakeful::{
     CHECK_INTERVAL, Config, LastFailure, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RouteState,
     SendError, Silence,
 };
+use wakeful_testkit::peer::{KINDS, Kind, Peer};
 use wakeful_testkit::raw::{self, Raw, channel_request, channel_send, probe, reply};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
-
-use super::scene::{Scene, name};
-
-/// Asserts that peer 0 was judged at exactly `at`, and that no other connection ended.
-#[track_caller]
-fn judged_at(scene: &mut Scene, at: Duration) {
-    scene.follow(at + s(3));
-    assert_eq!(scene.lost(), [(at, name(0), LostReason::Silence(Silence::NoAnswer))]);
-}
+use wakeful_testkit::scene::{Scene, judged_at, name};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, until};
 
 // ---- A probe every 5 s, without application traffic ----
 
 /// The first probe goes out when the connection becomes ready. Another follows every 5 s.
 #[test]
 fn a_probe_goes_out_every_5_s_without_any_traffic() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.answers = vec![true];
         scene.hear();
         let first = scene.asked(0);
@@ -43,7 +36,7 @@ fn a_probe_goes_out_every_5_s_without_any_traffic() {
 /// The probe goes out in the turn at 5.0, 10.0 and 15.0 s. None goes out 10 ms earlier.
 #[test]
 fn a_probe_goes_out_in_the_turn_at_its_grid_point() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         for point in [s(5), s(10), s(15)] {
             let asked = scene.probes[0].len();
             scene.follow(point - ms(10));
@@ -62,7 +55,7 @@ fn a_probe_goes_out_in_the_turn_at_its_grid_point() {
 /// A connection has one pending id. Until its ACK arrives, the engine sends only this id again.
 #[test]
 fn only_the_pending_id_is_sent_again_before_an_ack() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(12));
         let id = scene.asked(0);
         assert_eq!(scene.probes[0], [s(0), s(5), s(10)].map(|at| (at, id)));
@@ -81,7 +74,7 @@ fn only_the_pending_id_is_sent_again_before_an_ack() {
 #[test]
 fn the_first_matching_ack_moves_the_deadline() {
     for answered_after in [s(3), s(12), ms(14_970)] {
-        for mut scene in Scene::at_either_end(1) {
+        for mut scene in Scene::everywhere(1) {
             scene.follow(answered_after);
             scene.ack(0, scene.asked(0));
             judged_at(&mut scene, answered_after + s(15));
@@ -92,7 +85,7 @@ fn the_first_matching_ack_moves_the_deadline() {
 /// A second ACK with the same id changes nothing.
 #[test]
 fn a_duplicate_ack_changes_nothing() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(3));
         let id = scene.asked(0);
         scene.ack(0, id);
@@ -105,7 +98,7 @@ fn a_duplicate_ack_changes_nothing() {
 /// An ACK with an earlier id changes nothing while a later id is pending.
 #[test]
 fn an_ack_with_a_previous_id_changes_nothing() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(3));
         let previous = scene.asked(0);
         scene.ack(0, previous);
@@ -121,7 +114,7 @@ fn an_ack_with_a_previous_id_changes_nothing() {
 /// An ACK with another connection's id extends neither connection's deadline.
 #[test]
 fn an_ack_from_another_connection_changes_nothing() {
-    for mut scene in Scene::at_either_end(2) {
+    for mut scene in Scene::everywhere(2) {
         scene.follow(s(7));
         let ids = [scene.asked(0), scene.asked(1)];
         assert_ne!(ids[0], ids[1]);
@@ -139,7 +132,7 @@ fn an_ack_from_another_connection_changes_nothing() {
 /// An ACK with an id that was never sent changes nothing.
 #[test]
 fn an_ack_with_an_id_never_sent_changes_nothing() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(7));
         let id = scene.asked(0);
         for other in [id + 1, id - 1, 1, (1 << 63) - 1] {
@@ -154,7 +147,7 @@ fn an_ack_with_an_id_never_sent_changes_nothing() {
 /// A half-open connection is lost after 15 s of watched time. The host gets early warnings at 5 and 10 s.
 #[test]
 fn a_half_open_connection_is_lost_at_exactly_15_s() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(ms(14_999));
         assert!(scene.is_ready(0));
         assert_eq!(scene.missed(), [(s(5), name(0), 1), (s(10), name(0), 2)]);
@@ -191,7 +184,7 @@ fn a_half_open_connection_is_closed_when_it_is_lost() {
 /// An orderly close ends the connection at once, with the reason `Orderly`.
 #[test]
 fn an_orderly_close_takes_effect_at_once() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(1));
         scene.raws[0].update(raw::STOPPED);
         scene.until_lost(1);
@@ -203,7 +196,7 @@ fn an_orderly_close_takes_effect_at_once() {
 /// A transport loss ends the connection at once, with the reason `Transport`.
 #[test]
 fn a_transport_loss_takes_effect_at_once() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.follow(s(1));
         scene.raws[0].kill();
         scene.until_lost(1);
@@ -215,20 +208,27 @@ fn a_transport_loss_takes_effect_at_once() {
 /// After silence, an orderly close and a transport loss, the snapshot shows three different reasons.
 #[test]
 fn the_snapshot_shows_why_a_connection_ended() {
-    type Ending = (fn(&mut Scene), LostReason);
+    type Ending = (fn(&mut Scene<Peer>), LostReason);
     let endings: [Ending; 3] = [
         (|scene| scene.follow(s(15)), LostReason::Silence(Silence::NoAnswer)),
         (|scene| scene.raws[0].update(raw::STOPPED), LostReason::Orderly),
         (|scene| scene.raws[0].kill(), LostReason::Transport),
     ];
     for (end, reason) in endings {
-        let mut scene = Scene::at_client(1);
-        assert_eq!(scene.node.engine.snapshot().intents[0].last_failure, None);
-        end(&mut scene);
-        scene.until_lost(1);
-        let intent = &scene.node.engine.snapshot().intents[0];
-        assert_eq!(intent.last_failure, Some(LastFailure::Lost(reason)));
-        assert_eq!(intent.state, RouteState::Reconnecting);
+        for kind in KINDS {
+            let mut scene = Scene::dialler(kind, 1);
+            assert_eq!(scene.node.engine.snapshot().intents[0].last_failure, None);
+            end(&mut scene);
+            scene.until_lost(1);
+            let snapshot = scene.node.engine.snapshot();
+            let intent = &snapshot.intents[0];
+            assert_eq!(intent.last_failure, Some(LastFailure::Lost(reason)));
+            assert_eq!(intent.state, RouteState::Reconnecting);
+            if kind == Kind::Mesh {
+                let [node] = &snapshot.meshes[0].nodes[..] else { panic!("{snapshot:?}") };
+                assert_eq!((&node.rid, node.is_ready), (&rid(&name(0)), false));
+            }
+        }
     }
 }
 
@@ -249,7 +249,7 @@ fn a_call_without_a_ready_peer_fails_at_once() {
 /// The host gets no event for a probe or an ACK, whatever its id.
 #[test]
 fn probes_and_acks_reach_no_handler() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         scene.events.clear();
         scene.answers = vec![true];
         scene.ack(0, scene.asked(0));
@@ -297,7 +297,7 @@ fn application_records_do_not_extend_the_deadline() {
 /// The peer's own probes and updates do not extend the deadline either.
 #[test]
 fn other_service_records_do_not_extend_the_deadline() {
-    for mut scene in Scene::at_either_end(1) {
+    for mut scene in Scene::everywhere(1) {
         for second in 1..15 {
             scene.raws[0].send(&probe(second), &[]);
             scene.raws[0].update(raw::SERVING);

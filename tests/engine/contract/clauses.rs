@@ -33,7 +33,7 @@ impl Chapter {
             Bidirectional => &["bidirectional", "mesh"],
             Fanout => &["fairness", "fanout", "publishing", "subscribing"],
             Isolation => &["authority", "fanout", "isolation", "mesh", "pressure", "subscribing"],
-            Reconnect => &["mesh_reconnect", "mesh_termination", "reconnect", "termination"],
+            Reconnect => &["not_required", "reconnect", "termination"],
         }
     }
 }
@@ -73,13 +73,6 @@ const CLAUSES: &[Clause] = &[
         "no setting for the fixed times (contract §2)",
         By("no_setting_changes_the_check_interval_or_the_peer_deadline"),
     ),
-    (Bidirectional, 1, "the same in RouteMesh", By("a_pair_is_probed_every_5_s_without_any_traffic")),
-    (
-        Bidirectional,
-        1,
-        "one pending id in RouteMesh",
-        By("only_the_pending_id_of_a_pair_is_sent_again_before_an_ack"),
-    ),
     (
         Bidirectional,
         2,
@@ -95,9 +88,6 @@ const CLAUSES: &[Clause] = &[
         By("an_ack_from_another_connection_changes_nothing"),
     ),
     (Bidirectional, 2, "an id never sent does not", By("an_ack_with_an_id_never_sent_changes_nothing")),
-    (Bidirectional, 2, "the same in RouteMesh", By("the_first_matching_ack_moves_a_pairs_deadline")),
-    (Bidirectional, 2, "no other ACK in RouteMesh", By("no_other_ack_moves_a_pairs_deadline")),
-    (Bidirectional, 2, "another pair's id does not", By("an_ack_from_another_pair_changes_nothing")),
     (
         Bidirectional,
         3,
@@ -119,18 +109,11 @@ const CLAUSES: &[Clause] = &[
         By("the_snapshot_shows_why_a_connection_ended"),
     ),
     (Bidirectional, 3, "calls fail without a ready peer", By("a_call_without_a_ready_peer_fails_at_once")),
-    (Bidirectional, 3, "a half-open pair is lost after 15 s", By("a_half_open_pair_is_lost_at_exactly_15_s")),
     (
         Bidirectional,
         3,
         "and both its lanes are closed (contract §3)",
         By("a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost"),
-    ),
-    (
-        Bidirectional,
-        3,
-        "an orderly close of a pair acts at once",
-        By("an_orderly_close_of_a_pair_takes_effect_at_once"),
     ),
     (
         Bidirectional,
@@ -150,12 +133,6 @@ const CLAUSES: &[Clause] = &[
         "the loss of either lane acts at once",
         By("the_loss_of_either_lane_ends_the_pair_at_once"),
     ),
-    (
-        Bidirectional,
-        3,
-        "each end of a pair has its own reason (contract §9)",
-        By("the_snapshot_shows_why_a_pair_ended"),
-    ),
     (Bidirectional, 3, "calls to a lost node fail", By("a_call_to_a_lost_node_fails_at_once")),
     (Bidirectional, 4, "probes and ACKs reach no handler", By("probes_and_acks_reach_no_handler")),
     (
@@ -170,7 +147,6 @@ const CLAUSES: &[Clause] = &[
         "other service records do not either",
         By("other_service_records_do_not_extend_the_deadline"),
     ),
-    (Bidirectional, 4, "the same in RouteMesh", By("probes_and_acks_of_a_mesh_reach_no_handler")),
     (
         Bidirectional,
         4,
@@ -527,17 +503,12 @@ const CLAUSES: &[Clause] = &[
     ),
     (Reconnect, 1, "so does a listener", By("a_node_that_comes_back_is_verified_by_the_listener")),
     (Reconnect, 1, "a new pair does not reuse ready", By("the_ready_state_does_not_pass_to_the_next_pair")),
-    (Reconnect, 1, "or the pending probe", By("the_pending_probe_does_not_pass_to_the_next_pair")),
-    (Reconnect, 1, "or pending requests", By("a_pending_request_does_not_pass_to_the_next_pair")),
-    (Reconnect, 1, "or reply tokens", By("a_reply_token_does_not_pass_to_the_next_pair")),
     (
         Reconnect,
         1,
         "late records of a pair change nothing",
         By("records_of_an_ended_pair_do_not_affect_its_successor"),
     ),
-    (Reconnect, 1, "a newer pair waits (contract §5)", By("a_newer_pair_waits_for_the_end_of_the_older_one")),
-    (Reconnect, 1, "and is refused if the older one answers", By("an_older_pair_that_answers_stays")),
     (Reconnect, 1, "session bindings", Exempt("STREAM sessions are not built here")),
     (
         Reconnect,
@@ -566,14 +537,7 @@ const CLAUSES: &[Clause] = &[
     (Reconnect, 3, "each request ends once", By("each_request_ends_exactly_once_whatever_races")),
     (Reconnect, 3, "nothing is sent again", By("nothing_is_sent_again_on_the_next_connection")),
     (Reconnect, 3, "to no other server either", By("nothing_is_sent_again_to_another_server")),
-    (
-        Reconnect,
-        3,
-        "each request in a mesh ends once",
-        By("each_request_in_a_mesh_ends_exactly_once_whatever_races"),
-    ),
     (Reconnect, 3, "nothing is sent again on the next pair", By("nothing_is_sent_again_on_the_next_pair")),
-    (Reconnect, 3, "to no other member either", By("nothing_is_sent_again_to_another_member")),
     (Reconnect, 4, "a client leaves no timer", By("a_client_that_stops_leaves_no_timer_behind")),
     (Reconnect, 4, "a server leaves no timer", By("a_server_that_stops_leaves_no_timer_behind")),
     (
@@ -601,18 +565,6 @@ const CLAUSES: &[Clause] = &[
         4,
         "also during the opening",
         By("a_node_that_ends_during_the_opening_notifies_its_peer_on_the_application_lane"),
-    ),
-    (
-        Reconnect,
-        4,
-        "its requests end before its pairs (contract §7)",
-        By("pending_requests_of_a_node_end_before_its_pairs"),
-    ),
-    (
-        Reconnect,
-        4,
-        "its accepted work goes on (contract §7)",
-        By("a_draining_node_keeps_its_pairs_for_accepted_work"),
     ),
     (Reconnect, 4, "nothing remains after Relocate", By("a_host_that_relocates_leaves_no_timer_behind")),
     (Reconnect, 4, "the same for a node", By("a_node_that_relocates_leaves_no_timer_behind")),

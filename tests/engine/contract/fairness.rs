@@ -9,10 +9,9 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC};
 use wakeful_testkit::raw::{self, Raw, channel_send, reply};
+use wakeful_testkit::scene::{Scene, name};
 use wakeful_testkit::zmtp::{Trap, record};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
-
-use super::scene::{Scene, name};
 
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.

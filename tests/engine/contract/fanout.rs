@@ -5,9 +5,8 @@ use wakeful::{
     Subscriber,
 };
 use wakeful_testkit::raw::Raw;
+use wakeful_testkit::scene::{receive, turn_when_due};
 use wakeful_testkit::{Node, channel, s, until};
-
-use super::scene::{receive, turn_when_due};
 
 const TOPIC: [u8; 5] = [0x01, 0x5A, 0x4C, 0x46, 0x31];
 const PAYLOAD: [u8; 4] = [0x5A, 0x46, 0x01, 0x01];

@@ -2,9 +2,8 @@
 
 use wakeful::{HostState, LostReason, NoRoute, OwnedEvent, RejectReason, SendError, Silence};
 use wakeful_testkit::raw::{self, channel_send, head, reject, reply};
+use wakeful_testkit::scene::{Scene, name};
 use wakeful_testkit::{CHANNEL, channel, s};
-
-use super::scene::{Scene, name};
 
 /// How peer 0 fails, and the reason that the host gets.
 type Failing = (fn(&mut Scene), LostReason);

@@ -1,130 +1,20 @@
 //! Contract §10, "Bidirectional check" and "Failure isolation", for RouteMesh. Most tests run twice: with the
 //! engine's node as the listener, and as the dialler. The peers are raw ROUTER lanes.
 
-use std::time::Duration;
-
-use wakeful::{
-    Failure, HostState, LastFailure, LostReason, NoRoute, OwnedEvent, RejectReason, RouteState, SendError,
-    Silence,
-};
+use wakeful::{Failure, HostState, LostReason, NoRoute, OwnedEvent, RejectReason, SendError, Silence};
 use wakeful_testkit::mesh::{mesh, named, plain, weight};
 use wakeful_testkit::raw::{
     self, ADMIT, Admission, Seen, UPDATE, ack, channel_request, channel_send, head, probe, reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_request, node_send};
+use wakeful_testkit::scene::{MeshScene, judged_at, name};
 use wakeful_testkit::{Node, rid, s, until};
-
-use super::scene::{MeshScene, name};
-
-/// Asserts that peer 0 was judged at exactly `at`, and that no other pair ended.
-#[track_caller]
-fn judged_at(scene: &mut MeshScene, at: Duration) {
-    scene.follow(at + s(3));
-    assert_eq!(scene.lost(), [(at, name(0), LostReason::Silence(Silence::NoAnswer))]);
-}
 
 fn send(scene: &mut MeshScene, peer: usize) -> Result<(), SendError> {
     scene.node.outbox().send((&mesh(), &rid(&name(peer))), &[b"anyone?"])
 }
 
-// ---- A probe every 5 s, without application traffic ----
-
-/// The first probe goes out when the pair becomes ready. Another follows every 5 s, each with a new id.
-#[test]
-fn a_pair_is_probed_every_5_s_without_any_traffic() {
-    for mut scene in MeshScene::either(1) {
-        scene.answers = vec![true];
-        let first = scene.asked(0);
-        scene.ack(0, first);
-        scene.follow(s(31));
-        let times: Vec<Duration> = scene.probes[0].iter().map(|(at, _)| *at).collect();
-        assert_eq!(times, [0, 5, 10, 15, 20, 25, 30].map(s));
-        let mut ids: Vec<u64> = scene.probes[0].iter().map(|(_, id)| *id).collect();
-        ids.dedup();
-        assert_eq!(ids.len(), 7);
-        assert_eq!(scene.lost(), []);
-    }
-}
-
-/// A pair has one pending id. Until its ACK arrives, the engine sends only this id again.
-#[test]
-fn only_the_pending_id_of_a_pair_is_sent_again_before_an_ack() {
-    for mut scene in MeshScene::either(1) {
-        scene.follow(s(12));
-        let id = scene.asked(0);
-        assert_eq!(scene.probes[0], [s(0), s(5), s(10)].map(|at| (at, id)));
-        scene.ack(0, id);
-        scene.follow(s(21));
-        let next = scene.asked(0);
-        assert_ne!(next, id);
-        assert_eq!(scene.probes[0][3..], [s(15), s(20)].map(|at| (at, next)));
-    }
-}
-
-// ---- Only the first matching ACK moves the deadline ----
-
-/// The first ACK with the pending id moves a pair's deadline to 15 s from then.
-#[test]
-fn the_first_matching_ack_moves_a_pairs_deadline() {
-    for answered_after in [s(3), s(12)] {
-        for mut scene in MeshScene::either(1) {
-            scene.follow(answered_after);
-            scene.ack(0, scene.asked(0));
-            judged_at(&mut scene, answered_after + s(15));
-        }
-    }
-}
-
-/// A repeated ACK, an ACK with an earlier id, and an ACK with an id that was never sent change nothing.
-#[test]
-fn no_other_ack_moves_a_pairs_deadline() {
-    for mut scene in MeshScene::either(1) {
-        scene.follow(s(3));
-        let previous = scene.asked(0);
-        scene.ack(0, previous);
-        scene.ack(0, previous);
-        for later in [7, 12, 17] {
-            scene.follow(s(later));
-            let pending = scene.asked(0);
-            assert_ne!(pending, previous);
-            for id in [previous, pending + 1, pending - 1, 1, (1 << 63) - 1] {
-                scene.ack(0, id);
-            }
-        }
-        judged_at(&mut scene, s(18));
-    }
-}
-
-/// An ACK with another pair's id extends neither pair's deadline.
-#[test]
-fn an_ack_from_another_pair_changes_nothing() {
-    for mut scene in MeshScene::either(2) {
-        scene.follow(s(7));
-        let ids = [scene.asked(0), scene.asked(1)];
-        scene.ack(1, ids[0]);
-        scene.ack(0, ids[1]);
-        scene.follow(s(18));
-        let silent = LostReason::Silence(Silence::NoAnswer);
-        let mut lost = scene.lost();
-        lost.sort_by(|one, other| one.1.cmp(&other.1));
-        assert_eq!(lost, [(s(15), name(0), silent), (s(15), name(1), silent)]);
-    }
-}
-
 // ---- Half-open, closed, disconnected ----
-
-/// A half-open pair is lost after 15 s of watched time. The host gets early warnings at 5 and 10 s.
-#[test]
-fn a_half_open_pair_is_lost_at_exactly_15_s() {
-    for mut scene in MeshScene::either(1) {
-        scene.follow(Duration::from_millis(14_999));
-        assert!(scene.is_ready(0));
-        assert_eq!(scene.missed(), [(s(5), name(0), 1), (s(10), name(0), 2)]);
-        scene.follow(s(15));
-        assert!(!scene.is_ready(0));
-        judged_at(&mut scene, s(15));
-    }
-}
 
 /// A dialler closes both lanes of a half-open pair. A listener fences both lanes, sends reject 14, and drops
 /// later records.
@@ -149,19 +39,6 @@ fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
     until(&mut [node], "both lanes end", |nodes| nodes[0].engine.snapshot().fenced_open == 0);
     let told = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { .. });
     assert!(!node.events().iter().any(told));
-}
-
-/// An orderly close ends a pair at once, with the reason `Orderly`. Calls to the node then fail.
-#[test]
-fn an_orderly_close_of_a_pair_takes_effect_at_once() {
-    for mut scene in MeshScene::either(1) {
-        scene.follow(s(1));
-        scene.raws[0].update(raw::STOPPED);
-        until(&mut [&mut scene.node], "not ready", |nodes| nodes[0].ready_peers() == 0);
-        assert_eq!(send(&mut scene, 0), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
-        scene.until_lost(1);
-        assert_eq!(scene.lost(), [(s(1), name(0), LostReason::Orderly)]);
-    }
 }
 
 /// An orderly close during the opening ends the pair at once, too. Until the completion lane stands, the
@@ -247,28 +124,6 @@ fn the_loss_of_either_lane_ends_the_pair_at_once() {
     }
 }
 
-/// The snapshot shows why the pair ended, and that the node is known but not ready.
-#[test]
-fn the_snapshot_shows_why_a_pair_ended() {
-    type Ending = (fn(&mut MeshScene), LostReason);
-    let endings: [Ending; 3] = [
-        (|scene| scene.follow(s(15)), LostReason::Silence(Silence::NoAnswer)),
-        (|scene| scene.raws[0].update(raw::STOPPED), LostReason::Orderly),
-        (|scene| scene.raws[0].kill(), LostReason::Transport),
-    ];
-    for (end, reason) in endings {
-        let mut scene = MeshScene::dialling(1);
-        assert_eq!(scene.node.engine.snapshot().intents[0].last_failure, None);
-        end(&mut scene);
-        scene.until_lost(1);
-        let snapshot = scene.node.engine.snapshot();
-        assert_eq!(snapshot.intents[0].last_failure, Some(LastFailure::Lost(reason)));
-        assert_eq!(snapshot.intents[0].state, RouteState::Reconnecting);
-        let [node] = &snapshot.meshes[0].nodes[..] else { panic!("{snapshot:?}") };
-        assert_eq!((&node.rid, node.is_ready), (&rid(&name(0)), false));
-    }
-}
-
 /// A call to a lost node fails at once. A listener no longer knows the node: `NotFound`. A dialler still has
 /// an intent for it: `Unavailable`.
 #[test]
@@ -284,24 +139,7 @@ fn a_call_to_a_lost_node_fails_at_once() {
     }
 }
 
-// ---- Probes reach no handler, and other records are no evidence ----
-
-/// The host gets no event for a probe or an ACK of a mesh.
-#[test]
-fn probes_and_acks_of_a_mesh_reach_no_handler() {
-    for mut scene in MeshScene::either(1) {
-        scene.events.clear();
-        scene.answers = vec![true];
-        scene.ack(0, scene.asked(0));
-        for second in 1..40 {
-            scene.follow(s(second));
-            scene.raws[0].send(APPLICATION, &probe(second), &[]);
-            scene.ack(0, second);
-        }
-        assert_eq!(scene.events, []);
-        assert!(scene.is_ready(0));
-    }
-}
+// ---- Other records are no evidence ----
 
 /// No other record of a node extends its deadline: no message, request or reply, no probe of its own, and no
 /// update.

@@ -10,9 +10,8 @@ use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::{self, ACK, ADMIT, HELLO, Raw, channel_send, head, pack, probe, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_send};
+use wakeful_testkit::scene::{MeshScene, Probed, Scene};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, until};
-
-use super::scene::{MeshScene, Scene};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 
@@ -166,7 +165,7 @@ fn a_pause_never_holds_back_published_records() {
 /// mesh. The host's state does not change.
 #[test]
 fn a_pause_changes_no_readiness_host_state_or_deadline() {
-    fn stays<P: super::scene::Peer>(mut scene: Scene<P>, pressure: Pressure) {
+    fn stays<P: Probed>(mut scene: Scene<P>, pressure: Pressure) {
         scene.node.engine.set_pressure(pressure);
         scene.answers = vec![true];
         scene.ack(0, scene.asked(0));

@@ -1,21 +1,18 @@
-//! Contract §10, "Reconnect and termination", for ClientServer: a new connection repeats the whole opening and
+//! Contract §10, "Reconnect and termination": a new connection repeats the whole opening and
 //! takes over nothing from the old one. The tests of termination are in [`super::termination`].
 
 use wakeful::{
-    Client, Failure, LostReason, NoRoute, OwnedEvent, RejectReason, RouteState, SecurityId, SendError,
-    Silence, Unanswered,
+    Client, Failure, LostReason, NoRoute, NodeDescriptor, ObjectRole, OwnedEvent, RejectReason, RouteState,
+    SecurityId, SendError, Silence, Target, Unanswered,
 };
-use wakeful_testkit::raw::{self, Admission, Raw, channel_request, channel_send, head, reply};
-use wakeful_testkit::{CHANNEL, Node, channel, generation, rid, s, token_in, until};
-
-use super::scene::{Scene, name};
-
-/// Creates a client that has lost its server. The server has announced its stop, but still listens.
-fn client_after_a_loss() -> Scene {
-    let mut scene = Scene::at_client(1);
-    lose(&mut scene);
-    scene
-}
+use wakeful_testkit::mesh::mesh;
+use wakeful_testkit::peer::{KINDS, Kind, Peer, dialling};
+use wakeful_testkit::raw::{
+    self, ADMIT, Admission, HELLO, Raw, Seen, ack, channel_request, channel_send, head, probe, reply,
+};
+use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send};
+use wakeful_testkit::scene::{MeshScene, Scene, name};
+use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, rid, s, seeded, token_in, until};
 
 fn lose(scene: &mut Scene) {
     let ends = scene.lost().len();
@@ -32,11 +29,10 @@ fn next_hello(scene: &mut Scene) -> Admission {
 
 /// Answers the first probe, and at 2 s sends a hello for peer 0 on a second connection. The engine then
 /// probes the first connection at once. Returns the second connection and the id of that probe.
-fn second_hello(scene: &mut Scene) -> (Raw, u64) {
+fn second_hello(scene: &mut Scene<Peer>) -> (Peer, u64) {
     scene.ack(0, scene.asked(0));
     scene.follow(s(2));
-    let newer = Raw::client(&name(0), &scene.raws[0].endpoint);
-    newer.send(&head(raw::HELLO, &newer.admission.bytes()), &[]);
+    let newer = Peer::greeting(scene.raws[0].kind(), &name(0), &scene.raws[0].endpoint());
     let asked = scene.raws[0].wait(&mut scene.node, raw::PROBE).number();
     scene.probes[0].push((s(2), asked));
     (newer, asked)
@@ -79,7 +75,7 @@ fn a_reconnect_redoes_the_verification_of_identity() {
 fn a_server_that_is_named_again_stays_connected_and_is_still_verified() {
     let mut scene = client_with_expectations();
     let another = Raw::server(&name(1));
-    let servers = [scene.raws[0].endpoint.clone(), another.endpoint.clone()];
+    let servers = [scene.raws[0].endpoint(), another.endpoint.clone()];
     scene.node.engine.set_servers(&channel(), &servers).unwrap();
     scene.hear();
     assert!(scene.is_ready(0) && scene.events.is_empty(), "{:?}", scene.events);
@@ -87,7 +83,7 @@ fn a_server_that_is_named_again_stays_connected_and_is_still_verified() {
 }
 
 /// Creates a client that expects its server to have a certain RID, generation and security identity.
-fn client_with_expectations() -> Scene {
+fn client_with_expectations() -> Scene<Peer> {
     let mut raw = Raw::server(&name(0));
     raw.admission.generation = 5;
     "alice".clone_into(&mut raw.admission.security);
@@ -96,15 +92,13 @@ fn client_with_expectations() -> Scene {
     let client = Client::new(channel(), rid("client"));
     let client = client.expected_server(raw.endpoint.clone(), rid(&name(0)), Some(generation(5)), security);
     node.engine.connect(client).unwrap();
-    raw.hello(&mut node);
-    raw.admit(&mut node);
-    let mut scene = Scene::begin(node, vec![raw]);
+    let mut scene = Scene::accepted(node, vec![Peer::ClientServer(raw)]);
     scene.events.clear();
     scene
 }
 
 /// Ends the connection several times. Each time the server comes back with one wrong value first.
-fn verifies_again(scene: &mut Scene) {
+fn verifies_again(scene: &mut Scene<Peer>) {
     type Change = (fn(&mut Admission), RejectReason);
     let changes: [Change; 4] = [
         (|admission| "someone-else".clone_into(&mut admission.rid), RejectReason::IdentityMismatch),
@@ -112,13 +106,16 @@ fn verifies_again(scene: &mut Scene) {
         (|admission| admission.generation = 6, RejectReason::LifecycleGenerationStale),
         (|admission| "mallory".clone_into(&mut admission.security), RejectReason::SecurityIdentityMismatch),
     ];
-    for (change, reason) in changes {
-        lose(scene);
-        next_hello(scene);
-        let right = scene.raws[0].admission.clone();
-        change(&mut scene.raws[0].admission);
+    let kind = scene.raws[0].kind();
+    let another_mesh: Change =
+        (|admission| "hall".clone_into(&mut admission.name), RejectReason::TopologyMismatch);
+    for (change, reason) in changes.into_iter().chain(kind.choose(None, Some(another_mesh))) {
+        scene.lose(kind == Kind::ClientServer);
+        scene.raws[0].hello(&mut scene.node);
+        let right = scene.raws[0].admission().clone();
+        change(scene.raws[0].admission());
         scene.events.clear();
-        scene.raws[0].send(&head(raw::ADMIT, &scene.raws[0].admission.bytes()), &[]);
+        scene.raws[0].introduce(ADMIT);
         scene.until("the client refuses the server", |events| {
             events.iter().any(|(_, event)| matches!(event, OwnedEvent::Failed { .. }))
         });
@@ -128,9 +125,9 @@ fn verifies_again(scene: &mut Scene) {
         assert_eq!(*failure, Failure::Unexpected(reason));
         assert!(!scene.is_ready(0));
 
-        scene.raws[0].admission = right;
-        next_hello(scene);
-        scene.raws[0].admit(&mut scene.node);
+        *scene.raws[0].admission() = right;
+        scene.follow(scene.elapsed() + s(1));
+        scene.raws[0].accept(&mut scene.node);
         assert!(scene.is_ready(0));
     }
 }
@@ -162,7 +159,8 @@ fn a_server_verifies_a_client_that_comes_back() {
 /// After a loss there is no ready peer, and calls fail at once, until the new connection is admitted.
 #[test]
 fn the_ready_state_does_not_pass_to_the_next_connection() {
-    let mut scene = client_after_a_loss();
+    let mut scene = Scene::at_client(1);
+    lose(&mut scene);
     next_hello(&mut scene);
     assert!(!scene.is_ready(0));
     assert_eq!(scene.node.engine.snapshot().intents[0].state, RouteState::Reconnecting);
@@ -184,52 +182,59 @@ fn the_ready_state_does_not_pass_to_the_next_connection() {
 /// The new connection has a new deadline. An ACK with the old connection's id does not extend it.
 #[test]
 fn the_pending_probe_does_not_pass_to_the_next_connection() {
-    let mut scene = client_after_a_loss();
-    let old = scene.asked(0);
-    next_hello(&mut scene);
-    let ready = scene.elapsed();
-    scene.raws[0].admit(&mut scene.node);
-    scene.hear();
-    assert_ne!(scene.asked(0), old);
-    scene.ack(0, old);
-    scene.follow(ready + s(16));
-    let silent = LostReason::Silence(Silence::NoAnswer);
-    assert_eq!(scene.lost()[1..], [(ready + s(15), name(0), silent)]);
+    for kind in KINDS {
+        let mut scene = Scene::dialler(kind, 1);
+        let old = scene.asked(0);
+        scene.lose(kind == Kind::ClientServer);
+        let ready = scene.elapsed();
+        scene.raws[0].accept(&mut scene.node);
+        scene.hear();
+        assert_ne!(scene.asked(0), old);
+        scene.ack(0, old);
+        scene.follow(ready + s(16));
+        let silent = LostReason::Silence(Silence::NoAnswer);
+        assert_eq!(scene.lost()[1..], [(ready + s(15), name(0), silent)]);
+    }
 }
 
 /// A pending request ends with its connection. A reply on the new connection is counted and dropped.
 #[test]
 fn a_pending_request_does_not_pass_to_the_next_connection() {
-    let mut scene = Scene::at_client(1);
-    let request = scene.node.engine.outbox().request(&channel(), &[b"?"], s(60)).unwrap();
-    let asked = scene.raws[0].wait(&mut scene.node, raw::CHANNEL_REQUEST);
-    lose(&mut scene);
-    let ended = OwnedEvent::Unanswered { request, why: Unanswered::RouteLost };
-    assert!(scene.events.iter().any(|(_, event)| *event == ended));
-    next_hello(&mut scene);
-    scene.raws[0].admit(&mut scene.node);
-    scene.hear();
-    scene.events.clear();
-    scene.raws[0].send(&reply(asked.number(), 0), &[b"late"]);
-    scene.hear();
-    assert_eq!(scene.events, []);
-    assert_eq!(scene.node.engine.snapshot().counters.late_replies, 1);
+    for kind in KINDS {
+        let mut scene = Scene::dialler(kind, 1);
+        let request = scene.raws[0].ask(&mut scene.node, b"?", s(60)).unwrap();
+        let asked = scene.raws[0].asked(&mut scene.node);
+        scene.lose(kind == Kind::ClientServer);
+        let ended = OwnedEvent::Unanswered { request, why: Unanswered::RouteLost };
+        assert!(scene.events.contains(&(s(0), ended)));
+        scene.raws[0].accept(&mut scene.node);
+        scene.hear();
+        scene.events.clear();
+        scene.raws[0].send(&reply(asked.number(), 0), &[b"late"]);
+        scene.raws[0].sync_replies(&mut scene.node);
+        scene.hear();
+        assert_eq!(scene.events, []);
+        assert_eq!(scene.node.engine.snapshot().counters.late_replies, kind.choose(1, 2));
+    }
 }
 
 /// A reply token is void once its request's connection has ended. The peer's next connection gets no reply.
 #[test]
 fn a_reply_token_does_not_pass_to_the_next_connection() {
-    let mut scene = Scene::at_server(1);
-    scene.raws[0].send(&channel_request(77, CHANNEL), &[b"?"]);
-    scene.hear();
-    let token = token_in(&mut scene.events);
-    scene.raws[0].kill();
-    scene.until_lost(1);
-    scene.raws[0] = Raw::join(&name(0), &scene.raws[0].endpoint.clone(), &mut scene.node);
-    let sent = scene.node.engine.outbox().reply(token.unwrap(), &[b"!"]);
-    assert_eq!(sent.unwrap_err().error, SendError::RequestGone);
-    scene.hear();
-    assert_eq!(scene.raws[0].taken(raw::REPLY), []);
+    for kind in KINDS {
+        let mut scene = Scene::listener(kind, 1);
+        scene.raws[0].request(77);
+        scene.hear();
+        let token = token_in(&mut scene.events);
+        let at = scene.raws[0].endpoint();
+        scene.raws[0].kill();
+        scene.until_lost(1);
+        scene.raws[0] = Peer::join(kind, &name(0), &at, &mut scene.node);
+        let sent = scene.node.engine.outbox().reply(token.unwrap(), &[b"!"]);
+        assert_eq!(sent.unwrap_err().error, SendError::RequestGone);
+        scene.raws[0].sync_replies(&mut scene.node);
+        assert_eq!(scene.raws[0].taken(raw::REPLY), []);
+    }
 }
 
 /// ACKs, probes, messages and requests on a judged connection are dropped. They do not affect the peer's next
@@ -262,28 +267,39 @@ fn records_of_an_ended_connection_do_not_affect_its_successor() {
 /// only pending id. The second is admitted in the same turn in which the first ends.
 #[test]
 fn a_newer_connection_waits_for_the_end_of_the_older_one() {
-    let mut scene = Scene::at_server(1);
-    let (mut newer, asked) = second_hello(&mut scene);
-    scene.follow(s(15));
-    let times: Vec<_> = scene.probes[0][1..].iter().map(|&(at, id)| (at, id == asked)).collect();
-    assert_eq!(times, [2, 5, 10].map(|at| (s(at), true)));
-    assert_eq!(scene.lost(), [(s(15), name(0), LostReason::Silence(Silence::NoAnswer))]);
-    newer.wait(&mut scene.node, raw::ADMIT);
-    newer.sync(&mut scene.node);
-    assert!(scene.is_ready(0));
-    assert_eq!(scene.elapsed(), s(15));
+    for kind in KINDS {
+        let mut scene = Scene::listener(kind, 1);
+        let (mut newer, asked) = second_hello(&mut scene);
+        scene.follow(ms(14_999));
+        assert_eq!([ADMIT, raw::REJECT].map(|command| newer.taken(command)), [[], []]);
+        scene.follow(s(15));
+        let times: Vec<_> = scene.probes[0][1..].iter().map(|&(at, id)| (at, id == asked)).collect();
+        assert_eq!(times, [2, 5, 10].map(|at| (s(at), true)));
+        assert_eq!(scene.lost(), [(s(15), name(0), LostReason::Silence(Silence::NoAnswer))]);
+        let admit = newer.wait(&mut scene.node, ADMIT).admission();
+        if let Peer::Mesh(newer) = &mut newer {
+            newer.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, &admit.completion.parse().unwrap()));
+            newer.open_completion();
+            newer.wait(&mut scene.node, COMPLETION, ADMIT);
+        }
+        newer.sync(&mut scene.node);
+        assert!(scene.is_ready(0));
+        assert_eq!(scene.elapsed(), s(15));
+    }
 }
 
 /// If the older connection answers, it stays, and the newer one is refused.
 #[test]
 fn an_older_connection_that_answers_stays() {
-    const DUPLICATE: u32 = 10;
-    let mut scene = Scene::at_server(1);
-    let (mut newer, asked) = second_hello(&mut scene);
-    scene.ack(0, asked);
-    assert_eq!(newer.wait(&mut scene.node, raw::REJECT).reason(), DUPLICATE);
-    scene.follow(s(16));
-    assert!(scene.is_ready(0) && scene.lost().is_empty());
+    for kind in KINDS {
+        const DUPLICATE: u32 = 10;
+        let mut scene = Scene::listener(kind, 1);
+        let (mut newer, asked) = second_hello(&mut scene);
+        scene.ack(0, asked);
+        assert_eq!(newer.wait(&mut scene.node, raw::REJECT).reason(), DUPLICATE);
+        scene.follow(s(16));
+        assert!(scene.is_ready(0) && scene.lost().is_empty());
+    }
 }
 
 // ---- Nothing is sent again ----
@@ -313,19 +329,220 @@ fn nothing_is_sent_again_on_the_next_connection() {
 /// Requests on a lost connection are not sent to another server of the channel either, although one is ready.
 #[test]
 fn nothing_is_sent_again_to_another_server() {
-    let mut scene = Scene::at_client(2);
-    scene.answers = vec![false, true];
-    scene.ack(1, scene.asked(1));
-    for _ in 0..10 {
-        scene.node.engine.outbox().request(&channel(), &[b"once"], s(60)).unwrap();
+    for kind in KINDS {
+        let mut raws = [0, 1].map(|peer| Peer::listening(kind, &name(peer)));
+        for raw in &mut raws {
+            raw.admission().channels = vec![(CHANNEL.into(), 100)];
+        }
+        let mut scene =
+            Scene::accepted(dialling(kind, seeded(), raws.iter().map(Peer::endpoint)), raws.into());
+        let (mesh, channel) = (mesh(), channel());
+        scene.answers = vec![false, true];
+        scene.ack(1, scene.asked(1));
+        for _ in 0..10 {
+            let to: Target<'_> = kind.choose((&channel).into(), (&mesh, &channel).into());
+            scene.node.outbox().request(to, &[b"once"], s(60)).unwrap();
+        }
+        scene.hear();
+        let asked = [0, 1].map(|peer| scene.raws[peer].taken(raw::CHANNEL_REQUEST).len());
+        assert_eq!(asked, [5, 5]);
+        scene.follow(s(20));
+        assert_eq!(scene.lost().len(), 1);
+        let lost =
+            |event: &OwnedEvent| matches!(event, OwnedEvent::Unanswered { why: Unanswered::RouteLost, .. });
+        assert_eq!(scene.events.iter().filter(|(_, event)| lost(event)).count(), 5);
+        assert_eq!(scene.raws[1].taken(raw::CHANNEL_REQUEST), []);
     }
-    scene.hear();
-    let asked = [0, 1].map(|peer| scene.raws[peer].taken(raw::CHANNEL_REQUEST).len());
-    assert_eq!(asked, [5, 5]);
-    scene.follow(s(20));
+}
+
+/// Breaks a pair that the engine has dialled, by a protocol error.
+fn break_pair(scene: &mut MeshScene) {
+    let ends = scene.lost().len();
+    scene.raws[0].send(APPLICATION, &head(7, &[]), &[]);
+    scene.until_lost(ends + 1);
+}
+
+/// Lets the retry wait pass and waits for the hello of the next application lane.
+fn next_pair_hello(scene: &mut MeshScene) -> Admission {
+    scene.follow(scene.elapsed() + s(1));
+    scene.raws[0].hello(&mut scene.node, APPLICATION)
+}
+
+fn send_to_node(scene: &mut MeshScene) -> Result<(), SendError> {
+    scene.node.outbox().send((&mesh(), &rid(&name(0))), &[b"anyone?"])
+}
+
+// ---- The new pair repeats the whole opening ----
+
+/// A node that lost a pair opens two new physical connections. It sends a complete hello on each, with a new
+/// pair number.
+#[test]
+fn a_lost_pair_redoes_both_handshakes_on_new_lanes() {
+    let mut scene = MeshScene::dialling(1);
+    for again in 1..=3 {
+        let old = scene.raws[0].admission.pair;
+        let routes = [APPLICATION, COMPLETION].map(|leg| scene.raws[0].lane(leg).route.clone());
+        break_pair(&mut scene);
+        let first = next_pair_hello(&mut scene);
+        assert_eq!((first.rid.as_str(), first.lane, first.channels.len()), ("node", 1, 1));
+        assert_ne!(first.pair, old, "each attempt has a new pair number");
+        let (raw, node) = (&mut scene.raws[0], &mut scene.node);
+        raw.send(APPLICATION, &head(ADMIT, &raw.body(APPLICATION)), &[]);
+        let second = raw.hello(node, COMPLETION);
+        assert_eq!(second, Admission { lane: 2, ..first });
+        assert_eq!(node.ready_peers(), 0, "a pair needs both lanes");
+        raw.send(COMPLETION, &head(ADMIT, &raw.body(COMPLETION)), &[]);
+        raw.sync(node);
+        assert!(scene.is_ready(0));
+        for (leg, route) in [APPLICATION, COMPLETION].into_iter().zip(routes) {
+            let lane = scene.raws[0].lane(leg);
+            lane.poll();
+            assert_ne!(lane.route, route);
+            assert_eq!((lane.accepted, lane.disconnected), (1 + again, again));
+        }
+    }
+}
+
+/// The dialler verifies its peer again, by the descriptor. It refuses another RID, generation, security
+/// identity or mesh, and then accepts the right node.
+#[test]
+fn a_reconnect_of_a_pair_redoes_the_verification_of_identity() {
+    let mut raw = RawNode::listening(&name(0));
+    raw.admission.generation = 5;
+    raw.admission.security = "alice".to_owned();
+    let (mut node, _) = Node::join(host("node"));
+    let (endpoint, security) = (Some(raw.at()), SecurityId::new("alice").unwrap());
+    let (role, serves) = (ObjectRole::None, Vec::new());
+    let described =
+        NodeDescriptor { rid: rid(&name(0)), generation: generation(5), security, role, serves, endpoint };
+    node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    verifies_again(&mut Scene::accepted(node, vec![Peer::Mesh(raw)]));
+}
+
+/// The listener verifies a returning node, too, although the same node was ready before.
+#[test]
+fn a_node_that_comes_back_is_verified_by_the_listener() {
+    type Change = (fn(&mut Admission), u32);
+    let changes: [Change; 4] = [
+        (|hello| hello.name = "hall".to_owned(), 2),
+        (|hello| hello.rid = "node".to_owned(), 3),
+        (|hello| hello.security = "mallory".to_owned(), 4),
+        (|hello| hello.generation = 2, 6),
+    ];
+    let mut scene = MeshScene::listening(1);
+    let at = scene.raws[0].lane(APPLICATION).endpoint.clone();
+    let (security, role, serves) = (SecurityId::default(), ObjectRole::None, Vec::new());
+    let described = NodeDescriptor {
+        rid: rid(&name(0)),
+        generation: generation(1),
+        security,
+        role,
+        serves,
+        endpoint: None,
+    };
+    scene.node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    scene.raws[0].kill();
+    scene.until_lost(1);
+    for (change, reason) in changes {
+        let mut raw = RawNode::dialling(&name(0), &at);
+        change(&mut raw.admission);
+        raw.send(APPLICATION, &head(HELLO, &raw.body(APPLICATION)), &[]);
+        assert_eq!(raw.wait(&mut scene.node, APPLICATION, raw::REJECT).reason(), reason);
+    }
+    scene.raws[0] = RawNode::enter(&name(0), &at, &mut scene.node);
+    assert!(scene.is_ready(0));
+}
+
+// ---- The new pair takes over nothing ----
+
+/// After a loss there is no ready peer, and calls fail at once, until both lanes of the new pair are
+/// admitted.
+#[test]
+fn the_ready_state_does_not_pass_to_the_next_pair() {
+    let mut scene = MeshScene::dialling(1);
+    break_pair(&mut scene);
+    next_pair_hello(&mut scene);
+    assert_eq!(scene.node.engine.snapshot().intents[0].state, RouteState::Reconnecting);
+    assert_eq!(send_to_node(&mut scene), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
+    let (raw, node) = (&mut scene.raws[0], &mut scene.node);
+    raw.send(APPLICATION, &head(ADMIT, &raw.body(APPLICATION)), &[]);
+    raw.hello(node, COMPLETION);
+    assert_eq!(send_to_node(&mut scene), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
+    let (raw, node) = (&mut scene.raws[0], &mut scene.node);
+    raw.send(COMPLETION, &head(ADMIT, &raw.body(COMPLETION)), &[]);
+    raw.sync(node);
+    assert_eq!(send_to_node(&mut scene), Ok(()));
+
+    let mut scene = MeshScene::listening(1);
+    let at = scene.raws[0].lane(APPLICATION).endpoint.clone();
+    scene.raws[0].kill();
+    scene.until_lost(1);
+    let mut raw = RawNode::dialling(&name(0), &at);
+    raw.open_application(&mut scene.node);
+    raw.open_completion();
+    raw.wait(&mut scene.node, COMPLETION, ADMIT);
+    assert!(!scene.is_ready(0), "a node needs another first probe to be ready");
+    raw.sync(&mut scene.node);
+    assert!(scene.is_ready(0));
+}
+
+/// ACKs, probes, messages, requests, replies and updates on either lane of a judged pair are dropped. They do
+/// not affect the node's next pair.
+#[test]
+fn records_of_an_ended_pair_do_not_affect_its_successor() {
+    let mut scene = MeshScene::listening(1);
+    scene.follow(s(15));
     assert_eq!(scene.lost().len(), 1);
-    let lost =
-        |event: &OwnedEvent| matches!(event, OwnedEvent::Unanswered { why: Unanswered::RouteLost, .. });
-    assert_eq!(scene.events.iter().filter(|(_, event)| lost(event)).count(), 5);
-    assert_eq!(scene.raws[1].taken(raw::CHANNEL_REQUEST), []);
+    let at = scene.raws[0].lane(APPLICATION).endpoint.clone();
+    let new = RawNode::enter(&name(0), &at, &mut scene.node);
+    let mut old = std::mem::replace(&mut scene.raws[0], new);
+    scene.hear();
+    scene.events.clear();
+    let request = scene.node.outbox().request((&mesh(), &rid(&name(0))), &[b"?"], s(60)).unwrap();
+    let asked = scene.raws[0].wait(&mut scene.node, APPLICATION, raw::NODE_REQUEST).number();
+    let before = scene.node.engine.snapshot().counters.unadmitted;
+    for record in [ack(scene.asked(0)), probe(1)] {
+        old.send(APPLICATION, &record, &[]);
+    }
+    for record in [node_send(), node_request(1), channel_send("work"), channel_request(1, "work")] {
+        old.send(APPLICATION, &record, &[b"a ghost"]);
+    }
+    old.send(COMPLETION, &reply(asked, 0), &[b"a ghost"]);
+    old.update(raw::STOPPED);
+    until(&mut [&mut scene.node], "all eight records are dropped", |nodes| {
+        nodes[0].engine.snapshot().counters.unadmitted == before + 8
+    });
+    assert_eq!(scene.node.engine.snapshot().requests, 1);
+    scene.follow(s(31));
+    assert_eq!(scene.lost(), [(s(30), name(0), LostReason::Silence(Silence::NoAnswer))]);
+    let ends: Vec<&OwnedEvent> = scene
+        .events
+        .iter()
+        .map(|(_, event)| event)
+        .filter(|event| !matches!(event, OwnedEvent::Missed { .. } | OwnedEvent::Lost { .. }))
+        .collect();
+    assert_eq!(ends, [&OwnedEvent::Unanswered { request, why: Unanswered::RouteLost }]);
+}
+
+/// Messages and requests that were sent on a lost pair are not sent again on the next one.
+#[test]
+fn nothing_is_sent_again_on_the_next_pair() {
+    let mut scene = MeshScene::dialling(1);
+    let to = rid(&name(0));
+    for _ in 0..20 {
+        scene.node.outbox().send((&mesh(), &to), &[b"once"]).unwrap();
+        scene.node.outbox().request((&mesh(), &to), &[b"?"], s(60)).unwrap();
+    }
+    break_pair(&mut scene);
+    next_pair_hello(&mut scene);
+    let (raw, node) = (&mut scene.raws[0], &mut scene.node);
+    raw.send(APPLICATION, &head(ADMIT, &raw.body(APPLICATION)), &[]);
+    raw.hello(node, COMPLETION);
+    raw.send(COMPLETION, &head(ADMIT, &raw.body(COMPLETION)), &[]);
+    raw.sync(node);
+    // Records of the lost pair may still arrive by the route of that pair.
+    let lane = raw.lane(APPLICATION);
+    let is_application = |seen: &&Seen| [raw::NODE_SEND, raw::NODE_REQUEST].contains(&seen.command());
+    let again = lane.seen.iter().filter(is_application).find(|seen| seen.route == lane.route);
+    assert_eq!(again, None);
 }

@@ -1,31 +1,21 @@
-//! Contract §10, "Reconnect and termination", for ClientServer: each request ends once, and a host that stops
+//! Contract §10, "Reconnect and termination": each request ends once, and a host that stops
 //! leaves nothing behind.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use wakeful::{Client, DueReason, Endpoint, HostState, LostReason, OwnedEvent, RequestId, Unanswered};
-use wakeful_testkit::raw::{self, Raw, Seen, channel_request, head, reply};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, token_in, until};
-
-use super::scene::{Scene, name};
-
-/// A small random generator. A race can be repeated from its seed.
-pub struct Dice(pub u64);
-
-impl Dice {
-    pub fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) % sides
-    }
-
-    pub fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
-        (!of.is_empty()).then(|| of[self.roll(of.len() as u64) as usize])
-    }
-}
+use wakeful::{
+    Client, DueReason, Endpoint, HostState, LostReason, OwnedEvent, Registration, RequestId, Unanswered,
+};
+use wakeful_testkit::mesh::{application, listening, mesh, named};
+use wakeful_testkit::peer::{KINDS, Kind, Peer};
+use wakeful_testkit::raw::{self, ADMIT, Raw, channel_request, head, reply};
+use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request};
+use wakeful_testkit::scene::{MeshScene, Scene, name};
+use wakeful_testkit::{CHANNEL, Dice, Node, channel, ms, rid, s, token_in, until};
 
 /// Returns how a request ended, as a word that the race counts.
-pub fn ending(event: &OwnedEvent) -> Option<(RequestId, &'static str)> {
+fn ending(event: &OwnedEvent) -> Option<(RequestId, &'static str)> {
     match event {
         OwnedEvent::Replied { request, .. } => Some((*request, "reply")),
         OwnedEvent::Declined { request, .. } => Some((*request, "refusal")),
@@ -46,19 +36,18 @@ pub fn ending(event: &OwnedEvent) -> Option<(RequestId, &'static str)> {
 /// Runs one race. The client sends requests with short time-outs, cancels some, and stops in the end. The
 /// server answers late, twice or never, and loses its connections. Returns how many requests ended in each
 /// way.
-fn race(seed: u64) -> HashMap<&'static str, usize> {
+fn race(kind: Kind, seed: u64) -> HashMap<&'static str, usize> {
     let mut dice = Dice(seed);
-    let mut scene = Scene::at_client(1);
+    let mut scene = Scene::dialler(kind, 1);
     let (mut begun, mut correlations): (Vec<RequestId>, Vec<u64>) = (Vec::new(), Vec::new());
     for _ in 0..60 {
         match dice.roll(16) {
             0..5 => {
                 let timeout = ms(dice.roll(1_500));
-                begun.extend(scene.node.engine.outbox().request(&channel(), &[b"?"], timeout));
+                begun.extend(scene.raws[0].ask(&mut scene.node, b"?", timeout));
             }
             5..9 => {
-                scene.raws[0].poll();
-                correlations.extend(scene.raws[0].taken(raw::CHANNEL_REQUEST).iter().map(Seen::number));
+                correlations.extend(scene.raws[0].requests());
                 if let Some(correlation) = dice.pick(&correlations) {
                     let outcome = if dice.roll(3) == 0 { 6 } else { 0 };
                     scene.raws[0].try_send(&reply(correlation, outcome), &[]);
@@ -73,14 +62,14 @@ fn race(seed: u64) -> HashMap<&'static str, usize> {
             13 => scene.hear(),
             14 => drop(scene.node.turn()),
             _ => {
-                scene.raws[0].poll();
-                correlations.extend(scene.raws[0].taken(raw::CHANNEL_REQUEST).iter().map(Seen::number));
-                lose(&mut scene, dice.roll(2) == 0);
+                correlations.extend(scene.raws[0].requests());
+                scene.lose(kind == Kind::ClientServer && dice.roll(2) == 0);
+                scene.raws[0].accept(&mut scene.node);
             }
         }
     }
     scene.hear();
-    correlations.extend(scene.raws[0].taken(raw::CHANNEL_REQUEST).iter().map(Seen::number));
+    correlations.extend(scene.raws[0].requests());
     scene.node.engine.stop(&mut scene.node.inbox);
     scene.raws[0].try_send(&reply(dice.pick(&correlations).unwrap_or(1), 0), &[]);
     scene.follow(scene.elapsed() + s(5));
@@ -92,55 +81,42 @@ fn race(seed: u64) -> HashMap<&'static str, usize> {
         *ways.entry(way).or_default() += 1;
     }
     for request in &begun {
-        assert_eq!(ends.remove(request), Some(1), "seed {seed}: {request:?}");
+        assert_eq!(ends.remove(request), Some(1), "{kind:?}, seed {seed}: {request:?}");
     }
-    assert!(ends.is_empty(), "seed {seed}: a request ended that never began");
+    assert!(ends.is_empty(), "{kind:?}, seed {seed}: a request ended that never began");
     let sent = correlations.len();
     correlations.sort_unstable();
     correlations.dedup();
-    assert_eq!(correlations.len(), sent, "seed {seed}: the server got a request twice");
+    assert_eq!(correlations.len(), sent, "{kind:?}, seed {seed}: the server got a request twice");
     ways
-}
-
-/// Ends the server's connection, by an orderly close or a protocol error, and accepts the next one.
-fn lose(scene: &mut Scene, orderly: bool) {
-    let ends = scene.lost().len();
-    if orderly {
-        scene.raws[0].update(raw::STOPPED);
-        scene.raws[0].admission.state = raw::SERVING;
-    } else {
-        scene.raws[0].send(&head(7, &[]), &[]);
-    }
-    scene.until_lost(ends + 1);
-    scene.follow(scene.elapsed() + s(1));
-    scene.raws[0].hello(&mut scene.node);
-    scene.raws[0].admit(&mut scene.node);
 }
 
 /// Reply, refusal, time-out, cancellation, disconnect and shutdown race. Each request ends exactly once, and
 /// the server gets it at most once.
 #[test]
 fn each_request_ends_exactly_once_whatever_races() {
-    let mut ways: HashMap<&str, usize> = HashMap::new();
-    for seed in 0..40 {
-        for (way, count) in race(seed) {
-            *ways.entry(way).or_default() += count;
+    for kind in KINDS {
+        let mut ways: HashMap<&str, usize> = HashMap::new();
+        for seed in 0..40 {
+            for (way, count) in race(kind, seed) {
+                *ways.entry(way).or_default() += count;
+            }
         }
+        for way in ["reply", "refusal", "time-out", "cancellation", "disconnect", "shutdown"] {
+            assert!(
+                ways.get(way).is_some_and(|count| *count >= 5),
+                "each way must end 5 requests or more: {ways:?}"
+            );
+        }
+        assert_eq!(ways.len(), 6, "{ways:?}");
     }
-    for way in ["reply", "refusal", "time-out", "cancellation", "disconnect", "shutdown"] {
-        assert!(
-            ways.get(way).is_some_and(|count| *count >= 5),
-            "each way must end 5 requests or more: {ways:?}"
-        );
-    }
-    assert_eq!(ways.len(), 6, "{ways:?}");
 }
 
 // ---- Nothing remains ----
 
 /// Asserts that the engine is stopped and has nothing to do, now and in the next minute.
 #[track_caller]
-pub fn nothing_remains(node: &mut Node) {
+fn nothing_remains(node: &mut Node) {
     node.events();
     let _ = node.pass(s(2));
     assert_eq!(node.events(), [], "a late turn after the stop is no stall");
@@ -221,30 +197,38 @@ fn a_host_that_stops_notifies_its_peers_and_closes() {
     }
 }
 
-/// The host first gets the end of each request, then the loss of each peer, and last `Stopped`.
+/// The host first gets the end of each request, then the loss of each peer, and last `Stopped`. It gets no
+/// loss of its own node.
 #[test]
 fn pending_requests_end_before_their_connections() {
-    let mut scene = Scene::at_client(2);
-    let requests = [(); 4].map(|()| scene.node.engine.outbox().request(&channel(), &[b"?"], s(60)).unwrap());
-    scene.hear();
-    scene.events.clear();
-    scene.node.engine.stop(&mut scene.node.inbox);
-    scene.hear();
-    let events: Vec<&OwnedEvent> = scene.events.iter().map(|(_, event)| event).collect();
-    assert_eq!(events.len(), 7, "{events:?}");
-    for event in &events[..4] {
+    for kind in KINDS {
+        let mut scene = Scene::dialler(kind, 2);
+        let mut requests =
+            [0, 1, 0, 1].map(|peer| scene.raws[peer].ask(&mut scene.node, b"?", s(60)).unwrap()).to_vec();
+        if kind == Kind::Mesh {
+            requests.push(scene.node.outbox().request((&mesh(), &named("work")), &[b"?"], s(60)).unwrap());
+        }
+        let count = requests.len();
+        scene.hear();
+        scene.events.clear();
+        scene.node.engine.stop(&mut scene.node.inbox);
+        scene.hear();
+        let events: Vec<&OwnedEvent> = scene.events.iter().map(|(_, event)| event).collect();
+        assert_eq!(events.len(), count + 3, "{events:?}");
+        for event in &events[..count] {
+            assert!(
+                requests
+                    .iter()
+                    .any(|&request| **event == OwnedEvent::Unanswered { request, why: Unanswered::Shutdown })
+            );
+        }
         assert!(
-            requests
+            events[count..count + 2]
                 .iter()
-                .any(|&request| **event == OwnedEvent::Unanswered { request, why: Unanswered::Shutdown })
+                .all(|event| matches!(event, OwnedEvent::Lost { reason: LostReason::Stopped, .. }))
         );
+        assert!(matches!(events[count + 2], OwnedEvent::Stopped { .. }));
     }
-    assert!(
-        events[4..6]
-            .iter()
-            .all(|event| matches!(event, OwnedEvent::Lost { reason: LostReason::Stopped, .. }))
-    );
-    assert!(matches!(events[6], OwnedEvent::Stopped { .. }));
 }
 
 /// A draining host refuses new clients. It keeps and probes its connections, and answers the requests that it
@@ -252,23 +236,26 @@ fn pending_requests_end_before_their_connections() {
 #[test]
 fn a_draining_host_keeps_its_connections_for_accepted_work() {
     const NOT_SERVING: u32 = 9;
-    let mut scene = Scene::at_server(1);
-    scene.answers = vec![true];
-    scene.ack(0, scene.asked(0));
-    scene.raws[0].send(&channel_request(7, CHANNEL), &[b"?"]);
-    scene.hear();
-    scene.node.engine.drain(None).unwrap();
-    let told = scene.raws[0].wait(&mut scene.node, raw::UPDATE);
-    assert_eq!(told.admission().state, raw::DRAINING);
-    scene.follow(s(31));
-    assert!(scene.is_ready(0));
-    assert_eq!(scene.probes[0].len(), 7);
-    let mut late = Raw::client("late", &scene.raws[0].endpoint);
-    late.send(&head(raw::HELLO, &late.admission.bytes()), &[]);
-    assert_eq!(late.wait(&mut scene.node, raw::REJECT).reason(), NOT_SERVING);
-    let token = token_in(&mut scene.events);
-    scene.node.engine.outbox().reply(token.unwrap(), &[b"!"]).unwrap();
-    assert_eq!(scene.raws[0].wait(&mut scene.node, raw::REPLY).number(), 7);
+    for (kind, is_listening) in [(Kind::ClientServer, true), (Kind::Mesh, true), (Kind::Mesh, false)] {
+        let mut scene = if is_listening { Scene::listener(kind, 1) } else { Scene::dialler(kind, 1) };
+        scene.answers = vec![true];
+        scene.ack(0, scene.asked(0));
+        scene.raws[0].send(&channel_request(7, kind.choose(CHANNEL, "work")), &[b"?"]);
+        scene.hear();
+        scene.node.engine.drain(None).unwrap();
+        let told = scene.raws[0].wait(&mut scene.node, raw::UPDATE);
+        assert_eq!(told.admission().state, raw::DRAINING);
+        scene.follow(s(31));
+        assert!(scene.is_ready(0));
+        assert_eq!(scene.probes[0].len(), 7);
+        if is_listening {
+            let mut late = Peer::greeting(kind, "late", &scene.raws[0].endpoint());
+            assert_eq!(late.wait(&mut scene.node, raw::REJECT).reason(), NOT_SERVING);
+        }
+        let token = token_in(&mut scene.events);
+        scene.node.engine.outbox().reply(token.unwrap(), &[b"!"]).unwrap();
+        assert_eq!(scene.raws[0].wait(&mut scene.node, raw::REPLY).number(), 7);
+    }
 }
 
 /// A server relocates with a request that it never answers, and a client with one that is never answered.
@@ -289,6 +276,95 @@ fn a_host_that_relocates_leaves_no_timer_behind() {
             _ => None,
         };
         assert_eq!(scene.events.iter().find_map(|(_, event)| stopped(event)), Some(1));
+        nothing_remains(&mut scene.node);
+    }
+}
+
+/// A node stops in the middle of everything. It has dialled one complete pair and one half-complete pair, and
+/// accepted one of each. It also has a fenced peer, and an endpoint where no node listens. Requests are
+/// pending in both directions and to itself. No probe, retry, handshake or time-out remains.
+#[test]
+fn a_node_that_stops_leaves_no_timer_behind() {
+    let mut raws: Vec<RawNode> = (0..3).map(|peer| RawNode::listening(&name(peer))).collect();
+    let nobody: Endpoint = RawNode::listening("gone").at();
+    let options = raws.iter().fold(host("node").peer(nobody), |options, raw| options.peer(raw.at()));
+    let (mut node, bound) = Node::join(options);
+    let at = application(&bound.unwrap());
+    raws[0].admit(&mut node);
+    raws[1].hello(&mut node, APPLICATION);
+    raws[1].send(APPLICATION, &head(ADMIT, &raws[1].body(APPLICATION)), &[]);
+    raws[1].hello(&mut node, COMPLETION);
+    raws[2].hello(&mut node, APPLICATION);
+    let ready = RawNode::enter("ready", &at, &mut node);
+    ready.send(APPLICATION, &node_request(1), &[b"?"]);
+    let mut half = RawNode::dialling("half", &at);
+    half.open_application(&mut node);
+    let mut fenced = RawNode::dialling("fenced", &at);
+    fenced.send(APPLICATION, &head(7, &[]), &[]);
+    fenced.wait(&mut node, APPLICATION, raw::REJECT);
+    let silent = RawLane::dial(APPLICATION, &at);
+    node.outbox().request((&mesh(), &rid(&name(0))), &[b"?"], s(60)).unwrap();
+    node.outbox().request((&mesh(), &rid("node")), &[b"?"], s(60)).unwrap();
+    until(&mut [&mut node], "both requests arrive", |nodes| nodes[0].engine.snapshot().replies == 2);
+    assert!(node.engine.next_due().is_some());
+    node.engine.stop(&mut node.inbox);
+    nothing_remains(&mut node);
+    drop((raws, ready, half, fenced, silent));
+}
+
+/// The peer gets an update with the state `stopped` on the completion lane. Then both lanes close, so the
+/// peer waits for no deadline.
+#[test]
+fn a_node_that_stops_notifies_its_peers_and_closes_both_lanes() {
+    for mut scene in MeshScene::either(1) {
+        scene.node.engine.stop(&mut scene.node.inbox);
+        let (raw, node) = (&mut scene.raws[0], &mut scene.node);
+        let told = raw.wait(node, COMPLETION, raw::UPDATE).admission();
+        assert_eq!((told.state, told.lane, told.revision), (raw::STOPPED, 2, 2));
+        until(&mut [node], "both lanes end", |_| raw.disconnected() == 2);
+        assert_eq!(raw.lane(APPLICATION).taken(raw::UPDATE), []);
+    }
+}
+
+/// Before the completion lane stands, the update with the state `stopped` goes by the application lane.
+#[test]
+fn a_node_that_ends_during_the_opening_notifies_its_peer_on_the_application_lane() {
+    for unregisters in [false, true] {
+        let (mut node, at) = Node::listens(host("node"));
+        let mut dialler = RawNode::dialling("raw", &at);
+        dialler.open_application(&mut node);
+        let mut listener = RawNode::listening("raw");
+        let (mut other, _) = Node::join(listening("node").peer(listener.at()));
+        listener.hello(&mut other, APPLICATION);
+        listener.send(APPLICATION, &head(ADMIT, &listener.body(APPLICATION)), &[]);
+        listener.hello(&mut other, COMPLETION);
+        for (raw, node) in [(&mut dialler, &mut node), (&mut listener, &mut other)] {
+            if unregisters {
+                node.engine.unregister(&Registration::MeshNode(mesh())).unwrap();
+            } else {
+                node.engine.stop(&mut node.inbox);
+            }
+            let told = raw.wait(node, APPLICATION, raw::UPDATE).admission();
+            assert_eq!((told.state, told.lane), (raw::STOPPED, 1));
+            assert!(!node.events().iter().any(|event| matches!(event, OwnedEvent::Lost { .. })));
+        }
+    }
+}
+
+/// A relocating node stops once its last request is answered, and leaves nothing behind.
+#[test]
+fn a_node_that_relocates_leaves_no_timer_behind() {
+    for mut scene in MeshScene::either(1) {
+        scene.node.engine.relocate(scene.node.now + s(30)).unwrap();
+        let moved = scene.node.outbox().request((&mesh(), &rid(&name(0))), &[b"?"], s(60)).unwrap();
+        let asked = scene.raws[0].wait(&mut scene.node, APPLICATION, raw::NODE_REQUEST);
+        scene.raws[0].send(COMPLETION, &reply(asked.number(), 0), &[b"taken over"]);
+        scene.until("the reply", |events| {
+            let is_its = |event: &OwnedEvent| matches!(event, OwnedEvent::Replied { request, .. } if *request == moved);
+            events.iter().any(|(_, event)| is_its(event))
+        });
+        scene.follow(scene.elapsed() + s(5));
+        assert!(scene.events.iter().any(|(_, event)| matches!(event, OwnedEvent::Stopped { .. })));
         nothing_remains(&mut scene.node);
     }
 }

@@ -4,11 +4,11 @@
 use std::time::Instant;
 
 use wakeful::{
-    AllowedKey, Client, Endpoint, Failure, KeyPair, LastFailure, LostReason, NodeDescriptor, ObjectRole,
-    OwnedEvent, Pressure, PublicKey, Publisher, RegisterError, Registration, RejectReason, SecurityId,
-    Server, Subscriber,
+    AllowedKey, Client, Endpoint, Failure, KeyPair, LastFailure, LostReason, OwnedEvent, Pressure, PublicKey,
+    Publisher, RegisterError, Registration, RejectReason, SecurityId, Server, Subscriber,
 };
-use wakeful_testkit::mesh::{application, listening, mesh, plain};
+use wakeful_testkit::mesh::{application, listening, mesh, node_descriptor, plain};
+use wakeful_testkit::steps::losses;
 use wakeful_testkit::{Node, channel, generation, ms, rid, s, settle, until};
 
 use super::{any, pair};
@@ -50,14 +50,6 @@ fn is_refused(server: &mut Node, client: &mut Node, failure: Failure) {
     until(&mut [server, client], failure.name(), |nodes| {
         last_failure(nodes[1]) == Some(LastFailure::Failed(failure))
     });
-}
-
-fn lost(node: &mut Node) -> Vec<LostReason> {
-    let reason = |event: OwnedEvent| match event {
-        OwnedEvent::Lost { reason, .. } => Some(reason),
-        _ => None,
-    };
-    node.events().into_iter().filter_map(reason).collect()
 }
 
 #[test]
@@ -128,18 +120,18 @@ fn a_new_key_list_ends_only_the_connections_of_removed_keys_in_the_next_turn() {
     }
     server.engine.set_allowed_keys(&SERVER(), Some(&[stays.public.into()])).unwrap();
     let _ = server.turn();
-    assert_eq!(lost(&mut server), [LostReason::KeyRevoked], "within the next turn");
+    assert_eq!(losses(&mut server), [LostReason::KeyRevoked], "within the next turn");
     assert_eq!(server.ready_peers(), 1);
     let mut told = Vec::new();
     until(&mut [&mut server, &mut other], "the client reports the loss", |nodes| {
-        told.extend(lost(nodes[1]));
+        told.extend(losses(nodes[1]));
         !told.is_empty()
     });
     assert_eq!(told, [LostReason::Rejected(RejectReason::NotAdmitted)]);
     let _ = other.pass(ms(200));
     is_refused(&mut server, &mut other, Failure::KeyRefused);
     settle(&mut [&mut server, &mut one]);
-    assert!(lost(&mut one).is_empty() && lost(&mut server).is_empty());
+    assert!(losses(&mut one).is_empty() && losses(&mut server).is_empty());
     assert_eq!((server.ready_peers(), one.ready_peers()), (1, 1));
 }
 
@@ -176,10 +168,10 @@ fn binding_a_key_to_another_rid_ends_the_connection_of_its_owner() {
     let bound_to = |name: &str| AllowedKey::new(known.public).rid(rid(name));
     server.engine.set_allowed_keys(&SERVER(), Some(&[bound_to("client")])).unwrap();
     let _ = server.turn();
-    assert!(lost(&mut server).is_empty());
+    assert!(losses(&mut server).is_empty());
     server.engine.set_allowed_keys(&SERVER(), Some(&[bound_to("another")])).unwrap();
     let _ = server.turn();
-    assert_eq!(lost(&mut server), [LostReason::KeyRevoked]);
+    assert_eq!(losses(&mut server), [LostReason::KeyRevoked]);
 }
 
 #[test]
@@ -202,7 +194,7 @@ fn a_client_that_changes_between_two_allowed_keys_is_never_lost_as_revoked() {
     server.engine.set_allowed_keys(&SERVER(), Some(&[old.public.into(), new.public.into()])).unwrap();
     client.engine.set_keys(&CLIENT(), new.clone()).unwrap();
     settle(&mut [&mut server, &mut client]);
-    assert!(lost(&mut server).is_empty() && lost(&mut client).is_empty());
+    assert!(losses(&mut server).is_empty() && losses(&mut client).is_empty());
     // Only a new connection uses the new key, so the client closes the old one.
     let connection = client.engine.snapshot().connections[0].peer.connection();
     assert!(client.engine.close(connection));
@@ -215,7 +207,7 @@ fn a_client_that_changes_between_two_allowed_keys_is_never_lost_as_revoked() {
     server.events();
     server.engine.set_allowed_keys(&SERVER(), Some(&[new.public.into()])).unwrap();
     settle(&mut [&mut server, &mut client]);
-    assert!(lost(&mut server).is_empty());
+    assert!(losses(&mut server).is_empty());
     assert_eq!(server.engine.snapshot().connections[0].peer.key(), Some(&new.public));
 }
 
@@ -281,7 +273,7 @@ fn a_mesh_nodes_key_list_applies_to_nodes_that_dial_it_and_to_nodes_that_it_dial
     node.events();
     node.engine.set_allowed_keys(&Registration::MeshNode(mesh()), Some(&[])).unwrap();
     let _ = node.turn();
-    assert_eq!(lost(&mut node), [LostReason::KeyRevoked]);
+    assert_eq!(losses(&mut node), [LostReason::KeyRevoked]);
 }
 
 #[test]
@@ -295,7 +287,7 @@ fn a_revoked_key_ends_a_mesh_connection_that_this_node_dialled() {
     node.events();
     node.engine.set_allowed_keys(&Registration::MeshNode(mesh()), Some(&[])).unwrap();
     let _ = node.turn();
-    assert_eq!(lost(&mut node), [LostReason::KeyRevoked]);
+    assert_eq!(losses(&mut node), [LostReason::KeyRevoked]);
     // The next attempt fails, because the list applies to both directions.
     let _ = node.pass(ms(200));
     until(&mut [&mut node, &mut peer], "the key is refused", |nodes| {
@@ -326,7 +318,7 @@ fn a_rid_configured_with_an_endpoint_is_accepted_only_with_that_endpoints_key() 
     let moved = wakeful::NodeEndpoint { endpoint: expected.endpoint.clone().with_key(a.public), ..expected };
     assert_eq!(node.outbox().set_endpoints(&mesh(), 0, &[moved]), Ok(()));
     let _ = node.turn();
-    assert_eq!(lost(&mut node), [LostReason::KeyRevoked]);
+    assert_eq!(losses(&mut node), [LostReason::KeyRevoked]);
 }
 
 #[test]
@@ -358,14 +350,8 @@ fn a_described_node_is_accepted_only_with_the_key_in_its_descriptor() {
     let (a, b, c) = (pair(), pair(), pair());
     let (mut node, bound) = Node::join(listening("a").keys(a.clone()));
     let at = application(&bound.unwrap()).with_key(a.public);
-    let described = NodeDescriptor {
-        rid: rid("0"),
-        generation: generation(1),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: Some("tcp://127.0.0.1:9".parse::<Endpoint>().unwrap().with_key(b.public)),
-    };
+    let described =
+        node_descriptor("0", 1, Some("tcp://127.0.0.1:9".parse::<Endpoint>().unwrap().with_key(b.public)));
     node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
     let (mut thief, _) = Node::join(listening("0").generation(generation(1)).keys(c).peer(at.clone()));
     let mismatch = Failure::Refused(RejectReason::SecurityIdentityMismatch);

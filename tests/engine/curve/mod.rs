@@ -12,12 +12,12 @@ use std::thread;
 use std::time::Instant;
 
 use wakeful::{
-    ChannelName, Client, Endpoint, Lanes, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole, Publisher,
-    RegisterError, SecurityId, Server, Subscriber,
+    ChannelName, Client, Endpoint, Lanes, LostReason, NodeEndpoint, Publisher, RegisterError, Server,
+    Subscriber,
 };
 use wakeful_testkit::keys::{connect_dealer, pair};
-use wakeful_testkit::mesh::{listening, mesh, plain};
-use wakeful_testkit::{Node, any, channel, generation, ms, rid, s, until};
+use wakeful_testkit::mesh::{listening, mesh, node_descriptor, plain};
+use wakeful_testkit::{Node, any, channel, ms, rid, s, until, until_ready};
 
 const SECRET_WORDS: &[u8] = b"no wire shall show these words";
 
@@ -61,7 +61,7 @@ fn a_proxy_between_a_client_and_a_server_with_keys_sees_no_plain_text() {
     let (at, heard) = tap(&Endpoint::try_from(&bound).unwrap());
     let mut client = Node::new();
     client.engine.connect(Client::new(channel(), rid("client")).server(at.with_key(own.public))).unwrap();
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut server, &mut client], 1);
     client.engine.send(&channel(), &[SECRET_WORDS]).unwrap();
     until(&mut [&mut server, &mut client], "the message", |nodes| {
         nodes[0].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Message { .. }))
@@ -103,14 +103,7 @@ fn all_endpoints_of_a_topology_have_keys_or_none_has() {
 fn peers_added_to_a_mesh_node_later_must_have_keys_if_and_only_if_the_node_has() {
     let (own, other) = (pair(), pair());
     let at = |port: u16| format!("tcp://127.0.0.1:{port}").parse::<Endpoint>().unwrap();
-    let described = |endpoint: Endpoint| NodeDescriptor {
-        rid: rid("z"),
-        generation: generation(1),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: Some(endpoint),
-    };
+    let described = |endpoint: Endpoint| node_descriptor("z", 1, Some(endpoint));
     let missing = |port| Err(RegisterError::PeerKeyMissing { endpoint: at(port) });
     // A node with keys dials no endpoint that has no key.
     let (mut keyed, _) = Node::join(listening("a").keys(own));
@@ -217,9 +210,7 @@ fn records_and_packs_up_to_the_size_limit_arrive_under_keys() {
         let at = Endpoint::try_from(&server.engine.serve(wanted).unwrap()).unwrap().with_key(own.public);
         let mut client = Node::new();
         client.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();
-        until(&mut [&mut server, &mut client], "ready", |nodes| {
-            nodes.iter().all(|node| node.ready_peers() == 1)
-        });
+        until_ready(&mut [&mut server, &mut client], 1);
         let mut outbox = client.engine.outbox();
         (0..count).for_each(|_| outbox.send(&channel(), &[&vec![0; bytes]]).unwrap());
         drop(outbox);

@@ -1,18 +1,8 @@
 //! Classic fanout with engines on both ends, over real loopback sockets in virtual time (contract §4).
 
 use wakeful::*;
+use wakeful_testkit::fanout::{publisher_node, ticks};
 use wakeful_testkit::*;
-
-fn ticks() -> ChannelName {
-    ChannelName::new("ticks").unwrap()
-}
-
-/// Creates a publisher and returns its endpoint.
-fn publisher() -> (Node, Endpoint) {
-    let mut node = Node::new();
-    let bound = node.engine.broadcast(Publisher::new(ticks(), "tcp://127.0.0.1:0".parse().unwrap())).unwrap();
-    (node, Endpoint::try_from(&bound).unwrap())
-}
 
 fn subscriber(endpoints: &[&Endpoint], filters: &[&[u8]]) -> Node {
     let mut node = Node::new();
@@ -65,7 +55,7 @@ fn ready(publisher: &mut Node, subscriber: &mut Node) {
 
 #[test]
 fn the_first_beacon_makes_a_publisher_ready_and_only_topics_that_match_a_filter_arrive() {
-    let (mut publisher, endpoint) = publisher();
+    let (mut publisher, endpoint) = publisher_node();
     let mut subscriber = subscriber(&[&endpoint], &[b"EUR"]);
     ready(&mut publisher, &mut subscriber);
     assert_eq!(heard(&mut subscriber), Heard { ready: vec![endpoint], ..Heard::default() });
@@ -88,8 +78,8 @@ fn the_first_beacon_makes_a_publisher_ready_and_only_topics_that_match_a_filter_
 
 #[test]
 fn a_publisher_that_goes_silent_is_lost_at_15_s_and_the_other_stays() {
-    let (mut silent, silent_endpoint) = publisher();
-    let (mut alive, alive_endpoint) = publisher();
+    let (mut silent, silent_endpoint) = publisher_node();
+    let (mut alive, alive_endpoint) = publisher_node();
     let mut subscriber = subscriber(&[&silent_endpoint, &alive_endpoint], &[]);
     until(&mut [&mut subscriber, &mut silent, &mut alive], "both ready", |nodes| {
         nodes[1].now += ms(100);
@@ -110,7 +100,7 @@ fn a_publisher_that_goes_silent_is_lost_at_15_s_and_the_other_stays() {
 
 #[test]
 fn a_closed_publisher_is_lost_at_once_and_ready_again_when_it_returns() {
-    let (mut publisher, endpoint) = publisher();
+    let (mut publisher, endpoint) = publisher_node();
     let mut subscriber = subscriber(&[&endpoint], &[b""]);
     ready(&mut publisher, &mut subscriber);
     heard(&mut subscriber);

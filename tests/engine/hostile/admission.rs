@@ -1,22 +1,19 @@
 //! How a server treats raw peers: which hellos it admits, which it refuses, and which rejects it sends.
 
 use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
-use wakeful_testkit::{CHANNEL, channel, ms, rid};
+use wakeful_testkit::steps::{Neighbours, loss_of};
+use wakeful_testkit::{CHANNEL, channel, ms, rid, seeded};
 
-use super::raw::{self, Admission, Stranger};
-use super::scene::Scene;
-
-fn hello(rid: &str) -> Admission {
-    Admission::client(CHANNEL, rid)
-}
+use super::raw::{self, Stranger, hello};
+use super::server::ExposedServer;
 
 /// Dials with a routing id that all twins share.
-fn twin(scene: &Scene) -> Stranger {
+fn twin(scene: &ExposedServer) -> Stranger {
     Stranger::dial(&scene.context, &scene.endpoint, Some(b"twin"))
 }
 
 /// Creates the ready peer `first`, which has the routing id of the twins.
-fn first_twin(scene: &mut Scene) -> Stranger {
+fn first_twin(scene: &mut ExposedServer) -> Stranger {
     let mut first = twin(scene);
     first.send(&hello("first").hello());
     scene.until("an admit", |_| first.got(raw::ADMIT).is_some());
@@ -27,7 +24,7 @@ fn first_twin(scene: &mut Scene) -> Stranger {
 
 #[test]
 fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
     stranger.send(&[b"not a record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
@@ -50,7 +47,7 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
         }
     }
     assert_eq!(told, 5, "one reject in each of 5 s");
-    assert_eq!(scene.lost("broken"), Some(LostReason::Protocol));
+    assert_eq!(loss_of(&scene.server, "broken"), Some(LostReason::Protocol));
     assert!(!scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. })));
     // The engine counts a reject from the fenced peer, and does not answer it.
     scene.server.now += ms(2_000);
@@ -66,8 +63,8 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
 
 #[test]
 fn a_full_table_refuses_hellos_until_a_peer_leaves() {
-    let config = Config { connections_max: 3, seed: Some(7), ..Config::default() };
-    let mut scene = Scene::with(config, |server| server);
+    let config = Config { connections_max: 3, ..seeded() };
+    let mut scene = ExposedServer::with(config, |server| server);
     let first = scene.ready("first");
     let mut second = scene.stranger();
     second.send(&[b"never admitted, and has its place all the same"]);
@@ -93,7 +90,7 @@ fn a_full_table_refuses_hellos_until_a_peer_leaves() {
     assert_eq!((now.connections.len(), now.fenced_open, now.unadmitted), (2, 1, 0));
     scene.neighbour_is_served();
     drop(first);
-    scene.until("the first peer is lost", |scene| scene.lost("first").is_some());
+    scene.until("the first peer is lost", |scene| loss_of(&scene.server, "first").is_some());
     assert!(late[0].send(&hello("late").hello()));
     scene.until("an admit", |_| late[0].got(raw::ADMIT).is_some());
     drop((late, second));
@@ -103,7 +100,7 @@ fn a_full_table_refuses_hellos_until_a_peer_leaves() {
 
 #[test]
 fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut known = scene.ready("known");
     scene.server.engine.drain(None).unwrap();
     let mut stranger = scene.stranger();
@@ -130,7 +127,7 @@ fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
 
 #[test]
 fn a_hello_with_an_older_or_conflicting_revision_is_refused_while_its_peer_is_connected() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut known = scene.ready("known");
     for (revision, state, reason) in [(4, 1, 7), (5, 3, 11)] {
         let mut stranger = scene.stranger();
@@ -142,7 +139,7 @@ fn a_hello_with_an_older_or_conflicting_revision_is_refused_while_its_peer_is_co
     scene.until("the message", |scene| {
         scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
-    assert_eq!((scene.lost("known"), known.rejected()), (None, None));
+    assert_eq!((loss_of(&scene.server, "known"), known.rejected()), (None, None));
     drop(known);
     scene.all_gone();
 }
@@ -152,14 +149,14 @@ fn a_hello_with_an_older_or_conflicting_revision_is_refused_while_its_peer_is_co
 #[test]
 fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
     for probes in [true, false] {
-        let mut scene = Scene::new();
+        let mut scene = ExposedServer::new();
         let stranger = scene.admitted(&hello("hasty"));
         if probes {
             stranger.send(&raw::probe(1));
         }
         stranger.send(&raw::send(CHANNEL, "too soon"));
         stranger.leave();
-        scene.until("the peer is lost", |scene| scene.lost("hasty").is_some());
+        scene.until("the peer is lost", |scene| loss_of(&scene.server, "hasty").is_some());
         let is_message = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { .. });
         assert_eq!(scene.server.inbox.events.iter().any(is_message), probes);
         scene.neighbour_is_served();
@@ -171,7 +168,7 @@ fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
 #[test]
 fn a_turn_closes_at_most_256_connections() {
     const CROWD: usize = 300;
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let strangers: Vec<Stranger> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
     let is_ready = |event: &OwnedEvent| match event {
         OwnedEvent::Ready { peer } => Some(peer.connection()),
@@ -199,7 +196,7 @@ fn a_turn_closes_at_most_256_connections() {
 /// share of each turn, and no more.
 #[test]
 fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
     stranger.send(&[b"not a record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
@@ -232,7 +229,7 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
 /// they do not fill the tables. A hello with another security identity is refused without a probe.
 #[test]
 fn a_hello_with_the_rid_of_a_peer_that_answers_is_refused() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut impostors: Vec<Stranger> = (0..100).map(|_| scene.stranger()).collect();
     for (at, stranger) in impostors.iter().enumerate() {
         let claim = hello("neighbour").but(|hello| {
@@ -263,7 +260,7 @@ fn a_hello_with_the_rid_of_a_peer_that_answers_is_refused() {
 /// most one more probe in a second.
 #[test]
 fn hellos_that_claim_a_rid_cause_few_probes() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut mute = scene.ready("mute");
     scene.settle();
     mute.read();
@@ -285,20 +282,20 @@ fn hellos_that_claim_a_rid_cause_few_probes() {
 /// same.
 #[test]
 fn a_client_that_takes_over_a_routing_id_does_not_prevent_the_loss_of_its_earlier_owner() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let first = first_twin(&mut scene);
     drop(first);
     scene.until("the first is half-closed", |scene| scene.server.ready_peers() == 1);
     let second = twin(&scene);
     scene.until("the first is lost", |scene| {
         second.send(&raw::send(CHANNEL, "forged"));
-        scene.lost("first") == Some(LostReason::Transport)
+        loss_of(&scene.server, "first") == Some(LostReason::Transport)
     });
 }
 
 #[test]
 fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let old = scene.ready("twice");
     let mut hasty = scene.stranger();
     hasty.send(&hello("twice").hello());
@@ -311,7 +308,7 @@ fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
     assert!(patient.got(raw::ADMIT).is_none());
     drop(old);
     scene.until("the admit", |_| patient.got(raw::ADMIT).is_some());
-    assert_eq!(scene.lost("twice"), Some(LostReason::Transport));
+    assert_eq!(loss_of(&scene.server, "twice"), Some(LostReason::Transport));
     drop((hasty, patient));
     scene.all_gone();
     scene.neighbour_is_served();
@@ -319,7 +316,7 @@ fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
 
 #[test]
 fn a_peer_may_choose_a_routing_id_of_any_length() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut strangers = Vec::new();
     for (at, length) in [1, 2, 4, 5, 8, 9, 100, 255].into_iter().enumerate() {
         let mut stranger =
@@ -332,7 +329,9 @@ fn a_peer_may_choose_a_routing_id_of_any_length() {
     }
     assert_eq!(scene.server.ready_peers(), 9);
     strangers[7].send(&[b"no record"]);
-    scene.until("the last is lost", |scene| scene.lost("chosen-255") == Some(LostReason::Protocol));
+    scene.until("the last is lost", |scene| {
+        loss_of(&scene.server, "chosen-255") == Some(LostReason::Protocol)
+    });
     scene.neighbour_is_served();
     drop(strangers);
     scene.all_gone();
@@ -342,7 +341,7 @@ fn a_peer_may_choose_a_routing_id_of_any_length() {
 /// libzmq takes the second peer's next frame for a routing id.
 #[test]
 fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let first = first_twin(&mut scene);
     let mut second = twin(&scene);
     for _ in 0..3 {
@@ -356,9 +355,9 @@ fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
             |event: &OwnedEvent| matches!(event, OwnedEvent::Message { peer, .. } if peer.rid() == &rid("first"));
         scene.server.inbox.events.iter().any(from)
     });
-    assert_eq!((scene.lost("first"), scene.lost("second")), (None, None));
+    assert_eq!((loss_of(&scene.server, "first"), loss_of(&scene.server, "second")), (None, None));
     drop(first);
-    scene.until("the first is lost", |scene| scene.lost("first") == Some(LostReason::Transport));
+    scene.until("the first is lost", |scene| loss_of(&scene.server, "first") == Some(LostReason::Transport));
     for _ in 0..20 {
         second.send(&hello("second").hello());
         scene.settle();
@@ -374,9 +373,7 @@ fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
 #[test]
 fn a_record_above_the_size_limit_ends_only_its_own_connection() {
     const LIMIT: usize = 5_000;
-    let mut scene = Scene::with(Config { seed: Some(7), ..Config::default() }, |server| {
-        server.message_bytes_max(LIMIT as u32)
-    });
+    let mut scene = ExposedServer::with(seeded(), |server| server.message_bytes_max(LIMIT as u32));
     let record = |parts: &[usize]| -> raw::Frames {
         [vec![raw::send_head(CHANNEL)], parts.iter().map(|bytes| vec![0; *bytes]).collect()].concat()
     };
@@ -387,11 +384,11 @@ fn a_record_above_the_size_limit_ends_only_its_own_connection() {
         scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
     just.send(&record(&[2_000, LIMIT - 2_000 - head + 1]));
-    scene.until("one byte more", |scene| scene.lost("just") == Some(LostReason::Protocol));
+    scene.until("one byte more", |scene| loss_of(&scene.server, "just") == Some(LostReason::Protocol));
     scene.until("the reject", |_| just.rejected() == Some(14));
     let frame = scene.ready("frame");
     frame.send(&record(&[LIMIT + 1]));
-    scene.until("the frame's end", |scene| scene.lost("frame") == Some(LostReason::Transport));
+    scene.until("the frame's end", |scene| loss_of(&scene.server, "frame") == Some(LostReason::Transport));
     scene.neighbour_is_served();
     let mut greeting = scene.stranger();
     let long =
@@ -407,7 +404,7 @@ fn a_record_above_the_size_limit_ends_only_its_own_connection() {
 /// An ordinary connection, and its end by silence, in virtual time.
 #[test]
 fn a_silent_peer_is_lost_and_may_reconnect() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     scene.server.inbox.echo = true;
     let mut stranger = scene.ready("mortal");
     stranger.send(&[raw::request_head(9, CHANNEL), b"how".to_vec()]);
@@ -418,9 +415,9 @@ fn a_silent_peer_is_lost_and_may_reconnect() {
     });
     assert_eq!(reply.unwrap(), [raw::reply_head(9, 0), b"how".to_vec()]);
     scene.pass(14);
-    assert_eq!(scene.lost("mortal"), None);
+    assert_eq!(loss_of(&scene.server, "mortal"), None);
     scene.pass(2);
-    assert!(matches!(scene.lost("mortal"), Some(LostReason::Silence(_))));
+    assert!(matches!(loss_of(&scene.server, "mortal"), Some(LostReason::Silence(_))));
     scene.until("the reject", |_| stranger.rejected() == Some(14));
     scene.server.events();
     let again = scene.admitted(&hello("mortal"));
@@ -433,7 +430,7 @@ fn a_silent_peer_is_lost_and_may_reconnect() {
 /// bound.
 #[test]
 fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut fenced = scene.ready("fenced");
     fenced.send(&[b"no record"]);
     scene.until("the reject", |_| fenced.rejected() == Some(14));
@@ -447,7 +444,7 @@ fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
         scene.snapshot().counters.unadmitted - before == 20_000
     });
     scene.pass(20);
-    assert_eq!(scene.lost("neighbour"), None, "the neighbour's ACKs are still read");
+    assert_eq!(loss_of(&scene.server, "neighbour"), None, "the neighbour's ACKs are still read");
     scene.neighbour.send("held");
     scene.settle();
     scene.server.engine.outbox().set_pressure(Pressure::Running);
@@ -460,12 +457,12 @@ fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
 
 #[test]
 fn an_admitted_peer_that_never_probes_times_out() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut stranger = scene.admitted(&hello("shy"));
     scene.pass(19);
-    assert_eq!(scene.lost("shy"), None);
+    assert_eq!(loss_of(&scene.server, "shy"), None);
     scene.pass(2);
-    assert_eq!(scene.lost("shy"), Some(LostReason::NeverReady));
+    assert_eq!(loss_of(&scene.server, "shy"), Some(LostReason::NeverReady));
     scene.until("the reject", |_| stranger.rejected() == Some(14));
     drop(stranger);
     scene.all_gone();
@@ -474,7 +471,7 @@ fn an_admitted_peer_that_never_probes_times_out() {
 
 #[test]
 fn other_zeromq_socket_types_that_connect_disturb_no_peer() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let kinds =
         [zmq::PAIR, zmq::PUB, zmq::SUB, zmq::REQ, zmq::REP, zmq::PULL, zmq::PUSH, zmq::ROUTER, zmq::STREAM];
     let sockets: Vec<zmq::Socket> = kinds

@@ -1,12 +1,11 @@
 //! Hostile servers against the engine's client. Whatever such a server answers, only its own connection may
 //! end. The client's other server must not notice.
 
-use std::time::{Duration, Instant};
-
 use wakeful::{
     Client, Endpoint, Failure, Generation, IntentStatus, LostReason, OwnedEvent, RejectReason, Rid,
     RouteState, SecurityId,
 };
+use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::{Node, channel, ms, rid, s, until};
 
 use super::raw::{self, Admission, Frames, Stranger};
@@ -85,6 +84,12 @@ struct Field {
     _context: zmq::Context,
 }
 
+impl Neighbours for Field {
+    fn nodes(&mut self) -> [&mut Node; 2] {
+        [&mut self.client, &mut self.decent]
+    }
+}
+
 impl Field {
     fn lay(traps: usize, expected: Option<&(Rid, Generation, SecurityId)>) -> Self {
         let context = zmq::Context::new();
@@ -109,22 +114,6 @@ impl Field {
         });
         let routes = vec![None; traps];
         Self { client, decent, servers, routes, said: 0, _context: context }
-    }
-
-    fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
-        while !done(self) {
-            let _ = self.client.turn();
-            let _ = self.decent.turn();
-            let intents = self.client.engine.snapshot().intents;
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}: {intents:?}");
-            self.client.engine.wait(Some(ms(1))).unwrap();
-        }
-    }
-
-    fn settle(&mut self) {
-        let begin = Instant::now();
-        self.until("time", |_| begin.elapsed() > Duration::from_millis(30));
     }
 
     /// Answers every hello that has come with the records of its trap.
@@ -342,7 +331,8 @@ fn a_client_reports_and_retries_every_reject_reason() {
         });
         until(&mut [&mut node], "every refusal came", |nodes| {
             let intents = nodes[0].engine.snapshot().intents;
-            intents.iter().map(|intent| intent.attempts_failed as usize).sum::<usize>() == hellos.iter().sum()
+            intents.iter().map(|intent| intent.attempts_failed as usize).sum::<usize>()
+                == hellos.iter().sum::<usize>()
         });
         for _ in 0..5 {
             let _ = node.pass(ms(100));

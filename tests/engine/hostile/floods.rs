@@ -5,14 +5,19 @@ use std::thread;
 use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent};
+use wakeful_testkit::steps::{Neighbours, loss_of};
 use wakeful_testkit::{CHANNEL, ms, s};
 
 use super::raw::{self, Admission, Frames, Stranger};
-use super::scene::Scene;
+use super::server::ExposedServer;
 
 /// Keeps the raw peer's pipe full with these records. Checks how long the neighbour waits for each of 200
 /// messages.
-fn flood(scene: &mut Scene, stranger: &Stranger, mut next: impl FnMut(u64) -> Frames) -> Vec<Duration> {
+fn flood(
+    scene: &mut ExposedServer,
+    stranger: &Stranger,
+    mut next: impl FnMut(u64) -> Frames,
+) -> Vec<Duration> {
     let mut sent = 0;
     let mut waits = Vec::new();
     for _ in 0..200 {
@@ -38,17 +43,21 @@ fn flood(scene: &mut Scene, stranger: &Stranger, mut next: impl FnMut(u64) -> Fr
 /// The flooder reads nothing, so its ACKs find no free slot. The engine keeps one ACK pending, and no more.
 #[test]
 fn a_probe_flooder_that_reads_nothing_delays_no_other_peer_and_gets_a_verdict() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let stranger = scene.ready("flooder");
     flood(&mut scene, &stranger, |at| raw::probe(1 + at));
-    assert_eq!(scene.lost("flooder"), None);
+    assert_eq!(loss_of(&scene.server, "flooder"), None);
     scene.until("the flood is over", |scene| {
         let snapshot = scene.snapshot();
         let flooder = snapshot.connections.iter().find(|each| each.peer.rid().as_bytes() == b"flooder");
         flooder.is_some_and(|each| each.last_received == Some(Duration::ZERO))
     });
     scene.pass(17);
-    assert!(matches!(scene.lost("flooder"), Some(LostReason::Silence(_))), "{:?}", scene.lost("flooder"));
+    assert!(
+        matches!(loss_of(&scene.server, "flooder"), Some(LostReason::Silence(_))),
+        "{:?}",
+        loss_of(&scene.server, "flooder")
+    );
     scene.neighbour_is_served();
     drop(stranger);
     scene.all_gone();
@@ -57,7 +66,7 @@ fn a_probe_flooder_that_reads_nothing_delays_no_other_peer_and_gets_a_verdict() 
 /// All these records are allowed, so the flooder stays connected.
 #[test]
 fn a_flood_of_messages_and_stale_acks_delays_no_other_peer() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let stranger = scene.ready("flooder");
     flood(&mut scene, &stranger, |at| match at % 4 {
         0 => raw::ack(1 + at),
@@ -65,15 +74,15 @@ fn a_flood_of_messages_and_stale_acks_delays_no_other_peer() {
         2 => raw::send("elsewhere", "x"),
         _ => raw::send(CHANNEL, "x"),
     });
-    assert_eq!(scene.lost("flooder"), None);
+    assert_eq!(loss_of(&scene.server, "flooder"), None);
     drop(stranger);
     scene.all_gone();
-    assert_eq!(scene.lost("flooder"), Some(LostReason::Transport));
+    assert_eq!(loss_of(&scene.server, "flooder"), Some(LostReason::Transport));
 }
 
 #[test]
 fn a_flood_from_a_fenced_peer_delays_no_other_peer() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("flooder");
     stranger.send(&[b"no record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
@@ -87,14 +96,14 @@ fn a_flood_from_a_fenced_peer_delays_no_other_peer() {
 #[test]
 fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection() {
     const PARTS: usize = 500_000;
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let stranger = scene.ready("flooder");
     let mut record = vec![raw::send_head(CHANNEL)];
     record.resize(1 + PARTS, Vec::new());
     assert!(stranger.send(&record));
     let mut passing = 0;
-    scene.until("the flooder is lost", |scene| scene.lost("flooder").is_some());
-    assert_eq!(scene.lost("flooder"), Some(LostReason::Protocol));
+    scene.until("the flooder is lost", |scene| loss_of(&scene.server, "flooder").is_some());
+    assert_eq!(loss_of(&scene.server, "flooder"), Some(LostReason::Protocol));
     scene.neighbour.send("behind it");
     scene.until("the neighbour's message", |scene| {
         let report = scene.server.turn();
@@ -112,7 +121,7 @@ fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection()
 /// connection must not end before its last records are read.
 #[test]
 fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let (flooder, leaver) = (scene.ready("flooder"), scene.ready("leaver"));
     let mut record = vec![raw::send_head(CHANNEL)];
     record.resize(1_000_000, Vec::new());
@@ -124,8 +133,10 @@ fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another(
     thread::sleep(Duration::from_millis(200));
     drop(leaver);
     thread::sleep(Duration::from_millis(200));
-    scene.until("both are lost", |scene| scene.lost("flooder").is_some() && scene.lost("leaver").is_some());
-    assert_eq!(scene.lost("leaver"), Some(LostReason::Transport));
+    scene.until("both are lost", |scene| {
+        loss_of(&scene.server, "flooder").is_some() && loss_of(&scene.server, "leaver").is_some()
+    });
+    assert_eq!(loss_of(&scene.server, "leaver"), Some(LostReason::Transport));
     let is_word =
         |event: &OwnedEvent| matches!(event, OwnedEvent::Message { parts, .. } if parts[0] == b"last word");
     assert!(scene.server.inbox.events.iter().any(is_word), "the last message was lost");
@@ -139,7 +150,7 @@ fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another(
 #[test]
 fn requests_above_the_bound_are_declined_and_the_others_end_with_their_connection() {
     let config = wakeful::Config { replies_max: 400, seed: Some(7), ..wakeful::Config::default() };
-    let mut scene = Scene::with(config, |server| server);
+    let mut scene = ExposedServer::with(config, |server| server);
     let mut stranger = scene.ready("asker");
     for correlation in 1..=150 {
         // Each correlation is used twice. A peer may do that.
@@ -163,7 +174,7 @@ fn requests_above_the_bound_are_declined_and_the_others_end_with_their_connectio
 #[test]
 fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() {
     const PEERS: usize = 1_000;
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut open = std::collections::VecDeque::new();
     let mut waits = Vec::new();
     let mut most = 0;

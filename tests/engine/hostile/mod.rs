@@ -9,5 +9,5 @@ mod floods;
 mod python;
 mod raw;
 mod records;
-mod scene;
+mod server;
 mod tcp;

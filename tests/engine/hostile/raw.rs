@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use wakeful::Endpoint;
-use wakeful_testkit::raw;
+use wakeful_testkit::{CHANNEL, raw};
 
 pub use wakeful_testkit::raw::{
     ACK, ADMIT, CHANNEL_SEND as SEND, HELLO, NODE_REQUEST, NODE_SEND, PROBE, REJECT, REPLY, UPDATE,
@@ -202,4 +202,8 @@ impl Stranger {
         }
         None
     }
+}
+
+pub fn hello(rid: &str) -> Admission {
+    Admission::client(CHANNEL, rid)
 }

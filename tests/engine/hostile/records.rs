@@ -2,18 +2,15 @@
 
 use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::CHANNEL;
+use wakeful_testkit::steps::{Neighbours, loss_of};
 
-use super::raw::{self, Admission, Frames};
-use super::scene::{Case, Scene, let_loose};
+use super::raw::{self, Admission, Frames, hello};
+use super::server::{Case, ExposedServer, let_loose};
 
 const INVALID: u32 = 11;
 const NOT_ADMITTED: u32 = 14;
 
 type Change = fn(&mut Admission);
-
-fn hello() -> Admission {
-    Admission::client(CHANNEL, "somebody")
-}
 
 /// Returns the case of a new connection with this first record.
 fn first(what: &str, record: Frames, told: u32) -> Case {
@@ -34,14 +31,14 @@ fn later(what: &str, record: Frames) -> Case {
 #[test]
 fn a_head_truncated_at_any_byte_ends_only_its_own_connection() {
     let whole = [
-        ("hello", hello().head(raw::HELLO), 0),
-        ("update", hello().but(|update| update.revision += 1).head(raw::UPDATE), 0),
+        ("hello", hello("somebody").head(raw::HELLO), 0),
+        ("update", hello("somebody").but(|update| update.revision += 1).head(raw::UPDATE), 0),
         ("probe", raw::probe(9).remove(0), 0),
         ("ack", raw::ack(9).remove(0), 0),
         ("send", raw::send_head(CHANNEL), 1),
         ("request", raw::request_head(3, CHANNEL), 1),
     ];
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     for (what, head, parts) in whole {
         let cut = |length: usize| {
             let mut record = vec![head[..length].to_vec()];
@@ -82,7 +79,7 @@ fn a_broken_reject_ends_its_connection_without_an_answer() {
         cases.push(silent(true, length, &head[..length]));
     }
     cases.push(silent(true, 10, &[&head[..], &[0]].concat()));
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 #[test]
@@ -97,7 +94,7 @@ fn a_reserved_or_unbuilt_command_ends_its_connection() {
         cases.push(later(&format!("{what} with a part"), vec![command(number), b"x".to_vec()]));
         cases.push(first(&what, vec![command(number)], NOT_ADMITTED));
     }
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 #[test]
@@ -108,17 +105,17 @@ fn a_record_in_the_wrong_direction_or_topology_ends_its_connection() {
         later("an admit from a dialler", vec![Admission::server(CHANNEL, "x", 99).head(raw::ADMIT)]),
         later("a node send", vec![raw::head(raw::NODE_SEND, &[]), b"x".to_vec()]),
         later("a node request", vec![raw::head(raw::NODE_REQUEST, &1_u64.to_be_bytes()), b"x".to_vec()]),
-        later("a second hello", hello().hello()),
+        later("a second hello", hello("somebody").hello()),
         first("a reply first", vec![raw::reply_head(1, 0)], NOT_ADMITTED),
         first("an admit first", vec![Admission::server(CHANNEL, "x", 99).head(raw::ADMIT)], NOT_ADMITTED),
         first("data first", raw::send(CHANNEL, "x"), NOT_ADMITTED),
         first("a request first", vec![raw::request_head(1, CHANNEL), b"x".to_vec()], NOT_ADMITTED),
         first("a probe first", raw::probe(1), NOT_ADMITTED),
         first("an ACK first", raw::ack(1), NOT_ADMITTED),
-        first("an update first", vec![hello().head(raw::UPDATE)], NOT_ADMITTED),
+        first("an update first", vec![hello("somebody").head(raw::UPDATE)], NOT_ADMITTED),
         first("a node send first", vec![raw::head(raw::NODE_SEND, &[]), b"x".to_vec()], NOT_ADMITTED),
     ];
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 #[test]
@@ -152,10 +149,10 @@ fn a_record_with_impossible_contents_ends_its_connection() {
         later("a megabyte after a valid head", vec![[raw::send_head(CHANNEL), vec![0; 1 << 20]].concat()]),
         first("an empty message first", vec![Vec::new()], NOT_ADMITTED),
         first("256 parts first", parts(256), NOT_ADMITTED),
-        first("a hello with a part", vec![hello().head(raw::HELLO), Vec::new()], INVALID),
-        first("a hello with 300 parts", [hello().hello(), vec![Vec::new(); 300]].concat(), INVALID),
+        first("a hello with a part", vec![hello("somebody").head(raw::HELLO), Vec::new()], INVALID),
+        first("a hello with 300 parts", [hello("somebody").hello(), vec![Vec::new(); 300]].concat(), INVALID),
     ];
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 /// The engine does not parse a head that equals the last valid head. It must parse every other head.
@@ -181,17 +178,17 @@ fn a_malformed_record_is_rejected_even_after_a_valid_one() {
             ..later(what, Vec::new())
         })
         .collect();
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 #[test]
 fn a_refused_hello_gets_its_reject_reason() {
     let other_major = || {
-        let mut head = hello().head(raw::HELLO);
+        let mut head = hello("somebody").head(raw::HELLO);
         head[2] = 9;
         head
     };
-    let but = |what: &str, told, change: Change| first(what, hello().but(change).hello(), told);
+    let but = |what: &str, told, change: Change| first(what, hello("somebody").but(change).hello(), told);
     let cases = [
         first("another major version", vec![other_major()], 1),
         first("another major version and nothing else", vec![vec![0x5A, 0x4D, 3]], 1),
@@ -234,14 +231,14 @@ fn a_refused_hello_gets_its_reject_reason() {
             hello.extensions = [&[1][..], &length.to_be_bytes(), &vec![0; length as usize]].concat();
         }),
     ];
-    let_loose(&mut Scene::new(), &cases);
+    let_loose(&mut ExposedServer::new(), &cases);
 }
 
 /// The engine skips an unknown extension, and a RID may contain every byte value.
 #[test]
 fn an_unusual_but_valid_hello_is_admitted() {
-    let mut scene = Scene::new();
-    let everything = hello().but(|hello| {
+    let mut scene = ExposedServer::new();
+    let everything = hello("somebody").but(|hello| {
         hello.rid = (1..=255).collect();
         hello.security = vec![b's'; 255];
         hello.endpoint = b"ipc:///nowhere".into();
@@ -259,7 +256,7 @@ fn an_unusual_but_valid_hello_is_admitted() {
 
 #[test]
 fn an_update_with_a_lower_revision_a_conflict_or_another_identity_ends_the_connection() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     // `let_loose` gives each raw peer the RID `stranger-` with its number.
     let base = |at: usize| Admission::client(CHANNEL, &format!("stranger-{at}"));
     let changes: [(&str, Change); 10] = [
@@ -284,7 +281,7 @@ fn an_update_with_a_lower_revision_a_conflict_or_another_identity_ends_the_conne
 
 #[test]
 fn a_repeated_update_a_stale_ack_and_misdirected_records_end_no_connection() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("decent");
     let hello = Admission::client(CHANNEL, "decent");
     stranger.send(&[hello.head(raw::UPDATE)]);
@@ -303,5 +300,5 @@ fn a_repeated_update_a_stale_ack_and_misdirected_records_end_no_connection() {
         answer.is_some()
     });
     assert_eq!(answer, Some(vec![raw::reply_head(8, 1)]));
-    assert_eq!((scene.lost("decent"), scene.snapshot().counters.misdirected), (None, 1));
+    assert_eq!((loss_of(&scene.server, "decent"), scene.snapshot().counters.misdirected), (None, 1));
 }

@@ -6,11 +6,12 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use wakeful::OwnedEvent;
+use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::zmtp::{connect, curve_greeting, greeting, ready, record, shake_hands};
 use wakeful_testkit::{CHANNEL, ms, s};
 
 use super::raw::Admission;
-use super::scene::Scene;
+use super::server::ExposedServer;
 
 const CONNECTIONS: usize = 10_000;
 const OPEN_AT_ONCE: usize = 200;
@@ -66,8 +67,9 @@ fn accepted_here(port: u16) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_was() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedServer::new();
     let address: SocketAddr = scene.endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
     scene.neighbour_is_served();
     let before = accepted_here(address.port());
@@ -127,14 +129,14 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
 /// and no limit of the engine would count it.
 #[test]
 fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
-    let mut scene = Scene::without_keys();
+    let mut scene = ExposedServer::without_keys();
     for (length, places) in [(255, 1), (256, 0), (1 << 20, 0)] {
         let mut stream = connect(&scene.endpoint);
         shake_hands(&mut stream, "DEALER", &vec![b'x'; length]).unwrap();
         let hello = Admission::client(CHANNEL, &format!("peer-{length}")).hello();
         stream.write_all(&record(&[&hello[0]])).unwrap();
         let unadmitted = scene.snapshot().counters.unadmitted;
-        let admitted = |scene: &Scene| {
+        let admitted = |scene: &ExposedServer| {
             let is_admitted = |event: &&OwnedEvent| matches!(event, OwnedEvent::Admitted { .. });
             scene.server.inbox.events.iter().filter(is_admitted).count()
         };

@@ -1,28 +1,19 @@
 //! Every wrong call: it returns a typed error that names the fault and its reason, and it changes nothing.
 
-use std::fmt::Display;
 use std::net::TcpListener;
 use std::time::Duration;
 
 use wakeful::{
     BindEndpoint, ChannelName, Client, Config, ConfigError, DeclineReason, Endpoint, EndpointError, Engine,
-    Generation, IoError, MESSAGE_BYTES_MIN, MeshName, NameError, NoRoute, OwnedEvent, RegisterError,
-    ReplyToken, Rid, RouteState, SecurityId, SendError, Server, StartError, StateError, Unanswered, Weight,
+    Generation, IoError, MESSAGE_BYTES_MIN, MeshName, NameError, NoRoute, OwnedEvent, RegisterError, Rid,
+    RouteState, SecurityId, SendError, Server, StartError, StateError, Unanswered, Weight,
 };
-use wakeful_testkit::{CHANNEL, Node, channel, pair, rid, s, settle, until};
+use wakeful_testkit::steps::next_token;
+use wakeful_testkit::{CHANNEL, Node, channel, pair, rid, s, seeded, settle, until, until_lost, until_ready};
+
+use super::{endpoint, refused, says, state};
 
 const ANY: &str = "tcp://127.0.0.1:0";
-
-/// Returns the error. Its text must contain all these words.
-#[track_caller]
-fn says<T, E: Display>(result: Result<T, E>, words: &[&str]) -> E {
-    let Err(error) = result else { panic!("the call did not fail, expected {words:?}") };
-    let text = error.to_string();
-    for word in words {
-        assert!(text.contains(word), "{text:?} does not contain {word:?}");
-    }
-    error
-}
 
 fn name(name: &str) -> ChannelName {
     ChannelName::new(name).unwrap()
@@ -34,31 +25,6 @@ fn server(channel: &str, bind: &str) -> Server {
 
 fn client(channel: &str) -> Client {
     Client::new(name(channel), rid("node"))
-}
-
-fn endpoint(port: u16) -> Endpoint {
-    format!("tcp://127.0.0.1:{port}").parse().unwrap()
-}
-
-/// Formats everything that is visible of an engine from outside.
-fn state(engine: &mut Engine) -> String {
-    format!("{:#?} {:?}", engine.snapshot(), engine.next_due().map(|due| due.reason))
-}
-
-/// Checks that a call changes nothing and fails with an error whose text contains these words.
-#[track_caller]
-fn refused<T>(
-    node: &mut Node,
-    words: &[&str],
-    call: impl FnOnce(&mut Engine) -> Result<T, RegisterError>,
-) -> RegisterError {
-    let _ = node.turn();
-    let before = state(&mut node.engine);
-    let error = says(call(&mut node.engine), words);
-    // The call may have opened a socket and closed it again. This turn reads the last event of its monitor.
-    let _ = node.turn();
-    assert_eq!(before, state(&mut node.engine), "{error}");
-    error
 }
 
 #[test]
@@ -272,7 +238,7 @@ fn a_message_takes_1_to_255_parts_and_a_reply_0_to_255() {
     drop(outbox);
     assert_eq!(before, state(&mut client.engine));
     client.engine.outbox().request(&channel(), &parts(255), s(1)).unwrap();
-    let token = token_of(&mut server, &mut client);
+    let token = next_token(&mut [&mut server, &mut client]);
     let before = state(&mut server.engine);
     let refused = says(server.engine.outbox().reply(token, &parts(256)), &["256", "255"]);
     assert_eq!(refused.error, too_many);
@@ -287,35 +253,20 @@ fn a_message_takes_1_to_255_parts_and_a_reply_0_to_255() {
     });
 }
 
-/// Waits for a request and returns its token.
-fn token_of(server: &mut Node, client: &mut Node) -> ReplyToken {
-    let mut token = None;
-    until(&mut [server, client], "the request", |nodes| {
-        token = nodes[0].events().into_iter().find_map(|event| match event {
-            OwnedEvent::Request { token, .. } => Some(token),
-            _ => None,
-        });
-        token.is_some()
-    });
-    token.unwrap()
-}
-
 #[test]
 fn a_reply_token_is_refused_by_another_engine_and_after_its_connection_has_ended() {
     let (mut server, mut client) = pair();
     client.engine.outbox().request(&channel(), &[b"x"], s(60)).unwrap();
-    let token = token_of(&mut server, &mut client);
+    let token = next_token(&mut [&mut server, &mut client]);
     let words = ["request is gone"];
     let before = state(&mut client.engine);
     let elsewhere = says(client.engine.reply(token, &[]), &words);
     assert_eq!((elsewhere.error, before), (SendError::RequestGone, state(&mut client.engine)));
     server.engine.reply(elsewhere.token, &[]).unwrap();
     client.engine.outbox().request(&channel(), &[b"x"], s(60)).unwrap();
-    let token = token_of(&mut server, &mut client);
+    let token = next_token(&mut [&mut server, &mut client]);
     drop(client);
-    until(&mut [&mut server], "the client is lost", |nodes| {
-        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
-    });
+    until_lost(&mut [&mut server]);
     let before = state(&mut server.engine);
     let gone = says(server.engine.reply(token, &[]), &words);
     assert_eq!(gone.error, SendError::RequestGone);
@@ -336,9 +287,7 @@ fn a_send_or_request_without_a_ready_server_fails_as_unavailable_and_changes_not
 
     let (server, mut client) = pair();
     drop(server);
-    until(&mut [&mut client], "the server is lost", |nodes| {
-        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
-    });
+    until_lost(&mut [&mut client]);
     let before = state(&mut client.engine);
     assert_eq!(says(client.engine.outbox().send(&channel(), &[b"x"]), &words), unavailable);
     assert_eq!(says(client.engine.outbox().request(&channel(), &[b"x"], s(1)), &words), unavailable);
@@ -364,9 +313,7 @@ fn a_record_above_the_peers_size_limit_is_refused_and_one_at_the_limit_arrives()
     let mut server = Node::new();
     let bound = server.engine.serve(server_of(LIMIT)).unwrap();
     let mut client = Node::client("client", &Endpoint::try_from(&bound).unwrap());
-    until(&mut [&mut server, &mut client], "both ready", |nodes| {
-        nodes.iter().all(|node| node.ready_peers() == 1)
-    });
+    until_ready(&mut [&mut server, &mut client], 1);
     settle(&mut [&mut server, &mut client]);
     let before = state(&mut client.engine);
     // A message's head has five fixed bytes, the length of the channel's name, and the name. A request's head
@@ -397,11 +344,9 @@ fn server_of(bytes_max: u32) -> Server {
 #[test]
 fn too_many_requests_are_refused_and_an_endless_time_out_is_accepted() {
     let (mut server, endpoint) = Node::server("server");
-    let mut client = Node::with(Config { requests_max: 2, seed: Some(7), ..Config::default() });
+    let mut client = Node::with(Config { requests_max: 2, ..seeded() });
     client.engine.connect(Client::new(channel(), rid("client")).server(endpoint)).unwrap();
-    until(&mut [&mut server, &mut client], "both ready", |nodes| {
-        nodes.iter().all(|node| node.ready_peers() == 1)
-    });
+    until_ready(&mut [&mut server, &mut client], 1);
     settle(&mut [&mut server, &mut client]);
     let endless = client.engine.outbox().request(&channel(), &[b"x"], Duration::MAX).unwrap();
     let instant = client.engine.outbox().request(&channel(), &[b"x"], Duration::ZERO).unwrap();
@@ -447,7 +392,7 @@ fn a_handle_to_an_ended_connection_does_nothing() {
 fn every_new_call_is_refused_after_a_stop() {
     let (mut server, mut client) = pair();
     client.engine.outbox().request(&channel(), &[b"x"], s(60)).unwrap();
-    let mut token = token_of(&mut server, &mut client);
+    let mut token = next_token(&mut [&mut server, &mut client]);
     for node in [&mut server, &mut client] {
         node.engine.stop(&mut node.inbox);
         let _ = node.turn();

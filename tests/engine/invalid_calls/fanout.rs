@@ -7,23 +7,12 @@ use wakeful::{
     NameError, Publisher, PublisherDescriptor, RegisterError, SendError, Subscriber, TopologyName,
 };
 use wakeful_testkit::fanout::{TOPIC, publisher_node, ticks};
-use wakeful_testkit::{Node, generation, rid};
+use wakeful_testkit::{Node, any, generation, rid};
 
-fn any() -> BindEndpoint {
-    "tcp://127.0.0.1:0".parse().unwrap()
-}
-
-fn endpoint(port: u16) -> Endpoint {
-    format!("tcp://127.0.0.1:{port}").parse().unwrap()
-}
+use super::{endpoint, state};
 
 fn descriptor(port: u16, number: u64) -> PublisherDescriptor {
     PublisherDescriptor { endpoint: endpoint(port), rid: rid("p"), generation: generation(number) }
-}
-
-/// Formats everything that is visible of an engine from outside.
-fn state(engine: &mut Engine) -> String {
-    format!("{:#?} {:?}", engine.snapshot(), engine.next_due())
 }
 
 /// Checks that a call fails with `error` and changes nothing.

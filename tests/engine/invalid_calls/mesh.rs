@@ -1,17 +1,19 @@
 //! Wrong calls on a mesh. Each must return a typed error that says what was wrong, and change nothing.
 
-use std::fmt::Display;
 use std::net::TcpListener;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, Client, Endpoint, Engine, IoError, Lanes, MeshName, MeshNode, NoRoute, NodeDescriptor,
-    NodeEndpoint, ObjectRole, OwnedEvent, Publisher, RegisterError, ReplyToken, SERVES_MAX, SecurityId,
-    SendError, Server, Subscriber, TopologyName,
+    BindEndpoint, Client, Engine, IoError, Lanes, MeshName, MeshNode, NoRoute, NodeDescriptor, NodeEndpoint,
+    ObjectRole, OwnedEvent, Publisher, RegisterError, SERVES_MAX, SecurityId, SendError, Server, Subscriber,
+    TopologyName,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw_mesh::RawNode;
-use wakeful_testkit::{Node, generation, rid, s, settle, until};
+use wakeful_testkit::steps::next_token;
+use wakeful_testkit::{Node, generation, rid, s, settle, until, until_lost};
+
+use super::{endpoint, refused, says, state};
 
 const ANY: &str = "tcp://127.0.0.1:0";
 
@@ -22,44 +24,6 @@ fn hall() -> MeshName {
 /// Returns a node of a mesh other than the usual one.
 fn elsewhere() -> MeshNode {
     MeshNode::new(hall(), rid("x"))
-}
-
-fn endpoint(port: u16) -> Endpoint {
-    format!("tcp://127.0.0.1:{port}").parse().unwrap()
-}
-
-/// Returns the error. Panics if the call succeeded, or if the error's text lacks one of these words.
-#[track_caller]
-fn says<T, E: Display>(result: Result<T, E>, words: &[&str]) -> E {
-    let Err(error) = result else { panic!("the call succeeded, but should fail with {words:?}") };
-    let text = error.to_string();
-    for word in words {
-        assert!(text.contains(word), "{text:?} does not say {word:?}");
-    }
-    error
-}
-
-/// Returns everything that an engine shows to the outside.
-fn state(engine: &mut Engine) -> String {
-    format!("{:#?} {:?}", engine.snapshot(), engine.next_due().map(|due| due.reason))
-}
-
-/// Makes a call that must fail. Checks that it changed nothing, at once and after two more turns.
-#[track_caller]
-fn refused<T, E: Display>(
-    node: &mut Node,
-    words: &[&str],
-    call: impl FnOnce(&mut Engine) -> Result<T, E>,
-) -> E {
-    let _ = node.turn();
-    let before = state(&mut node.engine);
-    let error = says(call(&mut node.engine), words);
-    // The call may have opened and closed a socket. The next turns take in the last event of its monitor.
-    let _ = node.turn();
-    node.engine.wait(Some(Duration::ZERO)).unwrap();
-    let _ = node.turn();
-    assert_eq!(before, state(&mut node.engine), "{error}");
-    error
 }
 
 /// Returns a lone node of the usual mesh that serves "work".
@@ -306,9 +270,7 @@ fn a_call_without_a_reachable_target_fails_and_creates_no_request() {
         assert_eq!(refused(&mut a, &words, call), not_found);
     }
     drop(b);
-    until(&mut [&mut a], "the loss", |nodes| {
-        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
-    });
+    until_lost(&mut [&mut a]);
     let unavailable = SendError::RouteNotConnected(NoRoute::Unavailable);
     let call = |engine: &mut Engine| engine.outbox().send((&mesh, &rid("b")), &[b"x"]);
     assert_eq!(refused(&mut a, &["route not connected"], call), unavailable);
@@ -343,7 +305,7 @@ fn a_record_of_a_mesh_takes_1_to_255_parts_and_a_reply_0_to_255() {
     for to_itself in [false, true] {
         let (to, from) = if to_itself { (rid("a"), &mut a) } else { (rid("b"), &mut a) };
         from.outbox().request((&mesh, &to), &parts(255), s(60)).unwrap();
-        let token = if to_itself { token_of(&mut a, None) } else { token_of(&mut b, Some(&mut a)) };
+        let token = if to_itself { next_token(&mut [&mut a]) } else { next_token(&mut [&mut b, &mut a]) };
         let answering = if to_itself { &mut a } else { &mut b };
         let before = state(&mut answering.engine);
         let too_many = SendError::TooManyParts { parts: 256 };
@@ -360,25 +322,11 @@ fn a_record_of_a_mesh_takes_1_to_255_parts_and_a_reply_0_to_255() {
     }
 }
 
-/// Waits until `node` gets a request, and returns its token.
-fn token_of(node: &mut Node, other: Option<&mut Node>) -> ReplyToken {
-    let mut token = None;
-    let mut nodes: Vec<&mut Node> = [Some(node), other].into_iter().flatten().collect();
-    until(&mut nodes, "the request", |nodes| {
-        token = nodes[0].events().into_iter().find_map(|event| match event {
-            OwnedEvent::Request { token, .. } => Some(token),
-            _ => None,
-        });
-        token.is_some()
-    });
-    token.unwrap()
-}
-
 #[test]
 fn every_mesh_call_fails_after_the_engine_has_stopped() {
     let (mut a, mut b) = mesh_pair();
     a.outbox().request((&mesh(), &rid("b")), &[b"x"], s(60)).unwrap();
-    let mut token = token_of(&mut b, Some(&mut a));
+    let mut token = next_token(&mut [&mut b, &mut a]);
     for node in [&mut a, &mut b] {
         node.engine.stop(&mut node.inbox);
         let _ = node.turn();

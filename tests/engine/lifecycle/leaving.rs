@@ -4,12 +4,12 @@
 use std::time::Instant;
 
 use wakeful::{
-    Client, Config, DueReason, HostState, LostReason, NoRoute, OwnedEvent, Publisher, SendError, StateError,
+    Client, DueReason, HostState, LostReason, NoRoute, OwnedEvent, Publisher, SendError, StateError,
     Unanswered, Unfinished,
 };
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self, REPLY, Raw, channel_request, channel_send};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, pass_all, rid, s, settle, token_in, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, pass_all, rid, s, seeded, settle, token_in, until};
 
 const SHUTTING_DOWN: u8 = 1 + 8;
 const RELOCATING: u8 = 2;
@@ -82,6 +82,9 @@ fn case_63_a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones(
     answer_all(&mut b);
     until(&mut [&mut a, &mut b, &mut client], "all replies", |nodes| replied(&nodes[2].inbox.events) == 150);
     // No work is left, and none has arrived for more than 200 ms. So the host does not wait for the deadline.
+    until(&mut [&mut a, &mut client], "the close is confirmed", |nodes| {
+        stopped(&nodes[0].inbox.events).is_some()
+    });
     assert_eq!(stopped(&a.events()), Some(Unfinished::default()));
     assert_eq!(a.engine.snapshot().host, HostState::Stopped);
     until(&mut [&mut b, &mut client], "server a is lost", |nodes| nodes[1].ready_peers() == 1);
@@ -261,7 +264,7 @@ fn a_host_that_resumes_before_its_drain_deadline_does_not_stop() {
 fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped() {
     const RECORDS: usize = 600;
     let body = vec![7_u8; 20_000];
-    let mut node = Node::with(Config { seed: Some(7), ..Config::default() });
+    let mut node = Node::with(seeded());
     let ticks = named("ticks");
     let bind = || "tcp://127.0.0.1:0".parse().unwrap();
     let at = node.engine.broadcast(Publisher::new(ticks.clone(), bind())).unwrap();

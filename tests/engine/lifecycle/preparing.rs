@@ -6,7 +6,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{application, mesh, plain};
 use wakeful_testkit::raw::{self, ADMIT, HELLO, PROBE, REPLY, Raw, channel_request, channel_send, head};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, pass_all, rid, s, settle, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, pass_all, rid, s, settle, until, until_ready};
 
 const PREPARING: u8 = 0;
 const UNAVAILABLE: u8 = 1 + 5;
@@ -487,7 +487,7 @@ fn a_client_that_failed_before_it_was_prepared_is_not_ready_until_it_resumes() {
         assert!(!node.events().iter().any(|event| matches!(event, OwnedEvent::Lost { .. })));
     }
     client.engine.resume().unwrap();
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut server, &mut client], 1);
 }
 
 #[test]

@@ -3,17 +3,13 @@
 use std::time::Instant;
 
 use wakeful::{
-    BindEndpoint, Client, Endpoint, IoError, LostReason, OwnedEvent, Publisher, RegisterError, Registration,
-    SendError, Server, Subscriber, Unanswered,
+    Client, Endpoint, IoError, LostReason, OwnedEvent, Publisher, RegisterError, Registration, SendError,
+    Server, Subscriber, Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw::{self, Raw, Seen, channel_request};
 use wakeful_testkit::raw_mesh::{COMPLETION, RawNode};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, pass_all, rid, s, settle, until};
-
-fn loopback() -> BindEndpoint {
-    "tcp://127.0.0.1:0".parse().unwrap()
-}
+use wakeful_testkit::{CHANNEL, Node, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready};
 
 /// Returns the reasons of all lost connections that the host got events for.
 fn ends(events: &[OwnedEvent]) -> Vec<LostReason> {
@@ -56,7 +52,7 @@ fn unregistering_a_server_notifies_its_clients_and_frees_its_channel() {
     });
     assert_eq!(ends(&node.events()), [LostReason::Unregistered]);
     nothing_is_left(&mut node);
-    let again = node.engine.serve(Server::new(channel(), rid("server"), loopback())).unwrap();
+    let again = node.engine.serve(Server::new(channel(), rid("server"), any())).unwrap();
     let second = Raw::join("raw", &Endpoint::try_from(&again).unwrap(), &mut node);
     assert_eq!(node.ready_peers(), 1);
     drop(second);
@@ -67,7 +63,7 @@ fn unregistering_a_server_notifies_its_clients_and_frees_its_channel() {
 #[test]
 fn an_unregistered_server_can_soon_listen_at_the_same_port_again() {
     let mut node = Node::new();
-    let at = node.engine.serve(Server::new(channel(), rid("server"), loopback())).unwrap();
+    let at = node.engine.serve(Server::new(channel(), rid("server"), any())).unwrap();
     let mut client = Node::client("client", &Endpoint::try_from(&at).unwrap());
     until(&mut [&mut node, &mut client], "ready", |nodes| nodes[0].ready_peers() == 1);
     node.engine.unregister(&Registration::Server(channel())).unwrap();
@@ -147,7 +143,7 @@ fn publishers_and_subscribers_can_be_unregistered_and_registered_again() {
     let ticks = named("ticks");
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
     for round in 0..3 {
-        let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), loopback())).unwrap();
+        let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
         let at = Endpoint::try_from(&bound).unwrap();
         subscriber.engine.subscribe(Subscriber::new(ticks.clone()).publisher(at).filter(b"")).unwrap();
         pass_all(&mut [&mut publisher, &mut subscriber], s(6), s(1));
@@ -174,7 +170,7 @@ fn publishers_and_subscribers_can_be_unregistered_and_registered_again() {
 fn a_publishers_last_records_arrive_after_it_is_unregistered() {
     let ticks = named("ticks");
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
-    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), loopback())).unwrap();
+    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     subscriber.engine.subscribe(Subscriber::new(ticks.clone()).publisher(at).filter(b"t")).unwrap();
     pass_all(&mut [&mut publisher, &mut subscriber], s(6), s(1));
@@ -193,7 +189,7 @@ fn a_publishers_last_records_arrive_after_it_is_unregistered() {
 fn unregistering_one_channel_does_not_disturb_the_others() {
     let (mut server, mut client) = pair();
     let other = named("other");
-    let bound = server.engine.serve(Server::new(other.clone(), rid("server"), loopback())).unwrap();
+    let bound = server.engine.serve(Server::new(other.clone(), rid("server"), any())).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     client.engine.connect(Client::new(other.clone(), rid("client")).server(at)).unwrap();
     until(&mut [&mut server, &mut client], "both channels are ready", |nodes| nodes[1].ready_peers() == 2);
@@ -217,7 +213,7 @@ fn a_node_that_leaves_its_mesh_is_lost_at_once_and_can_join_again() {
     until(&mut [&mut a, &mut b], "b loses a", |nodes| ends(&nodes[1].inbox.events) == [LostReason::Orderly]);
     let bound = b.engine.snapshot().meshes[0].bound.clone().unwrap();
     a.engine.join(plain("a").peer(application(&bound))).unwrap();
-    until(&mut [&mut a, &mut b], "ready again", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut a, &mut b], 1);
 }
 
 #[test]

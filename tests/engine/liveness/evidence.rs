@@ -4,7 +4,8 @@ use wakeful::{
     CHECK_INTERVAL, Counters, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RejectReason, RouteState,
     SECOND_LOOK, SendError, Silence, Unanswered,
 };
-use wakeful_testkit::bare::{ACK, PROBE, RawClient, RawServer, check};
+use wakeful_testkit::bare::{PROBE, RawClient, check};
+use wakeful_testkit::peer::{Kind, Peer};
 use wakeful_testkit::proxy::{Proxy, Way};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
@@ -176,7 +177,7 @@ fn case_29_after_total_packet_loss_a_verdict_closes_the_socket_and_the_next_send
     let sent = client.engine.outbox().send(&channel(), &[b"into nothing"]);
     assert_eq!(sent, Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
     assert_eq!(client.engine.snapshot().intents[0].state, RouteState::Reconnecting);
-    wait_for("the socket is closed", || cable.closed() == 1);
+    wait_until("the socket is closed", || cable.closed() == 1);
 }
 
 /// One end still receives everything that the other sends. That end must notice the failure, too: the answers
@@ -239,10 +240,9 @@ fn case_31_two_dead_peers_around_a_live_one_are_judged_in_the_same_turn() {
 
 #[test]
 fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
-    let context = zmq::Context::new();
-    let mut server = RawServer::listen(&context);
-    let mut client = Node::client("client", &server.endpoint);
-    server.admit(&mut client);
+    let mut server = Peer::listening(Kind::ClientServer, "server");
+    let mut client = Node::client("client", &server.endpoint());
+    server.accept(&mut client);
     let mut asked = Vec::new();
     for _ in 0..3 {
         let before = asked.len();
@@ -262,7 +262,7 @@ fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
     assert_eq!(lost(&client.events()), [("server".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
 
     let _ = client.pass(ms(300));
-    server.admit(&mut client);
+    server.accept(&mut client);
     let mut new = Vec::new();
     until(&mut [&mut client], "a probe on the new connection", |_| {
         new.extend(server.probes());
@@ -272,7 +272,7 @@ fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
     // An ACK with the old id refreshes nothing. After three such ACKs, the new connection still gets its
     // verdict.
     for _ in 0..3 {
-        server.send(&[&check(ACK, old)]);
+        server.ack(old);
         for _ in 0..5 {
             let _ = client.pass(CHECK_INTERVAL / 5);
         }

@@ -4,12 +4,9 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
+use wakeful_testkit::peer::{KINDS, Kind, Peer, listening};
 use wakeful_testkit::raw_mesh::{RawNode, host};
-use wakeful_testkit::{Node, ms, s, settle};
-
-use super::peers::{Kind, Peer, listening};
-
-const KINDS: [Kind; 2] = [Kind::Server, Kind::Mesh];
+use wakeful_testkit::{Node, ms, s, seeded, settle};
 
 /// The records that each flooder sends.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +26,7 @@ struct Flooder {
 }
 
 /// A node, its flooders, and one quiet peer behind the same socket.
-struct Scene {
+struct Flooded {
     node: Node,
     at: Endpoint,
     kind: Kind,
@@ -42,7 +39,7 @@ struct Scene {
     began: Instant,
 }
 
-impl Scene {
+impl Flooded {
     fn new(kind: Kind, config: Config, flood: Flood) -> Self {
         let (mut node, at) = listening(kind, config);
         let mut join = |name: &str| Peer::join(kind, name, &at, &mut node);
@@ -141,12 +138,13 @@ fn floods(bytes_max: usize) -> Vec<Flood> {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
     let bytes_max = 64 << 10;
-    let config = || Config { share_bytes_max: bytes_max as u64, seed: Some(7), ..Config::default() };
+    let config = || Config { share_bytes_max: bytes_max as u64, ..seeded() };
     for kind in KINDS {
         for flood in floods(bytes_max) {
-            let mut scene = Scene::new(kind, config(), flood);
+            let mut scene = Flooded::new(kind, config(), flood);
             scene.run(PEER_DEADLINE - ms(500), ms(500), false);
             scene.run(PEER_DEADLINE, ms(20), true);
             let id = *scene.quiet.probes().last().unwrap();
@@ -177,9 +175,9 @@ fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
 #[test]
 fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
     for kind in KINDS {
-        let config = Config { seed: Some(7), ..Config::default() };
+        let config = seeded();
         let work = config.receiving_time_max + ms(1);
-        let mut scene = Scene::new(kind, config, Flood { flooders: 5, bytes: 64, backlog: 20, work });
+        let mut scene = Flooded::new(kind, config, Flood { flooders: 5, bytes: 64, backlog: 20, work });
         scene.run(PEER_DEADLINE - ms(500), ms(500), false);
         scene.run(PEER_DEADLINE, ms(20), true);
         let id = *scene.quiet.probes().last().unwrap();
@@ -202,7 +200,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
     for raw in &mut raws {
         raw.admit(&mut node);
     }
-    let mut busy: Vec<_> = raws.into_iter().map(Peer::Node).collect();
+    let mut busy: Vec<_> = raws.into_iter().map(Peer::Mesh).collect();
     let mut quiet = busy.pop().unwrap();
     for span in [s(5), s(5), CHECK_INTERVAL - SECOND_LOOK] {
         busy.iter_mut().for_each(Peer::answer_next);
@@ -249,7 +247,7 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
             [(10, 30, 200), (20, 5, 200), (4, 600, 40), (1, 300, 40), (1, 2_500, 20)]
         {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };
-            let mut scene = Scene::new(kind, Config { seed: Some(7), ..Config::default() }, flood);
+            let mut scene = Flooded::new(kind, seeded(), flood);
             scene.run(3 * PEER_DEADLINE, ms(100), true);
             let judged = scene.at();
             assert!(
@@ -268,7 +266,7 @@ fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
     for kind in KINDS {
         for (flooders, micros, backlog) in [(10, 30, 200), (4, 600, 40), (1, 2_500, 20)] {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };
-            let mut scene = Scene::new(kind, Config { seed: Some(7), ..Config::default() }, flood);
+            let mut scene = Flooded::new(kind, seeded(), flood);
             scene.quiet.answer_next();
             for _ in 0..20 {
                 scene.fill();

@@ -7,5 +7,4 @@
 mod evidence;
 mod flood;
 mod pace;
-mod peers;
 mod stalls;

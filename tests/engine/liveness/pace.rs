@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use wakeful::{CHECK_INTERVAL, Client, OwnedEvent, PEER_DEADLINE, SECOND_LOOK, Subscriber, WATCH_STEP};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, TOPIC, ticks};
+use wakeful_testkit::peer::{Kind, Peer, listening};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{Node, channel, ms, rid, s, settle, until};
-
-use super::peers::{Kind, Peer, listening};
+use wakeful_testkit::{Node, channel, ms, rid, s, seeded, settle, until};
 
 /// The time until a host's next turn.
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +18,7 @@ enum Pace {
 }
 
 /// A node with two peers. The lively peer gives every sign of life that is due. The silent peer gives none.
-struct Scene {
+struct Paced {
     node: Node,
     lively: Party,
     #[expect(dead_code, reason = "it lives, and is silent")]
@@ -41,12 +40,16 @@ impl Party {
     }
 }
 
-const SCENES: [fn() -> Scene; 4] =
-    [|| Scene::accepting(Kind::Server), || Scene::accepting(Kind::Mesh), Scene::dialling, Scene::subscribing];
+const SCENES: [fn() -> Paced; 4] = [
+    || Paced::accepting(Kind::ClientServer),
+    || Paced::accepting(Kind::Mesh),
+    Paced::dialling,
+    Paced::subscribing,
+];
 
-impl Scene {
+impl Paced {
     fn accepting(kind: Kind) -> Self {
-        let (mut node, at) = listening(kind, wakeful::Config { seed: Some(7), ..wakeful::Config::default() });
+        let (mut node, at) = listening(kind, seeded());
         let [lively, silent] = ["lively", "silent"].map(|name| Peer::join(kind, name, &at, &mut node));
         Self { node, lively: Party::Peer(Box::new(lively)), silent: Party::Peer(Box::new(silent)) }
     }
@@ -61,7 +64,7 @@ impl Scene {
             raw.hello(&mut node);
             raw.admit(&mut node);
         }
-        let [lively, silent] = servers.map(|raw| Party::Peer(Box::new(Peer::Client(raw))));
+        let [lively, silent] = servers.map(|raw| Party::Peer(Box::new(Peer::ClientServer(raw))));
         Self { node, lively, silent }
     }
 

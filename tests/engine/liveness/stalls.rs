@@ -45,7 +45,7 @@ fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_t
         // quiet.
         assert_eq!(server.engine.next_due().unwrap().reason, DueReason::HalfClosed);
         let begin = Instant::now();
-        wait_for("5 ms", || begin.elapsed() > ms(5));
+        wait_until("5 ms", || begin.elapsed() > ms(5));
         let _ = server.turn();
     }
     assert!(is_admitted(&server), "admitted in the turn that read the hello, or in the next");
@@ -124,7 +124,7 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
     // The turn sent all its probes at once. So every probe that arrives in the next second of real time is
     // from this turn.
     let mut probes = vec![0; PEERS];
-    wait_for("a probe for each", || {
+    wait_until("a probe for each", || {
         peers.iter().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
         probes.iter().all(|count| *count >= 1)
     });
@@ -149,7 +149,7 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
 fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
     const EACH_TIME: usize = 10_000;
     const ROUNDS: usize = 20;
-    let mut server = Node::with(Config { queue_frames_max: 10_000, seed: Some(7), ..Config::default() });
+    let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();
@@ -225,7 +225,7 @@ fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
     };
     assert!(!has_input(&mut server), "nothing but the ACK may wait in the socket");
     in_time.send(&[&check(ACK, ids[0])]);
-    wait_for("the first ACK at the socket", || has_input(&mut server));
+    wait_until("the first ACK at the socket", || has_input(&mut server));
     assert_eq!(served(&server, "in-time"), 2, "the ACK is still unread");
     let _ = server.pass(s(40));
     assert_eq!(served(&server, "in-time"), 3, "the first turn after the stall reads the ACK");
@@ -265,7 +265,7 @@ fn case_10_no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
             let _ = server.turn();
             if due.reason == DueReason::Probe {
                 asked.push(server.now - began);
-                wait_for("the probe", || peer.answer() == 1);
+                wait_until("the probe", || peer.answer() == 1);
             }
             arrive(&mut server, || ());
         }

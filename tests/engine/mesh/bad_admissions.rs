@@ -9,7 +9,8 @@ use wakeful_testkit::raw::{
     reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send, says};
-use wakeful_testkit::{Node, generation, rid, s};
+use wakeful_testkit::steps::{Neighbours, loss_of};
+use wakeful_testkit::{Node, generation, rid, s, seeded};
 
 use super::strangers::Stage::{Admitted, Joining, Ready, Stranger};
 use super::strangers::*;
@@ -95,7 +96,7 @@ fn a_completion_hello_that_contradicts_its_application_lane_is_refused_with_its_
 /// Between the two hellos the peer's admission may change, within the limits of an update.
 #[test]
 fn a_completion_hello_with_a_higher_revision_replaces_the_earlier_admission() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     let mut raw = scene.stranger("stranger", Joining);
     (raw.admission.revision, raw.admission.state) = (6, raw::DRAINING);
     raw.open_completion();
@@ -106,10 +107,10 @@ fn a_completion_hello_with_a_higher_revision_replaces_the_earlier_admission() {
     // revision is an error.
     raw.send(COMPLETION, &head(UPDATE, &raw.body(COMPLETION)), &[]);
     raw.sync_completion(&mut scene.node);
-    assert_eq!(scene.lost("stranger"), None);
+    assert_eq!(loss_of(&scene.node, "stranger"), None);
     raw.admission.revision = 5;
     raw.send(COMPLETION, &head(UPDATE, &raw.body(COMPLETION)), &[]);
-    scene.until("the end", |scene| scene.lost("stranger") == Some(LostReason::Protocol));
+    scene.until("the end", |scene| loss_of(&scene.node, "stranger") == Some(LostReason::Protocol));
     drop(raw);
     scene.all_gone();
 }
@@ -118,7 +119,7 @@ fn a_completion_hello_with_a_higher_revision_replaces_the_earlier_admission() {
 #[test]
 fn a_second_completion_lane_is_refused_and_the_pair_stays() {
     for stage in [Admitted, Ready] {
-        let mut scene = Scene::new();
+        let mut scene = ExposedNode::new();
         let mut raw = scene.stranger("stranger", stage);
         let mut second = scene.stranger("stranger", Stranger);
         second.open_completion();
@@ -135,7 +136,7 @@ fn a_second_completion_lane_is_refused_and_the_pair_stays() {
         scene.neighbour_is_served();
         drop(raw);
         scene.all_gone();
-        assert_eq!(scene.lost("stranger"), Some(LostReason::Transport));
+        assert_eq!(loss_of(&scene.node, "stranger"), Some(LostReason::Transport));
     }
 }
 
@@ -143,7 +144,7 @@ fn a_second_completion_lane_is_refused_and_the_pair_stays() {
 /// the application lane.
 #[test]
 fn an_application_lane_without_its_completion_lane_is_rejected_after_20_s() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     let mut alone = scene.stranger("alone", Joining);
     let mut wrong = scene.stranger("wrong", Joining);
     wrong.admission.pair = 77;
@@ -306,7 +307,7 @@ fn an_update_with_a_lower_revision_a_conflict_or_another_identity_ends_the_conne
 
 /// Sends one application hello. Returns the reason of the reject that comes back.
 #[track_caller]
-fn refused(scene: &mut Scene, what: &str, admission: Admission) -> u32 {
+fn refused(scene: &mut ExposedNode, what: &str, admission: Admission) -> u32 {
     let mut raw = RawNode::dialling("", &scene.at());
     raw.admission = admission;
     raw.send(APPLICATION, &head(HELLO, &raw.body(APPLICATION)), &[]);
@@ -320,7 +321,7 @@ fn refused(scene: &mut Scene, what: &str, admission: Admission) -> u32 {
 
 #[test]
 fn a_hello_with_a_taken_rid_is_compared_with_the_earlier_admission() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     let mut elder = scene.stranger("elder", Ready);
     let same = elder.admission.clone();
     let changes: [(&str, Change, u32); 5] = [
@@ -355,7 +356,7 @@ fn a_hello_with_a_taken_rid_is_compared_with_the_earlier_admission() {
         elder.sync(&mut scene.node);
     }
     assert_eq!(scene.node.peers(), ["elder", "neighbour"]);
-    assert_eq!(scene.lost("elder"), None);
+    assert_eq!(loss_of(&scene.node, "elder"), None);
     drop(elder);
     scene.all_gone();
 }
@@ -374,7 +375,7 @@ fn described(name: &str, endpoint: Option<Endpoint>) -> NodeDescriptor {
 
 #[test]
 fn a_hello_that_contradicts_its_descriptor_is_refused_with_its_reason() {
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     scene.node.outbox().set_descriptors(&mesh(), &[described("alice", None)]).unwrap();
     let right = Admission { generation: 5, security: "alice".into(), ..says("alice") };
     let changes: [(&str, Change, u32); 5] = [
@@ -402,7 +403,7 @@ fn a_hello_that_contradicts_its_descriptor_is_refused_with_its_reason() {
 fn a_hello_is_refused_if_the_node_drains_or_if_no_connection_is_required() {
     const NOT_SERVING: u32 = 9;
     const NOT_REQUIRED: u32 = 13;
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     scene.node.engine.drain(None).unwrap();
     assert_eq!(refused(&mut scene, "draining", template()), NOT_SERVING);
     scene.node.engine.resume().unwrap();
@@ -429,7 +430,7 @@ fn a_hello_is_refused_if_the_node_drains_or_if_no_connection_is_required() {
 fn a_full_connection_table_refuses_a_hello_on_either_lane() {
     const NO_PLACE: u32 = 12;
     // The loopback connection, the neighbour's two lanes, and one free place.
-    let mut scene = Scene::with(Config { connections_max: 4, seed: Some(7), ..Config::default() });
+    let mut scene = ExposedNode::with(Config { connections_max: 4, ..seeded() });
     let mut first = scene.stranger("first", Joining);
     first.open_completion();
     assert_eq!(first.wait(&mut scene.node, COMPLETION, raw::REJECT).reason(), NO_PLACE);

@@ -11,11 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    BindEndpoint, Config, Endpoint, Engine, Event, Host, Lanes, LostReason, MeshNode, NoRoute,
-    NodeDescriptor, NodeEndpoint, ObjectRole, Outbox, OwnedEvent, Report, RouteState, SecurityId, SendError,
+    BindEndpoint, Endpoint, Engine, Event, Host, Lanes, LostReason, MeshNode, NoRoute, NodeDescriptor,
+    NodeEndpoint, Outbox, OwnedEvent, Report, RouteState, SendError,
 };
-use wakeful_testkit::mesh::{application, mesh};
-use wakeful_testkit::{generation, ms, rid, s};
+use wakeful_testkit::mesh::{application, mesh, node_descriptor};
+use wakeful_testkit::{ms, rid, s, seeded};
 
 /// An engine with one node. Its host sends to each peer from the moment that the peer is ready.
 pub struct Talker {
@@ -82,7 +82,7 @@ impl Host for TalkingHost {
 
 impl Talker {
     pub fn join(node: MeshNode) -> (Self, Option<Lanes<BindEndpoint>>) {
-        let mut engine = Engine::new(Config { seed: Some(7), ..Config::default() }).unwrap();
+        let mut engine = Engine::new(seeded()).unwrap();
         let bound = engine.join(node).unwrap();
         (Self { engine, host: TalkingHost::default(), now: Instant::now() }, bound)
     }
@@ -322,14 +322,7 @@ fn listen(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker)
 
 /// Returns the descriptor of a node that has no object role and serves no channel.
 pub fn described_as(name: &str, run: u64, endpoint: &Endpoint) -> NodeDescriptor {
-    NodeDescriptor {
-        rid: rid(name),
-        generation: generation(run),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: Some(endpoint.clone()),
-    }
+    node_descriptor(name, run, Some(endpoint.clone()))
 }
 
 /// Drops nodes on another thread. Each drop may take 200 ms, until its last records have left.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::{Node, ms, pass_all, rid, s, until};
+use wakeful_testkit::{Node, ms, pass_all, rid, s, until, until_ready};
 
 #[test]
 fn a_message_event_names_the_channel_only_if_the_message_was_sent_to_one() {
@@ -76,7 +76,7 @@ fn a_nodes_call_to_itself_fails_at_once_while_its_host_does_not_serve() {
 fn all_channel_calls_of_a_preparing_node_go_to_the_nodes_that_serve() {
     let (mut b, at) = Node::listens(listening("b").serve(named("work"), weight(1)));
     let (mut a, _) = Node::join(plain("a").serve(named("work"), weight(1)).peer(at));
-    until(&mut [&mut a, &mut b], "both ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut a, &mut b], 1);
     b.events();
     a.engine.prepare().unwrap();
     for _ in 0..10 {
@@ -162,7 +162,7 @@ fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
     let (mut b, at) = Node::listens(listening("b"));
     let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..Config::default() };
     let (mut a, _) = Node::join_with(config, plain("a").peer(at));
-    until(&mut [&mut a, &mut b], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut a, &mut b], 1);
     (0..20).for_each(|_| b.outbox().send((&mesh(), &rid("a")), &[&[0; 5_000]]).unwrap());
     let mut heard = 0;
     // A record of 5,000 bytes is never packed, so the records arrive one by one.

@@ -12,19 +12,10 @@ use wakeful_testkit::raw::{
     reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_request, node_send};
-use wakeful_testkit::{Node, ms, rid, s};
+use wakeful_testkit::steps::Neighbours;
+use wakeful_testkit::{Dice, Node, ms, rid, s};
 
-use super::strangers::Scene;
-
-/// A small random generator. The same seed repeats a run.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) as usize % sides
-    }
-}
+use super::strangers::ExposedNode;
 
 /// A raw node that takes part.
 struct Actor {
@@ -52,7 +43,7 @@ impl Actor {
                     self.raw.lane(leg).route.clone_from(&seen.route);
                     self.raw.admission.pair = seen.admission().pair;
                 }
-                if dice.roll(12) > 0 {
+                if dice.index(12) > 0 {
                     self.answer(leg, &seen, completion);
                 }
             }
@@ -87,8 +78,8 @@ impl Actor {
             self.raw.lanes[APPLICATION] = Some(lane);
             return;
         }
-        let number = 1 + dice.roll(9) as u64;
-        match dice.roll(4) {
+        let number = 1 + dice.index(9) as u64;
+        match dice.index(4) {
             0 => self.say(APPLICATION, &probe(number), &[]),
             1 => self.say(APPLICATION, &channel_send("work"), &[b"x"]),
             2 => self.say(APPLICATION, &node_request(number), &[b"x"]),
@@ -98,20 +89,20 @@ impl Actor {
 
     /// Sends a random record. In one of ten, one bit is flipped.
     fn misbehave(&mut self, dice: &mut Dice) {
-        let leg = if dice.roll(4) == 0 { dice.roll(2) } else { COMPLETION };
+        let leg = if dice.index(4) == 0 { dice.index(2) } else { COMPLETION };
         let mut admission = Admission { lane: leg as u8 + 1, ..self.raw.admission.clone() };
-        match dice.roll(6) {
-            0 => admission.revision = 1 + dice.roll(9) as u64,
-            1 => admission.state = dice.roll(6) as u8,
+        match dice.index(6) {
+            0 => admission.revision = 1 + dice.index(9) as u64,
+            1 => admission.state = dice.index(6) as u8,
             2 => admission.generation += 1,
             3 => admission.pair += 1,
             _ => {}
         }
-        if dice.roll(2) == 0 {
+        if dice.index(2) == 0 {
             self.raw.admission = Admission { lane: 1, ..admission.clone() };
         }
-        let number = 1 + dice.roll(9) as u64;
-        let (mut head, parts) = match dice.roll(12) {
+        let number = 1 + dice.index(9) as u64;
+        let (mut head, parts) = match dice.index(12) {
             0 => (head(HELLO, &admission.bytes()), 0),
             1 => (head(ADMIT, &admission.bytes()), 0),
             2..5 => (head(UPDATE, &admission.bytes()), 0),
@@ -120,12 +111,12 @@ impl Actor {
             7 => (node_request(number), 1),
             8 => (channel_request(number, "work"), 1),
             9 => (reply(number, 0), 0),
-            10 => (reject(dice.roll(16) as u32), 0),
+            10 => (reject(dice.index(16) as u32), 0),
             _ => (probe(number), 0),
         };
-        if dice.roll(10) == 0 {
-            let at = dice.roll(head.len());
-            head[at] ^= 1 << dice.roll(8);
+        if dice.index(10) == 0 {
+            let at = dice.index(head.len());
+            head[at] ^= 1 << dice.index(8);
         }
         let leg = if parts == 1 { APPLICATION } else { leg };
         self.say(leg, &head, &vec![&b"x"[..]; parts]);
@@ -181,7 +172,7 @@ fn random_records_from_raw_nodes_harm_no_healthy_peer_and_leave_nothing_behind()
 
 fn turmoil(seed: u64) -> [usize; 3] {
     let mut dice = Dice(seed);
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     let completion: Endpoint = (&scene.bound.completion).try_into().unwrap();
     let mut actors: Vec<Actor> = (0..6)
         .map(|at| {
@@ -205,38 +196,38 @@ fn turmoil(seed: u64) -> [usize; 3] {
         ended.len()
     };
     for step in 0..600 {
-        let at = dice.roll(actors.len());
+        let at = dice.index(actors.len());
         let actor = &mut actors[at];
-        match dice.roll(24) {
+        match dice.index(24) {
             0..8 => actor.hear(&mut dice, &completion),
             8 => actor.misbehave(&mut dice),
             9 => {
                 let wishes: Vec<NodeEndpoint> = actors[4..]
                     .iter()
-                    .filter(|_| dice.roll(4) > 0)
+                    .filter(|_| dice.index(4) > 0)
                     .map(|actor| NodeEndpoint { endpoint: actor.raw.at(), rid: None })
                     .collect();
                 scene.node.outbox().set_endpoints(&mesh(), step, &wishes).unwrap();
             }
             10 => {
                 let to = rid(&actor.name);
-                let timeout = ms(dice.roll(3_000) as u64);
+                let timeout = ms(dice.index(3_000) as u64);
                 begun.extend(scene.node.outbox().request((&mesh(), &to), &[b"?"], timeout));
             }
-            11 if actor.is_dialler && dice.roll(4) == 0 => actor.raw.lanes[dice.roll(2)] = None,
+            11 if actor.is_dialler && dice.index(4) == 0 => actor.raw.lanes[dice.index(2)] = None,
             12 => {
-                scene.node.outbox().set_weight(&named("work"), weight(1 + dice.roll(9) as u32));
+                scene.node.outbox().set_weight(&named("work"), weight(1 + dice.index(9) as u32));
             }
-            13 if dice.roll(12) == 0 => enter_state(&mut scene.node.engine, dice.roll(8)),
+            13 if dice.index(12) == 0 => enter_state(&mut scene.node.engine, dice.index(8)),
             14 => {
-                let step = ms(dice.roll(900) as u64);
+                let step = ms(dice.index(900) as u64);
                 (scene.node.now, scene.neighbour.now) = (scene.node.now + step, scene.neighbour.now + step);
             }
             _ => actor.behave(&mut dice, &scene.at()),
         }
         let _ = scene.node.turn();
         let _ = scene.neighbour.turn();
-        if dice.roll(4) == 0 {
+        if dice.index(4) == 0 {
             scene.node.engine.wait(Some(ms(1))).unwrap();
         }
         hear(&mut scene.node);

@@ -8,7 +8,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{ADMIT, Admission, head};
 use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until};
+use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
 
@@ -172,7 +172,7 @@ fn workers(weights: [u32; 3]) -> [Node; 3] {
         node.outbox().set_descriptors(&mesh(), &of_all).unwrap();
     }
     let [a, b, c] = &mut nodes;
-    until(&mut [a, b, c], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 2));
+    until_ready(&mut [a, b, c], 2);
     nodes
 }
 

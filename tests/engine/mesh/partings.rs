@@ -5,12 +5,13 @@ use std::cell::Cell;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
 use wakeful_testkit::mesh::{count, listening, mesh};
-use wakeful_testkit::raw::STOPPED;
+use wakeful_testkit::raw::{ADMIT, STOPPED, UPDATE, head, probe};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
-use wakeful_testkit::{Node, ms, rid, settle, until, wait_until};
+use wakeful_testkit::steps::{is_lost, losses};
+use wakeful_testkit::{Node, ms, rid, settle, until, until_ready, wait_until};
 
 use super::cables::{Cable, Talker, come_to_rest, drop_in_background};
-use super::replacement::{dialled, lost, second, served};
+use super::replacement::{dialled, second, served};
 
 #[test]
 fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {
@@ -22,7 +23,7 @@ fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {
             assert!(node.outbox().send((&mesh(), &rid("peer")), &[b"?"]).is_err());
             until(&mut [&mut node], "the lost event", |nodes| !nodes[0].inbox.events.is_empty());
             settle(&mut [&mut node]);
-            assert_eq!(lost(&mut node), [LostReason::Transport], "lane {leg}");
+            assert_eq!(losses(&mut node), [LostReason::Transport], "lane {leg}");
             let mut next = second(&at, &first, 1);
             next.open(&mut node);
             assert_eq!(node.peers(), ["peer"]);
@@ -173,9 +174,7 @@ fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
             let (dialler, to) = if dials { (&mut one, at_other) } else { (&mut other, at_one) };
             let to = NodeEndpoint { endpoint: to, rid: None };
             dialler.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
-            until(&mut [&mut one, &mut other], "ready", |nodes| {
-                nodes.iter().all(|node| node.ready_peers() == 1)
-            });
+            until_ready(&mut [&mut one, &mut other], 1);
             settle(&mut [&mut one, &mut other]);
             other.events();
             let mut sent = 0;
@@ -195,5 +194,42 @@ fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
             );
             assert_eq!(sent, 500);
         }
+    }
+}
+
+/// A dialler closes in order during the opening or right after it. Its transport ends before the acceptor
+/// reads its last records. These records must not count as protocol errors.
+#[test]
+fn an_orderly_close_read_after_the_transport_ended_is_not_a_protocol_error() {
+    for opened in [false, true] {
+        let (mut node, at) = Node::listens(listening("node"));
+        let mut peer = RawNode::dialling("peer", &at);
+        peer.open_application(&mut node);
+        peer.open_completion();
+        peer.wait(&mut node, COMPLETION, ADMIT);
+        node.events();
+        if opened {
+            peer.send(APPLICATION, &probe(1), &[]);
+            peer.send(APPLICATION, &node_send(), &[b"last words"]);
+            peer.update(STOPPED);
+        } else {
+            peer.admission.revision += 1;
+            peer.admission.state = STOPPED;
+            peer.send(APPLICATION, &head(UPDATE, &peer.body(APPLICATION)), &[]);
+        }
+        // The records and the transport's end both wait for the engine's next turn.
+        peer.kill();
+        until(&mut [&mut node], "the end", |nodes| {
+            !nodes[0].inbox.events.is_empty() && nodes[0].peers().is_empty()
+        });
+        until(&mut [&mut node], "the lost event", |nodes| count(&nodes[0].inbox.events, is_lost) == 1);
+        let events = node.events();
+        assert_eq!(node.engine.snapshot().counters.protocol_errors, 0, "{events:?}");
+        let messages = count(&events, |event| matches!(event, OwnedEvent::Message { .. }));
+        assert_eq!(messages, usize::from(opened), "the last words: {events:?}");
+        assert!(matches!(
+            events.last(),
+            Some(OwnedEvent::Lost { reason: LostReason::Orderly | LostReason::Transport, .. })
+        ));
     }
 }

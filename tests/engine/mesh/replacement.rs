@@ -10,7 +10,8 @@ use wakeful_testkit::raw::{
     ACK, ADMIT, HELLO, NODE_REQUEST, PROBE, REJECT, STOPPED, Seen, ack, head, probe, reject, reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_send};
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, settle, until, wait_until};
+use wakeful_testkit::steps::losses;
+use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until};
 
 use super::cables::described_as;
 
@@ -94,11 +95,6 @@ fn nobody_was_disturbed(node: &mut Node, first: &mut RawNode) {
     );
 }
 
-pub fn lost(node: &mut Node) -> Vec<LostReason> {
-    let lost = |event| if let OwnedEvent::Lost { reason, .. } = event { Some(reason) } else { None };
-    node.events().into_iter().filter_map(lost).collect()
-}
-
 #[test]
 fn a_peer_that_answers_its_probe_keeps_its_connection_against_a_newer_one() {
     for first_is in [served, dialled] {
@@ -152,7 +148,7 @@ fn a_held_hello_is_admitted_after_the_verdict_on_a_silent_older_connection() {
         assert!(newer.lane(APPLICATION).take(|_| true).is_none());
         let _ = node.pass(s(1));
         let _ = node.pass(ms(50));
-        assert_eq!(lost(&mut node), [LostReason::Silence(Silence::NoAnswer)]);
+        assert_eq!(losses(&mut node), [LostReason::Silence(Silence::NoAnswer)]);
         finish_handshake(&mut newer, &mut node);
         assert_eq!(node.peers(), ["peer"]);
         drop(first);
@@ -176,7 +172,7 @@ fn only_the_newest_held_hello_is_admitted() {
         until(&mut [&mut node], "the newest waits", |nodes| nodes[0].engine.snapshot().unadmitted == 1);
         first.kill();
         finish_handshake(&mut waiting[2], &mut node);
-        assert_eq!(lost(&mut node), [LostReason::Transport]);
+        assert_eq!(losses(&mut node), [LostReason::Transport]);
         assert_eq!(node.peers(), ["peer"]);
     }
 }
@@ -191,7 +187,7 @@ fn a_held_connection_that_disconnects_leaves_no_trace() {
     until(&mut [&mut node], "the held hello is gone", |nodes| nodes[0].engine.snapshot().unadmitted == 0);
     first.kill();
     until(&mut [&mut node], "the first's end", |nodes| nodes[0].engine.snapshot().connections.is_empty());
-    assert_eq!(lost(&mut node), [LostReason::Transport]);
+    assert_eq!(losses(&mut node), [LostReason::Transport]);
     assert_eq!(node.engine.snapshot().fenced_open, 0);
     let mut third = second(&at, &first, 1);
     third.open(&mut node);
@@ -212,7 +208,7 @@ fn a_descriptor_of_a_new_run_ends_the_old_connection_and_admits_the_new_run() {
         describe(&mut node, 2);
         assert!(node.peers().is_empty(), "readiness is withdrawn at once");
         let _ = node.turn();
-        assert_eq!(lost(&mut node), [LostReason::Unverified]);
+        assert_eq!(losses(&mut node), [LostReason::Unverified]);
         let mut newer = second(&at, &first, 2);
         newer.open(&mut node);
         let events = node.events();
@@ -298,7 +294,7 @@ fn a_held_hello_waits_at_most_5_s_for_the_close_of_a_connection_that_the_host_ga
 #[test]
 fn a_held_hello_does_not_wait_for_the_next_attempt_to_connect() {
     let mut first = RawNode::listening("peer");
-    let config = Config { retry_wait_max: s(60), seed: Some(7), ..Config::default() };
+    let config = Config { retry_wait_max: s(60), ..seeded() };
     let (mut node, bound) = Node::join_with(config, listening("node").peer(first.at()));
     node.engine.prepare().unwrap();
     for failed in 1..=7 {
@@ -374,7 +370,7 @@ fn a_descriptor_with_another_security_identity_ends_the_connection() {
     let other = NodeDescriptor { security: mallory, ..descriptor(1) };
     node.outbox().set_descriptors(&mesh(), &[other]).unwrap();
     let _ = node.turn();
-    assert_eq!(lost(&mut node), [LostReason::Unverified]);
+    assert_eq!(losses(&mut node), [LostReason::Unverified]);
     is_refused(&mut first, &mut node, 14);
     let mut again = second(&at, &first, 1);
     say_hello(&again);
@@ -610,4 +606,15 @@ fn a_dialled_node_with_another_security_identity_does_not_disturb_the_first_peer
             nobody_was_disturbed(&mut node, &mut first);
         }
     }
+}
+
+#[test]
+fn a_draining_host_refuses_a_held_hello() {
+    let (mut node, at, mut first) = served();
+    let mut newer = second(&at, &first, 2);
+    newer.send(APPLICATION, &head(HELLO, &newer.body(APPLICATION)), &[]);
+    first.wait(&mut node, APPLICATION, PROBE);
+    node.engine.drain(None).unwrap();
+    first.kill();
+    assert_eq!(newer.wait(&mut node, APPLICATION, REJECT).reason(), 9);
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until};
+use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 
@@ -83,7 +83,7 @@ fn half_open(frozen: &'static str) -> (Node, Endpoint, Node, Node, Endpoint) {
     let (mut old, at_old) = run(1);
     a.outbox().set_descriptors(&mesh(), &[described_as(frozen, 1, &at_old)]).unwrap();
     old.outbox().set_descriptors(&mesh(), &[described_as("m", 1, &at_a)]).unwrap();
-    until(&mut [&mut a, &mut old], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut a, &mut old], 1);
     pass_all(&mut [&mut a, &mut old], s(5), s(1));
     // The frozen node has been silent for three seconds.
     for _ in 0..3 {
@@ -109,7 +109,7 @@ fn case_40_a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
             let _ = a.pass(ms(250));
         }
         // Apart from this back-off, no virtual time passes: one round trip is enough.
-        until(&mut [&mut a, &mut new], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+        until_ready(&mut [&mut a, &mut new], 1);
         let events = a.events();
         let [
             OwnedEvent::Lost { peer: lost, reason: LostReason::Unverified },
@@ -154,7 +154,7 @@ fn case_40_without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict
             }
             assert!(waited >= 10, "the old connection keeps its full 15 s: {waited}");
         }
-        until(&mut [&mut a, &mut new], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+        until_ready(&mut [&mut a, &mut new], 1);
         let events = a.events();
         let lost = |event: &OwnedEvent| {
             matches!(event, OwnedEvent::Lost { reason: LostReason::Silence(Silence::NoAnswer), .. })

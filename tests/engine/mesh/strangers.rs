@@ -9,7 +9,8 @@ use wakeful_testkit::raw::{ADMIT, Admission, HELLO, ack, channel_request, channe
 use wakeful_testkit::raw_mesh::{
     APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send, pair_of, says,
 };
-use wakeful_testkit::{Node, ms, rid, s};
+use wakeful_testkit::steps::{Neighbours, loss_of};
+use wakeful_testkit::{Node, ms, rid, seeded};
 
 use Stage::{Admitted, Ready, Stranger};
 
@@ -49,16 +50,22 @@ pub struct Case {
 }
 
 /// An engine's node that listens, and a healthy neighbour that is connected to it.
-pub struct Scene {
+pub struct ExposedNode {
     pub node: Node,
     pub neighbour: Node,
     pub bound: Lanes<BindEndpoint>,
     said: u32,
 }
 
-impl Scene {
+impl Neighbours for ExposedNode {
+    fn nodes(&mut self) -> [&mut Node; 2] {
+        [&mut self.node, &mut self.neighbour]
+    }
+}
+
+impl ExposedNode {
     pub fn new() -> Self {
-        Self::with(Config { seed: Some(7), ..Config::default() })
+        Self::with(seeded())
     }
 
     pub fn with(config: Config) -> Self {
@@ -71,25 +78,6 @@ impl Scene {
         });
         scene.node.events();
         scene
-    }
-
-    pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
-        loop {
-            let _ = self.node.turn();
-            let _ = self.neighbour.turn();
-            if done(self) {
-                return;
-            }
-            let snapshot = self.node.engine.snapshot();
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}: {snapshot:#?}");
-            self.node.engine.wait(Some(ms(1))).unwrap();
-        }
-    }
-
-    pub fn settle(&mut self) {
-        let begin = Instant::now();
-        self.until("time", |_| begin.elapsed() > ms(30));
     }
 
     /// Turns both nodes for 3 ms of real time, so that real sockets can deliver.
@@ -109,19 +97,8 @@ impl Scene {
         self.neighbour.outbox().send((&mesh(), &rid("node")), &[text.as_bytes()]).unwrap();
         let is = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { parts, .. } if parts[0] == text.as_bytes());
         self.until("the neighbour's message", |scene| scene.node.inbox.events.iter().any(is));
-        assert_eq!(self.lost("neighbour"), None);
+        assert_eq!(loss_of(&self.node, "neighbour"), None);
         assert!(!self.neighbour.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. })));
-    }
-
-    /// Returns why the node lost a peer. Panics if the node reported that loss twice.
-    pub fn lost(&self, name: &str) -> Option<LostReason> {
-        let mut reasons = self.node.inbox.events.iter().filter_map(|event| match event {
-            OwnedEvent::Lost { peer, reason } if peer.rid() == &rid(name) => Some(*reason),
-            _ => None,
-        });
-        let reason = reasons.next();
-        assert!(reasons.next().is_none(), "{name} was lost twice");
-        reason
     }
 
     /// Returns a raw dialler whose handshake has reached this stage.
@@ -164,7 +141,7 @@ pub fn name(at: usize) -> String {
 /// Sends each case's record to one node, each from another raw node. Then checks the reject that each raw
 /// node got, the neighbour, and the tables.
 pub fn let_loose(cases: &[Case]) {
-    let mut scene = Scene::new();
+    let mut scene = ExposedNode::new();
     let mut strangers: Vec<RawNode> =
         cases.iter().enumerate().map(|(at, case)| scene.stranger(&name(at), case.stage)).collect();
     scene.neighbour_is_served();
@@ -182,7 +159,8 @@ pub fn let_loose(cases: &[Case]) {
         (0..cases.len()).for_each(|at| hear(at, &mut told[at], &mut strangers));
         let is_done = |at: usize, case: &Case| {
             let stood = matches!(case.stage, Admitted | Ready);
-            (case.told.is_none() || told[at].is_some()) && (!stood || scene.lost(&name(at)).is_some())
+            (case.told.is_none() || told[at].is_some())
+                && (!stood || loss_of(&scene.node, &name(at)).is_some())
         };
         let counters = scene.node.engine.snapshot().counters;
         let ended = counters.protocol_errors + counters.refused - before.protocol_errors - before.refused;
@@ -192,7 +170,13 @@ pub fn let_loose(cases: &[Case]) {
     for (at, case) in cases.iter().enumerate() {
         let stood = matches!(case.stage, Admitted | Ready);
         let lost = stood.then_some(LostReason::Protocol);
-        assert_eq!((told[at], scene.lost(&name(at))), (case.told, lost), "{:?}: {}", case.stage, case.what);
+        assert_eq!(
+            (told[at], loss_of(&scene.node, &name(at))),
+            (case.told, lost),
+            "{:?}: {}",
+            case.stage,
+            case.what
+        );
         // No raw node gets a second reject within the same second.
         let again = strangers[at].lane(case.leg).rejected();
         assert_eq!(again, None, "{:?}: {}", case.stage, case.what);

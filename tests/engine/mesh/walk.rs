@@ -4,7 +4,7 @@
 
 use wakeful::{Endpoint, Lanes, NodeDescriptor};
 use wakeful_testkit::mesh::{enter_state, listening, mesh, named, weight};
-use wakeful_testkit::{generation, ms};
+use wakeful_testkit::{Dice, generation, ms};
 
 use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
 
@@ -19,21 +19,14 @@ struct Walk {
     /// Earlier runs that are never turned again while their transport stands.
     frozen: Vec<Talker>,
     runs: [u64; 3],
-    draws: u64,
+    dice: Dice,
 }
 
 impl Walk {
     fn new(seed: u64) -> Self {
         let cables = [(); 3].map(|()| [(); 3].map(|()| Cable::new()));
         let nodes = [0, 1, 2].map(|at| run(at, 1, &cables[at]));
-        Self { nodes, cables, frozen: Vec::new(), runs: [1; 3], draws: seed }
-    }
-
-    /// Returns a random number below `bound`.
-    fn draw(&mut self, bound: usize) -> usize {
-        self.draws =
-            self.draws.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.draws >> 33) as usize % bound
+        Self { nodes, cables, frozen: Vec::new(), runs: [1; 3], dice: Dice(seed) }
     }
 
     /// Returns a node's descriptor for this run. The run need not exist.
@@ -43,14 +36,14 @@ impl Walk {
     }
 
     fn step(&mut self) {
-        let (who, other) = (self.draw(3), self.draw(3));
-        match self.draw(14) {
+        let (who, other) = (self.dice.index(3), self.dice.index(3));
+        match self.dice.index(14) {
             0 => {
                 let list: Vec<(Endpoint, Option<&str>)> = (0..3)
-                    .filter(|&of| self.draws >> of & 1 == 1)
+                    .filter(|&of| self.dice.0 >> of & 1 == 1)
                     .map(|of| {
-                        let is_named = of != who && self.draws >> (of + 8) & 1 == 1;
-                        let way = if self.draws >> (of + 12) & 3 == 3 { 2 } else { 0 };
+                        let is_named = of != who && self.dice.0 >> (of + 8) & 1 == 1;
+                        let way = if self.dice.0 >> (of + 12) & 3 == 3 { 2 } else { 0 };
                         (self.cables[of][way].endpoint.clone(), is_named.then_some(NAMES[of]))
                     })
                     .collect();
@@ -59,9 +52,9 @@ impl Walk {
             }
             1 => {
                 let list: Vec<NodeDescriptor> = (0..3)
-                    .filter(|&of| self.draws >> of & 1 == 1)
+                    .filter(|&of| self.dice.0 >> of & 1 == 1)
                     .map(|of| {
-                        self.descriptor(of, self.runs[of] + u64::from((self.draws >> (of + 8)) % 8 == 0))
+                        self.descriptor(of, self.runs[of] + u64::from((self.dice.0 >> (of + 8)) % 8 == 0))
                     })
                     .collect();
                 self.nodes[who].is_told_of(&list);
@@ -70,16 +63,16 @@ impl Walk {
             3 => self.cables[who][other].tear(),
             4 => self.restart(who, other),
             5 => {
-                let span = ms(1 << self.draw(15));
+                let span = ms(1 << self.dice.index(15));
                 self.nodes[who].pass(span);
             }
             6 => {
-                let state = self.draw(6);
+                let state = self.dice.index(6);
                 enter_state(&mut self.nodes[who].engine, state);
                 self.nodes.iter_mut().for_each(|node| node.host.is_lenient = true);
             }
             7 => {
-                let to = weight(self.draw(3) as u32 * 50);
+                let to = weight(self.dice.index(3) as u32 * 50);
                 self.nodes[who].engine.outbox().set_weight(&named(NAMES[who]), to);
             }
             8 => {
@@ -89,7 +82,7 @@ impl Walk {
                 }
             }
             _ => {
-                let turns = self.draw(6);
+                let turns = self.dice.index(6);
                 for _ in 0..turns {
                     let _ = self.nodes[who].step(ms(10));
                 }

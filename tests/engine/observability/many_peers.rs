@@ -76,7 +76,7 @@ impl Peer {
     }
 }
 
-struct Scene {
+struct Crowd {
     node: Node,
     peers: Vec<Peer>,
     /// The RIDs of the peers that no longer read or answer.
@@ -84,7 +84,7 @@ struct Scene {
     is_flooding: bool,
 }
 
-impl Scene {
+impl Crowd {
     fn open() -> Self {
         let (node, at) = Node::server_with(unhurried(), "server");
         let name = |number| if number == PEERS - 1 { FLOODER.to_owned() } else { format!("peer-{number}") };
@@ -158,7 +158,7 @@ impl Scene {
 
 #[test]
 fn snapshot_and_metrics_alone_identify_20_frozen_peers_and_a_flooder_among_1000_peers() {
-    let mut scene = Scene::open();
+    let mut scene = Crowd::open();
     scene.pass(6);
     assert_eq!(scene.value("wakeful_connections_ready", &[]), 1_000.0);
     assert_eq!(scene.value("wakeful_connections_late", &[]), 0.0);
@@ -167,7 +167,7 @@ fn snapshot_and_metrics_alone_identify_20_frozen_peers_and_a_flooder_among_1000_
 
     scene.frozen = scene.peers[..FROZEN].iter().map(|peer| peer.rid.clone()).collect();
     scene.is_flooding = true;
-    let capped = |scene: &Scene| scene.value("wakeful_shares_ended_total", &[("cap", "records")]);
+    let capped = |scene: &Crowd| scene.value("wakeful_shares_ended_total", &[("cap", "records")]);
     scene.until("more than a share", |scene| {
         scene.flood();
         capped(scene) > calm

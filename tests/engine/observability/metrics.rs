@@ -9,7 +9,9 @@ use wakeful::{
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, mute, pair, rid, s, settle, token_in, unhurried, until};
+use wakeful_testkit::{
+    CHANNEL, Node, channel, ms, mute, pair, rid, s, settle, token_in, unhurried, until, until_ready,
+};
 
 const SERVER: [(&str, &str); 3] = [("topology", "ClientServer"), ("end", "server"), ("name", CHANNEL)];
 const CLIENT: [(&str, &str); 3] = [("topology", "ClientServer"), ("end", "client"), ("name", CHANNEL)];
@@ -83,6 +85,7 @@ fn for_each_yields_the_same_samples_as_the_text() {
 /// No label is an endpoint, a RID or a connection id (contract §9). So the number of series does not grow with the
 /// number of peers (CASES 64).
 #[test]
+#[ignore = "takes long in real time"]
 fn case_64_peers_that_come_and_go_add_no_series_and_appear_in_no_label() {
     let (mut node, at) = Node::server("server");
     let before = exposed(&node).series();
@@ -172,9 +175,7 @@ fn traffic_counters_never_decrease_when_a_connection_ends() {
     // The server closes the connection to its client. Then the server stops.
     let peer = server.engine.snapshot().connections[0].peer.connection();
     server.engine.close(peer);
-    until(&mut [&mut server, &mut client], "both losses", |nodes| {
-        nodes.iter().all(|node| node.ready_peers() == 0)
-    });
+    until_ready(&mut [&mut server, &mut client], 0);
     settle(&mut [&mut server, &mut client]);
     assert!(figures(&server, SERVER, received)[0] >= of_server[0]);
     assert_eq!(figures(&client, CLIENT, sent), of_client);

@@ -7,15 +7,16 @@ use std::net::TcpListener;
 use std::time::Instant;
 
 use wakeful::{
-    Endpoint, Failure, LastFailure, LostReason, NodeDescriptor, NodeEndpoint, ObjectRole, OwnedEvent,
-    Pressure, Registration, RejectReason, SecurityId, Silence,
+    Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Registration,
+    RejectReason, Silence,
 };
 use wakeful_testkit::fanout::Stage;
-use wakeful_testkit::mesh::{listening, mesh};
+use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, ADMIT, HELLO, Raw, channel_send, head, reject, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode};
-use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, pair, rid, settle, until};
+use wakeful_testkit::steps::losses;
+use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, settle, until};
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
 const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused notAskable noRecord protocol rejected \
@@ -31,20 +32,13 @@ fn counted(node: &Node, metric: &str, reasons: &str) -> Vec<(String, f64)> {
     reasons.split_whitespace().map(of).filter(|(_, count)| *count > 0.0).collect()
 }
 
-fn lost(node: &mut Node) -> Option<LostReason> {
-    node.events().into_iter().find_map(|event| match event {
-        OwnedEvent::Lost { reason, .. } | OwnedEvent::PublisherLost { reason, .. } => Some(reason),
-        _ => None,
-    })
-}
-
 /// Turns the node until it loses its connection, and checks that `reason` is reported. Only the count of
 /// `reason` may change. Each turn comes `pace` ms of virtual time after the one before.
 fn ends_as(node: &mut Node, reason: LostReason, pace: u64) {
     let mut told = None;
     until(&mut [&mut *node], reason.name(), |nodes| {
         let _ = nodes[0].pass(ms(pace));
-        told = lost(nodes[0]);
+        told = losses(nodes[0]).first().copied();
         told.is_some()
     });
     assert_eq!(told, Some(reason));
@@ -96,7 +90,7 @@ fn a_flooder_that_answers_no_probe_is_lost_for_silence() {
             std::thread::yield_now();
         }
         let _ = nodes[0].pass(ms(250));
-        told = lost(nodes[0]);
+        told = losses(nodes[0]).first().copied();
         told.is_some()
     });
     let kinds = [Silence::NoAnswerUnread, Silence::NoAnswer].map(LostReason::Silence);
@@ -117,7 +111,7 @@ fn a_silent_server_with_unread_input_is_lost_as_no_answer_unread() {
         // libzmq's threads need a moment to deliver the replies, also on a busy machine.
         std::thread::sleep(ms(20));
         let _ = nodes[0].pass(ms(250));
-        told = lost(nodes[0]);
+        told = losses(nodes[0]).first().copied();
         told.is_some()
     });
     assert_eq!(told, Some(LostReason::Silence(Silence::NoAnswerUnread)));
@@ -161,14 +155,7 @@ fn a_protocol_error_a_reject_and_a_missing_first_probe_have_different_reasons() 
 fn a_descriptor_with_a_newer_generation_makes_a_connection_unverified() {
     let (mut node, at) = Node::listens(listening("a"));
     let raw = RawNode::enter("raw", &at, &mut node);
-    let newer = NodeDescriptor {
-        rid: rid("raw"),
-        generation: generation(raw.admission.generation + 1),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: None,
-    };
+    let newer = node_descriptor("raw", raw.admission.generation + 1, None);
     node.outbox().set_descriptors(&mesh(), &[newer]).unwrap();
     ends_as(&mut node, LostReason::Unverified, 0);
 }
@@ -208,7 +195,7 @@ fn a_connection_ended_by_the_host_reports_what_the_host_did() {
 
     let (mut server, _client) = pair();
     server.engine.stop(&mut server.inbox);
-    assert_eq!(lost(&mut server), Some(LostReason::Stopped));
+    assert_eq!(losses(&mut server).first().copied(), Some(LostReason::Stopped));
     assert_eq!(counted(&server, "wakeful_connections_lost_total", LOST), [("stopped".to_owned(), 1.0)]);
 
     // An unregistered topology has no metrics. Its losses appear in events, in the log and in
@@ -216,7 +203,7 @@ fn a_connection_ended_by_the_host_reports_what_the_host_did() {
     let (mut server, _client) = pair();
     server.engine.unregister(&Registration::Server(channel())).unwrap();
     let _ = server.turn();
-    assert_eq!(lost(&mut server), Some(LostReason::Unregistered));
+    assert_eq!(losses(&mut server).first().copied(), Some(LostReason::Unregistered));
     assert_eq!(server.engine.snapshot().counters.lost_otherwise, 1);
 }
 

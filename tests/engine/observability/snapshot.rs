@@ -2,13 +2,12 @@
 //! bounds of its lists.
 
 use wakeful::{
-    ChannelName, Client, Config, Degraded, Endpoint, HostState, LastFailure, LostReason, MeshNode,
-    NodeDescriptor, ObjectRole, Publisher, RouteState, SecurityId, SendError, Silence, Snapshot, Subscriber,
-    TopologyState, TopologyStatus,
+    ChannelName, Client, Config, Degraded, Endpoint, HostState, LastFailure, LostReason, MeshNode, Publisher,
+    RouteState, SendError, Silence, Snapshot, Subscriber, TopologyState, TopologyStatus,
 };
-use wakeful_testkit::mesh::{mesh, plain};
+use wakeful_testkit::mesh::{mesh, node_descriptor, plain};
 use wakeful_testkit::raw::{self, Raw, channel_send};
-use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, mute, pair, rid, s, settle, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, mute, pair, rid, s, seeded, settle, until};
 
 fn topology(node: &Node) -> TopologyStatus {
     node.engine.snapshot().topologies[0].clone()
@@ -123,7 +122,7 @@ fn a_snapshot_lists_the_last_16_stalls_of_the_host_newest_first() {
 /// The bound is `snapshot_entries_max` (contract §9).
 #[test]
 fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
-    let config = Config { snapshot_entries_max: 2, seed: Some(7), ..Config::default() };
+    let config = Config { snapshot_entries_max: 2, ..seeded() };
     let (mut node, at) = Node::server_with(config.clone(), "server");
     let raws: Vec<Raw> = (0..5).map(|number| Raw::join(&format!("raw-{number}"), &at, &mut node)).collect();
     let snapshot = node.engine.snapshot();
@@ -160,14 +159,7 @@ fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     });
     let peers = (1..=5).map(|port| format!("tcp://127.0.0.1:{port}").parse().unwrap());
     client.engine.join(peers.fold(plain("node"), MeshNode::peer)).unwrap();
-    let described = |number: u32| NodeDescriptor {
-        rid: rid(&format!("node-{number}")),
-        generation: generation(1),
-        security: SecurityId::default(),
-        role: ObjectRole::None,
-        serves: Vec::new(),
-        endpoint: None,
-    };
+    let described = |number: u32| node_descriptor(&format!("node-{number}"), 1, None);
     client.outbox().set_descriptors(&mesh(), &[1, 2, 3, 4, 5].map(described)).unwrap();
     let snapshot = client.engine.snapshot();
     let nodes: usize = snapshot.meshes.iter().map(|mesh| mesh.nodes.len()).sum();

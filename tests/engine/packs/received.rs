@@ -4,7 +4,7 @@
 use wakeful::{Client, Config, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
 use wakeful_testkit::raw::{self, ACK, REPLY, Raw, channel_request, channel_send, head, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send};
-use wakeful_testkit::{self, CHANNEL, Node, channel, ms, rid, s, settle, token_in, unhurried, until};
+use wakeful_testkit::{self, CHANNEL, Node, channel, ms, rid, s, seeded, settle, token_in, unhurried, until};
 
 use super::{Record, TAKEN, heard, let_arrive, numbered, numbers, pack};
 
@@ -307,7 +307,7 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
 /// bound of a pause counts records, not packs.
 #[test]
 fn a_pause_holds_packs_back_and_counts_their_records() {
-    let config = Config { pause_records_max: 250, seed: Some(7), ..Config::default() };
+    let config = Config { pause_records_max: 250, ..seeded() };
     let (mut node, at) = Node::server_with(config, "server");
     let raw = Raw::join("raw", &at, &mut node);
     node.events();
@@ -411,7 +411,7 @@ impl Host for SlowToAdmit {
 /// the engine handles the probe. So the pack is held, too.
 #[test]
 fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
-    let config = Config { receiving_time_max: ms(100), seed: Some(7), ..Config::default() };
+    let config = Config { receiving_time_max: ms(100), ..seeded() };
     let (mut node, at) = Node::server_with(config, "server");
     let neighbour = Raw::join("neighbour", &at, &mut node);
     node.events();

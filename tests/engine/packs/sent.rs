@@ -11,7 +11,9 @@ use wakeful::{
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
 use wakeful_testkit::raw::{self, ACK, PROBE, REPLY, Raw, Seen, UPDATE};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, unhurried, until};
+use wakeful_testkit::{
+    CHANNEL, Node, channel, ms, rid, s, seeded, settle, unhurried, until, until_lost, until_ready,
+};
 
 use super::{heard, let_arrive, numbers, pack};
 
@@ -259,8 +261,7 @@ impl Host for Slow {
 #[test]
 fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
     let receiving_time_max = ms(100);
-    let (mut node, at) =
-        Node::server_with(Config { receiving_time_max, seed: Some(7), ..Config::default() }, "server");
+    let (mut node, at) = Node::server_with(Config { receiving_time_max, ..seeded() }, "server");
     let raws: Vec<Raw> = (0..20).map(|number| join(&format!("raw {number}"), &at, &mut node)).collect();
     for raw in &raws {
         raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
@@ -382,7 +383,7 @@ const LARGE: usize = 5_000;
 fn full(digits: usize) -> (Node, Node, usize) {
     let (mut server, at) = Node::server("server");
     let mut client = Node::without_credit().dialling("client", &at);
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
+    until_ready(&mut [&mut server, &mut client], 1);
     settle(&mut [&mut server, &mut client]);
     server.events();
     client.events();
@@ -443,9 +444,7 @@ fn requests_that_never_left_a_full_pipe_end_once_as_lost() {
     }
     drop(outbox);
     drop(server);
-    until(&mut [&mut client], "the server is lost", |nodes| {
-        nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
-    });
+    until_lost(&mut [&mut client]);
     settle(&mut [&mut client]);
     let ended: Vec<_> = client
         .events()

@@ -18,16 +18,6 @@ use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
-/// A small random generator. The same seed repeats a run.
-struct Draw(u64);
-
-impl Draw {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) % bound
-    }
-}
-
 /// The records that the two hosts of case 53 got, and the tokens of requests without a reply yet.
 #[derive(Default)]
 struct Tally {
@@ -92,14 +82,14 @@ impl Foreign {
 #[test]
 fn case_53_no_order_of_sends_and_turns_strands_a_record() {
     for seed in 0..40 {
-        let mut draw = Draw(seed);
+        let mut draw = Dice(seed);
         let (mut server, mut client) = pair();
         let mut tallies = [Tally::default(), Tally::default()];
         let mut foreign = Foreign::around([&server, &client]);
         let (mut sent, mut requested) = (0, 0);
         for _ in 0..10 {
-            for _ in 0..draw.below(200) {
-                match draw.below(7) {
+            for _ in 0..draw.roll(200) {
+                match draw.roll(7) {
                     0..=2 => {
                         client.send("one way");
                         sent += 1;
@@ -142,7 +132,7 @@ fn case_53_a_call_between_turns_keeps_the_file_descriptor_readable_while_a_recor
         quieten(&mut server);
         client.send("waits");
         // The readable descriptor shows that the message has arrived. The next call consumes that edge.
-        wait_for("the descriptor", || is_readable(&server));
+        wait_until("the descriptor", || is_readable(&server));
         let peer = peer_of(&server);
         assert!(server.engine.outbox().is_ready(peer));
         server.engine.outbox().set_weight(&channel(), wakeful::Weight::new(round + 1).unwrap());
@@ -296,7 +286,7 @@ fn case_56_a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
     follow(&mut server, PEER_DEADLINE - SECOND_LOOK, |_| (), |_| false);
     assert_eq!(lost(&server.events()), []);
     peer.message("late");
-    wait_for("the message", || is_readable(&server));
+    wait_until("the message", || is_readable(&server));
     let mut host = Closer { told: Vec::new(), victim: None };
     server.now += SECOND_LOOK;
     let _ = server.engine.turn_at(server.now, &mut host);
@@ -319,16 +309,16 @@ fn case_59_foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
     let (mut server, endpoint) = Node::server("server");
     server.inbox.echo = true;
     let mut client = Node::client("client", &endpoint);
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|node| node.ready_peers() == 1));
-    let mut draw = Draw(59);
+    until_ready(&mut [&mut server, &mut client], 1);
+    let mut draw = Dice(59);
     let (mut silent, mut speaking) = (VecDeque::new(), Vec::new());
     for number in 0..STRANGERS {
         let mut stranger = TcpStream::connect(endpoint.as_str().trim_start_matches("tcp://")).unwrap();
-        let random: Vec<u8> = (0..draw.below(300)).map(|_| draw.below(256) as u8).collect();
+        let random: Vec<u8> = (0..draw.roll(300)).map(|_| draw.roll(256) as u8).collect();
         let said = match number % 6 {
             0 => random,
             1 => b"GET / HTTP/1.1\r\nHost: nobody\r\n\r\n".to_vec(),
-            2 => greeting()[..draw.below(64) as usize].to_vec(),
+            2 => greeting()[..draw.roll(64) as usize].to_vec(),
             3 => [greeting(), random].concat(),
             4 => Vec::new(),
             _ => {

@@ -65,17 +65,6 @@ impl Books {
     }
 }
 
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % sides as u64) as usize
-    }
-}
-
 /// The records that were sent and must arrive.
 #[derive(Default)]
 struct Sent {
@@ -84,10 +73,10 @@ struct Sent {
 }
 
 fn step(dice: &mut Dice, nodes: &mut [Follower<Books>], sent: &mut Sent, channel: &ChannelName) {
-    let node = dice.roll(1 + CLIENTS);
-    let burst = 1 + dice.roll(8);
+    let node = dice.index(1 + CLIENTS);
+    let burst = 1 + dice.index(8);
     let Follower { engine, host, .. } = &mut nodes[node];
-    match dice.roll(10) {
+    match dice.index(10) {
         0..=2 if node > 0 => {
             for _ in 0..burst {
                 match engine.outbox().send(channel, &[b"message"]) {
@@ -147,7 +136,7 @@ fn strands_nothing(trigger: Trigger, queue_frames_max: u16, seed: u64) {
     let (mut dice, mut sent, channel) = (Dice(seed), Sent::default(), channel());
     for number in 0..STEPS {
         step(&mut dice, &mut nodes, &mut sent, &channel);
-        if dice.roll(25) > 0 {
+        if dice.index(25) > 0 {
             continue;
         }
         // The hosts now send no new message or request until every record has arrived.

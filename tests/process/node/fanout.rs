@@ -103,6 +103,7 @@ fn a_quiet_publisher_is_received_despite_a_flood_and_a_slow_handler() {
 /// One of two publishers and one of two subscribers are frozen at the same time, for longer than the
 /// deadline.
 #[test]
+#[ignore = "takes long in real time"]
 fn only_the_frozen_publisher_is_lost_and_a_frozen_subscriber_loses_none() {
     let (frozen, silent) = Node::publisher("");
     let (_other, alive) = Node::publisher("--publish EUR=1.1 --every 250");

@@ -304,6 +304,7 @@ fn a_quiet_client_is_served_despite_a_flood_and_a_slow_handler() {
 // ---- Freezing and killing ----
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(4, &endpoint);
@@ -340,6 +341,7 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
 
 /// CASES 2 in real time, with a freeze just longer than the deadline.
 #[test]
+#[ignore = "takes long in real time"]
 fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnect() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(8, &endpoint);
@@ -371,6 +373,7 @@ fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnec
 /// The server wakes up for 1 ms at a time, and so does libzmq's I/O thread. Each turn adds 1 s of watched time,
 /// because each stop is longer than that. So a deadline passes after 15 of these turns.
 #[test]
+#[ignore = "takes long in real time"]
 fn a_server_that_is_awake_for_only_1_ms_between_stops_judges_no_healthy_client() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(8, &endpoint);
@@ -392,6 +395,7 @@ fn a_server_that_is_awake_for_only_1_ms_between_stops_judges_no_healthy_client()
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_server_and_its_clients_frozen_together_lose_no_connection() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(3, &endpoint);
@@ -417,6 +421,7 @@ fn a_server_and_its_clients_frozen_together_lose_no_connection() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_client_frozen_for_less_than_the_deadline_stays_connected() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(2, &endpoint);

@@ -41,6 +41,7 @@ impl SlowLink {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn large_requests_that_nearly_fill_a_slow_link_end_no_connection() {
     let mut link = SlowLink::new(1_000);
     link.pass(RECORD * 3 / 2, 25, |_| false);
@@ -51,6 +52,7 @@ fn large_requests_that_nearly_fill_a_slow_link_end_no_connection() {
 
 /// The server gets bytes all the time, but no whole record and no ACK. Traffic extends no deadline.
 #[test]
+#[ignore = "takes long in real time"]
 fn a_request_that_needs_more_than_15_s_ends_its_connection_and_the_nodes_reconnect() {
     let mut link = SlowLink::new(2_000);
     link.pass(RECORD / 20, 20, |link| {

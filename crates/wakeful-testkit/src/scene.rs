@@ -5,13 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{Client, LostReason, OwnedEvent, RouteState};
-use wakeful_testkit::raw::{Raw, ack};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode, host};
-use wakeful_testkit::{Node, channel, ms, rid, s};
+use wakeful::{Client, LostReason, OwnedEvent, RouteState, Silence};
+
+use crate::peer::{self, KINDS, Kind, Peer};
+use crate::raw::{Raw, SERVING, STOPPED, ack, head};
+use crate::raw_mesh::{APPLICATION, RawNode, host};
+use crate::{Node, channel, ms, rid, s, seeded};
 
 /// The calls that a scene makes to a raw peer by itself.
-pub trait Peer {
+pub trait Probed {
     /// Exchanges a probe. Everything that either end sent before on the same lane has then arrived.
     fn sync(&mut self, node: &mut Node);
     /// Takes the ids of all received probes.
@@ -20,7 +22,7 @@ pub trait Peer {
     fn say(&self, head: &[u8]);
 }
 
-impl Peer for Raw {
+impl Probed for Raw {
     fn sync(&mut self, node: &mut Node) {
         self.sync(node);
     }
@@ -34,7 +36,7 @@ impl Peer for Raw {
     }
 }
 
-impl Peer for RawNode {
+impl Probed for RawNode {
     fn sync(&mut self, node: &mut Node) {
         self.sync(node);
     }
@@ -45,6 +47,20 @@ impl Peer for RawNode {
 
     fn say(&self, head: &[u8]) {
         self.send(APPLICATION, head, &[]);
+    }
+}
+
+impl Probed for Peer {
+    fn sync(&mut self, node: &mut Node) {
+        self.sync(node);
+    }
+
+    fn probes(&mut self) -> Vec<u64> {
+        self.probes()
+    }
+
+    fn say(&self, head: &[u8]) {
+        self.send(head, &[]);
     }
 }
 
@@ -117,7 +133,48 @@ impl MeshScene {
     }
 }
 
-impl<P: Peer> Scene<P> {
+impl Scene<Peer> {
+    /// Creates a listening engine that `peers` raw peers have dialled.
+    pub fn listener(kind: Kind, peers: usize) -> Self {
+        let (mut node, at) = peer::listening(kind, seeded());
+        let raws = (0..peers).map(|peer| Peer::join(kind, &name(peer), &at, &mut node)).collect();
+        Self::begin(node, raws)
+    }
+
+    /// Creates an engine that has dialled `peers` raw peers.
+    pub fn dialler(kind: Kind, peers: usize) -> Self {
+        let raws: Vec<Peer> = (0..peers).map(|peer| Peer::listening(kind, &name(peer))).collect();
+        Self::accepted(peer::dialling(kind, seeded(), raws.iter().map(Peer::endpoint)), raws)
+    }
+
+    /// Begins a scene once all of `raws` have accepted `node`, which must dial them.
+    pub fn accepted(mut node: Node, mut raws: Vec<Peer>) -> Self {
+        for raw in &mut raws {
+            raw.accept(&mut node);
+        }
+        Self::begin(node, raws)
+    }
+
+    /// Creates the scene four times: in both topologies, with the engine at either end.
+    pub fn everywhere(peers: usize) -> impl Iterator<Item = Self> {
+        KINDS.into_iter().flat_map(move |kind| [Self::listener(kind, peers), Self::dialler(kind, peers)])
+    }
+
+    /// Ends the connection of peer 0, by an orderly close or a protocol error, and lets the retry wait pass.
+    pub fn lose(&mut self, orderly: bool) {
+        let ends = self.lost().len();
+        if orderly {
+            self.raws[0].update(STOPPED);
+            self.raws[0].admission().state = SERVING;
+        } else {
+            self.raws[0].send(&head(7, &[]), &[]);
+        }
+        self.until_lost(ends + 1);
+        self.follow(self.elapsed() + s(1));
+    }
+}
+
+impl<P: Probed> Scene<P> {
     /// Begins a scene. `node` must be ready with all of `raws`.
     pub fn begin(node: Node, raws: Vec<P>) -> Self {
         assert_eq!(node.ready_peers(), raws.len());
@@ -249,4 +306,11 @@ pub fn receive(node: &mut Node, records: u32) {
 /// Returns the RID of a scene's peer.
 pub fn name(peer: usize) -> String {
     format!("raw-{peer}")
+}
+
+/// Asserts that peer 0 was judged at exactly `at`, and that no other connection ended.
+#[track_caller]
+pub fn judged_at(scene: &mut Scene<impl Probed>, at: Duration) {
+    scene.follow(at + s(3));
+    assert_eq!(scene.lost(), [(at, name(0), LostReason::Silence(Silence::NoAnswer))]);
 }

@@ -6,10 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful_testkit::CHANNEL;
-use wakeful_testkit::raw::{self, Admission};
-
-use crate::{ChannelName, Client, Config, Engine, Event, Outbox, Rid, Subscriber};
+use crate::raw::{self, Admission};
 
 /// How long the host works on each event: longer than the flooder needs for a record.
 const WORK: Duration = Duration::from_micros(50);
@@ -22,15 +19,25 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const P99_MAX: Duration = Duration::from_millis(100);
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
-/// Returns settings under which a turn has time for the shares of only two of the three flooders. So each
-/// turn begins with another flooder.
-pub(super) fn config() -> Config {
-    Config {
-        share_time_max: Duration::from_micros(500),
-        receiving_time_max: Duration::from_millis(1),
-        seed: Some(7),
-        ..Config::default()
-    }
+/// The engine of a scene. Unit tests have their own build of the engine, whose types this crate cannot name.
+pub trait Crowded {
+    /// Subscribes to everything from these publishers.
+    fn listen_to(&mut self, publishers: &[&str]);
+    /// Becomes a client of this server of the usual channel.
+    fn dial(&mut self, server: &str);
+    /// Turns once, in real time.
+    fn step(&mut self, host: impl FnMut(Heard));
+    /// Waits for input.
+    fn idle(&mut self, at_most: Duration);
+}
+
+/// An event of the host.
+pub enum Heard {
+    Ready,
+    Lost,
+    /// A published record, with its first byte: the number of its flooder.
+    Flooder(u8),
+    Other,
 }
 
 /// Stops all threads of a scene when it is dropped, also after a panic.
@@ -44,10 +51,10 @@ impl Drop for End<'_> {
 
 /// Runs CASES 14: three publishers flood one subscriber, in the order of their registration. Returns the
 /// publisher of each record, turn by turn.
-pub(super) fn three_floods(mut engine: Engine) -> Vec<Vec<u8>> {
+pub fn three_floods(mut engine: impl Crowded) -> Vec<Vec<u8>> {
     let (host, go, sent) = (Worker::default(), AtomicBool::new(false), [const { AtomicU64::new(0) }; 3]);
     let publishers = [0, 1, 2].map(Flooder::bind);
-    subscribe(&mut engine, &publishers);
+    engine.listen_to(&publishers.each_ref().map(|publisher| publisher.endpoint.as_str()));
     thread::scope(|scope| {
         let _end = End(&host);
         for (publisher, sent) in publishers.into_iter().zip(&sent) {
@@ -65,8 +72,10 @@ pub(super) fn three_floods(mut engine: Engine) -> Vec<Vec<u8>> {
         let mut turns = Vec::new();
         while turns.len() < 60 && !host.is_done() {
             let mut served = Vec::new();
-            let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
-                served.extend(flooder(&event));
+            engine.step(|event| {
+                if let Heard::Flooder(number) = event {
+                    served.push(number);
+                }
                 host.work(THREE_FLOODS);
             });
             turns.push(served);
@@ -77,7 +86,7 @@ pub(super) fn three_floods(mut engine: Engine) -> Vec<Vec<u8>> {
 
 /// Returns what is unfair in these turns (CASES 14), if anything. Each rotation must serve every publisher,
 /// and the first publisher must change. No publisher may have more than 64 records in a row.
-pub(super) fn unfairness(turns: &[Vec<u8>]) -> Option<String> {
+pub fn unfairness(turns: &[Vec<u8>]) -> Option<String> {
     let mut runs: Vec<u8> = Vec::new();
     for (number, turn) in turns.iter().enumerate() {
         for run in turn.chunk_by(|one, next| one == next) {
@@ -100,22 +109,21 @@ pub(super) fn unfairness(turns: &[Vec<u8>]) -> Option<String> {
 }
 
 /// The observations of the quiet peer in [`one_flood`].
-pub(super) struct Seen {
+pub struct Seen {
     /// The round trips of its probes. Each is the time that the host worked between the probe and its ACK. An
     /// unanswered probe counts with its age at the end.
-    pub(super) round_trips: Vec<Duration>,
+    pub round_trips: Vec<Duration>,
     /// How many peers the host lost.
-    pub(super) lost: usize,
+    pub lost: usize,
 }
 
 /// Runs CASES 20: a publisher floods the host, and a server that the host has dialled probes the host.
-pub(super) fn one_flood(mut engine: Engine) -> Seen {
+pub fn one_flood(mut engine: impl Crowded) -> Seen {
     let (host, go, sent) = (Worker::default(), AtomicBool::new(false), AtomicU64::new(0));
     let flooder = Flooder::bind(0);
     let quiet = Quiet::bind();
-    subscribe(&mut engine, std::slice::from_ref(&flooder));
-    let client = Client::new(channel(CHANNEL), Rid::new("host").unwrap());
-    engine.connect(client.server(quiet.endpoint.parse().unwrap())).unwrap();
+    engine.listen_to(&[&flooder.endpoint]);
+    engine.dial(&quiet.endpoint);
     thread::scope(|scope| {
         let _end = End(&host);
         let quiet = scope.spawn(|| quiet.probe(&host, &go));
@@ -124,8 +132,8 @@ pub(super) fn one_flood(mut engine: Engine) -> Seen {
         go.store(true, Relaxed);
         let mut lost = 0;
         while !host.is_done() {
-            let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
-                lost += usize::from(matches!(event, Event::PublisherLost { .. } | Event::Lost { .. }));
+            engine.step(|event| {
+                lost += usize::from(matches!(event, Heard::Lost));
                 host.work(ONE_FLOOD);
             });
         }
@@ -134,7 +142,7 @@ pub(super) fn one_flood(mut engine: Engine) -> Seen {
 }
 
 /// Returns how the quiet peer was starved (CASES 20), if it was.
-pub(super) fn starvation(seen: &mut Seen) -> Option<String> {
+pub fn starvation(seen: &mut Seen) -> Option<String> {
     let Seen { round_trips, lost } = seen;
     round_trips.sort_unstable();
     let (Some(&most), Some(&p99)) = (round_trips.last(), round_trips.get(round_trips.len() * 99 / 100))
@@ -145,32 +153,17 @@ pub(super) fn starvation(seen: &mut Seen) -> Option<String> {
     (!is_fine).then(|| format!("p99 {p99:?}, max {most:?} of {}, {lost} lost", round_trips.len()))
 }
 
-fn channel(name: &str) -> ChannelName {
-    ChannelName::new(name).unwrap()
-}
-
-fn subscribe(engine: &mut Engine, publishers: &[Flooder]) {
-    let all = publishers.iter().map(|publisher| publisher.endpoint.parse().unwrap());
-    engine.subscribe(all.fold(Subscriber::new(channel("flood")).filter(b""), Subscriber::publisher)).unwrap();
-}
-
 /// Turns the engine until this many peers are ready.
-fn await_ready(engine: &mut Engine, count: usize) {
+fn await_ready(engine: &mut impl Crowded, count: usize) {
     let begin = Instant::now();
     let mut ready = 0;
     while ready < count {
         assert!(begin.elapsed() < PATIENCE, "{ready} are ready");
-        let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
-            ready += usize::from(matches!(event, Event::PublisherReady { .. } | Event::Ready { .. }));
+        engine.step(|event| {
+            ready += usize::from(matches!(event, Heard::Ready));
         });
-        engine.wait(Some(Duration::from_millis(1))).unwrap();
+        engine.idle(Duration::from_millis(1));
     }
-}
-
-/// Returns the number of the flooder that sent this record.
-fn flooder(event: &Event<'_>) -> Option<u8> {
-    let Event::Published { parts, .. } = event else { return None };
-    parts.get(0)?.first().copied()
 }
 
 /// A host that counts its own working time. Time that a busy machine takes from it does not count.

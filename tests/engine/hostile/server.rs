@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
-use wakeful_testkit::{CHANNEL, Node, any, channel, rid};
+use wakeful_testkit::steps::{Neighbours, loss_of};
+use wakeful_testkit::{CHANNEL, Node, any, channel, rid, seeded};
 
 use super::raw::{self, Admission, Frames, Stranger};
 
-pub struct Scene {
+pub struct ExposedServer {
     pub server: Node,
     pub neighbour: Node,
     pub endpoint: Endpoint,
@@ -15,9 +16,15 @@ pub struct Scene {
     said: u32,
 }
 
-impl Scene {
+impl Neighbours for ExposedServer {
+    fn nodes(&mut self) -> [&mut Node; 2] {
+        [&mut self.server, &mut self.neighbour]
+    }
+}
+
+impl ExposedServer {
     pub fn new() -> Self {
-        Self::with(Config { seed: Some(7), ..Config::default() }, |server| server)
+        Self::with(seeded(), |server| server)
     }
 
     pub fn with(config: Config, set: impl FnOnce(Server) -> Server) -> Self {
@@ -43,26 +50,6 @@ impl Scene {
         });
         scene.server.events();
         scene
-    }
-
-    /// Turns the server and the neighbour until `done` returns true. Panics after 10 s of real time.
-    pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
-        loop {
-            let _ = self.server.turn();
-            let _ = self.neighbour.turn();
-            if done(self) {
-                return;
-            }
-            let snapshot = self.server.engine.snapshot();
-            assert!(begin.elapsed() < Duration::from_secs(10), "not in 10 s: {what}: {snapshot:?}");
-            self.server.engine.wait(Some(Duration::from_millis(1))).unwrap();
-        }
-    }
-
-    pub fn settle(&mut self) {
-        let begin = Instant::now();
-        self.until("time", |_| begin.elapsed() > Duration::from_millis(30));
     }
 
     /// Lets virtual time pass for both nodes, a second at a time.
@@ -119,17 +106,6 @@ impl Scene {
         stranger
     }
 
-    /// Returns why the server lost a peer. Panics if the server reported that loss twice.
-    pub fn lost(&self, name: &str) -> Option<LostReason> {
-        let mut reasons = self.server.inbox.events.iter().filter_map(|event| match event {
-            OwnedEvent::Lost { peer, reason } if peer.rid() == &rid(name) => Some(*reason),
-            _ => None,
-        });
-        let reason = reasons.next();
-        assert!(reasons.next().is_none(), "{name} was lost twice");
-        reason
-    }
-
     pub fn snapshot(&self) -> Snapshot {
         self.server.engine.snapshot()
     }
@@ -160,14 +136,14 @@ pub struct Case {
 
 /// Runs all cases at once on one server. Then checks each raw peer's reject and loss, the neighbour, and the
 /// tables.
-pub fn let_loose(scene: &mut Scene, cases: &[Case]) {
+pub fn let_loose(scene: &mut ExposedServer, cases: &[Case]) {
     let name = |at: usize| format!("stranger-{at}");
     let mut strangers: Vec<Stranger> = Vec::new();
     for (at, case) in cases.iter().enumerate() {
         strangers.push(if case.ready { scene.ready(&name(at)) } else { scene.stranger() });
     }
     scene.neighbour_is_served();
-    let count = |scene: &Scene| {
+    let count = |scene: &ExposedServer| {
         let counters = scene.snapshot().counters;
         counters.protocol_errors + counters.refused
     };
@@ -184,7 +160,7 @@ pub fn let_loose(scene: &mut Scene, cases: &[Case]) {
         }
         let is_done = |at: usize, case: &Case| {
             (case.told.is_none() || told[at].is_some())
-                && (case.lost.is_none() || scene.lost(&name(at)).is_some())
+                && (case.lost.is_none() || loss_of(&scene.server, &name(at)).is_some())
         };
         let still = cases.iter().enumerate().find(|(at, case)| !is_done(*at, case));
         still.is_none() && scene.snapshot().fenced_open == cases.len()
@@ -192,7 +168,7 @@ pub fn let_loose(scene: &mut Scene, cases: &[Case]) {
     scene.settle();
     for (at, case) in cases.iter().enumerate() {
         let told = told[at].or_else(|| strangers[at].rejected());
-        assert_eq!((told, scene.lost(&name(at))), (case.told, case.lost), "{}", case.what);
+        assert_eq!((told, loss_of(&scene.server, &name(at))), (case.told, case.lost), "{}", case.what);
     }
     assert_eq!(
         count(scene) - before,

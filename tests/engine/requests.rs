@@ -1,0 +1,268 @@
+//! Requests and messages: each request ends once, and nothing old is sent again.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use wakeful::{Config, Endpoint, LostReason, NoRoute, OwnedEvent, RequestId, SendError, Unanswered};
+use wakeful_testkit::mesh::mesh;
+use wakeful_testkit::peer::{self, KINDS, Kind, Peer, dialling};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::raw::{self, reply};
+use wakeful_testkit::raw_mesh::{COMPLETION, RawLane, RawNode, host};
+use wakeful_testkit::scene::Scene;
+use wakeful_testkit::steps::{reasons, replied};
+use wakeful_testkit::{Node, channel, ms, rid, s, seeded, settle, until, until_lost};
+
+#[test]
+fn case_46_two_requests_with_swapped_and_repeated_replies_each_get_their_own_reply_once() {
+    for kind in KINDS {
+        let mut raw = Peer::listening(kind, "raw");
+        let mut node = dialling(kind, seeded(), [raw.endpoint()]);
+        let _ = node.turn();
+        // Before a peer is ready, the call itself fails. So no request can wait and get another request's reply.
+        for _ in 0..2 {
+            let early = raw.ask(&mut node, b"early", s(5));
+            assert_eq!(
+                early,
+                Err(SendError::RouteNotConnected(kind.choose(NoRoute::Unavailable, NoRoute::NotFound)))
+            );
+        }
+        assert_eq!(node.engine.snapshot().requests, 0);
+        raw.hello(&mut node);
+        raw.introduce(raw::ADMIT);
+        if let Peer::Mesh(raw) = &mut raw {
+            raw.hello(&mut node, COMPLETION);
+            let early = node.outbox().request((&mesh(), &rid("raw")), &[b"early"], s(5));
+            assert!(early.is_err(), "a pair needs both lanes");
+            raw.send(COMPLETION, &raw::head(raw::ADMIT, &raw.body(COMPLETION)), &[]);
+        }
+        raw.sync(&mut node);
+        node.events();
+
+        let first = raw.ask(&mut node, b"first", s(5)).unwrap();
+        let second = raw.ask(&mut node, b"second", s(5)).unwrap();
+        let correlations = [raw.asked(&mut node).number(), raw.asked(&mut node).number()];
+        assert_ne!(correlations[0], correlations[1]);
+        for _ in 0..2 {
+            raw.send(&reply(correlations[1], 0), &[b"to the second"]);
+            raw.send(&reply(correlations[0], 0), &[b"to the first"]);
+        }
+        until(&mut [&mut node], "the repeated replies", |nodes| {
+            nodes[0].engine.snapshot().counters.late_replies == 2
+        });
+        assert_eq!(node.events(), [replied(second, b"to the second"), replied(first, b"to the first")]);
+    }
+}
+
+#[test]
+fn case_47_a_reply_after_the_time_out_is_counted_and_completes_nothing() {
+    for mut scene in
+        KINDS.map(|kind| Scene::dialler(kind, 1)).into_iter().chain([Scene::listener(Kind::Mesh, 1)])
+    {
+        let (mut raw, mut node) = (scene.raws.remove(0), scene.node);
+        let slow = raw.ask(&mut node, b"slow", ms(500)).unwrap();
+        let correlation = raw.asked(&mut node).number();
+        // The time-out started on the real clock, which may be ahead of the virtual one.
+        until(&mut [&mut node], "the time-out", |nodes| {
+            let _ = nodes[0].pass(ms(500));
+            !nodes[0].inbox.events.is_empty()
+        });
+        assert_eq!(node.events(), [OwnedEvent::Unanswered { request: slow, why: Unanswered::TimedOut }]);
+        raw.send(&reply(correlation, 0), &[b"late"]);
+        let mut calls = Calls::default();
+        until(&mut [&mut node], "the late reply", |nodes| {
+            let _ = calls.time(|| nodes[0].turn());
+            nodes[0].engine.snapshot().counters.late_replies == 1
+        });
+        calls.assert_quick();
+        assert_eq!((node.events(), node.engine.snapshot().requests), (vec![], 0));
+
+        let next = raw.ask(&mut node, b"next", s(5)).unwrap();
+        let correlation = raw.asked(&mut node).number();
+        raw.send(&reply(correlation, 0), &[b"in time"]);
+        until(&mut [&mut node], "the reply", |nodes| !nodes[0].inbox.events.is_empty());
+        assert_eq!(node.events(), [replied(next, b"in time")]);
+    }
+}
+
+#[test]
+fn case_49_a_verdict_ends_1000_queued_requests_once_each_and_none_is_sent_later() {
+    for kind in KINDS {
+        const QUEUED: usize = 1_000;
+        let mut raw = Peer::listening(kind, "raw");
+        let cable = Proxy::to(&raw.endpoint());
+        let mut node =
+            dialling(kind, Config { queue_frames_max: 2_000, ..seeded() }, [cable.endpoint.clone()]);
+        raw.accept(&mut node);
+        node.events();
+
+        cable.freeze();
+        let mut requests = HashSet::new();
+        // The requests are large, so that the transport's own buffers fill, too.
+        let stale = b"stale".repeat(4_000);
+        while requests.len() < QUEUED {
+            requests.insert(raw.ask(&mut node, &stale, s(600)).unwrap());
+        }
+        for _ in 0..17 {
+            let _ = node.pass(s(1));
+            settle(&mut [&mut node]);
+        }
+        let events = node.events();
+        assert!(matches!(reasons(&events)[..], [LostReason::Silence(_)]), "{:?}", reasons(&events));
+        let ended: Vec<RequestId> = events
+            .iter()
+            .filter_map(|event| match event {
+                OwnedEvent::Unanswered { request, why: Unanswered::RouteLost } => Some(*request),
+                _ => None,
+            })
+            .collect();
+        assert_eq!(ended.len(), QUEUED);
+        assert_eq!(ended.into_iter().collect::<HashSet<_>>(), requests, "each ended once");
+        assert_eq!(node.engine.snapshot().requests, 0);
+
+        // Requests of the lost connection may have passed the cable before it froze.
+        raw.requests();
+        let _ = node.pass(ms(300));
+        raw.accept(&mut node);
+        let fresh = raw.ask(&mut node, b"fresh", s(5)).unwrap();
+        let came = raw.asked(&mut node);
+        assert_eq!(came.frames[1], b"fresh");
+        raw.send(&reply(came.number(), 0), &[b"done"]);
+        until(&mut [&mut node], "the reply", |nodes| {
+            nodes[0].inbox.events.contains(&replied(fresh, b"done"))
+        });
+        raw.sync(&mut node);
+        assert_eq!(raw.requests().len(), 0, "no stale request arrives");
+    }
+}
+
+/// Repeats `call` until it fails, and returns the error.
+fn fill(
+    node: &mut Node,
+    calls: &mut Calls,
+    call: &mut dyn FnMut(&mut Node) -> Result<(), SendError>,
+) -> SendError {
+    loop {
+        if let Err(refused) = calls.time(|| call(node)) {
+            return refused;
+        }
+    }
+}
+
+/// Freezes the cable, fills the queue with `call`, then kills the peer. Returns the first error other than
+/// `WouldBlock`.
+fn full_then_gone(
+    node: &mut Node,
+    cable: &Proxy,
+    call: &mut dyn FnMut(&mut Node) -> Result<(), SendError>,
+) -> SendError {
+    cable.freeze();
+    let mut calls = Calls::default();
+    assert_eq!(fill(node, &mut calls, call), SendError::WouldBlock);
+    for _ in 0..10 {
+        let _ = calls.time(|| node.pass(ms(100)));
+        assert_eq!(fill(node, &mut calls, call), SendError::WouldBlock);
+    }
+    cable.tear();
+    let begin = Instant::now();
+    let gone = loop {
+        let _ = calls.time(|| node.turn());
+        let refused = fill(node, &mut calls, call);
+        if refused != SendError::WouldBlock {
+            break refused;
+        }
+        assert!(begin.elapsed() < s(10), "the node did not notice the loss in 10 s");
+    };
+    until_lost(&mut [node]);
+    calls.assert_quick();
+    gone
+}
+
+/// The public report of case 50 had one peer with a full queue. So has this test.
+#[test]
+fn case_50_a_send_to_a_killed_peer_with_a_full_queue_returns_at_once() {
+    for kind in KINDS {
+        let mut raw = Peer::listening(kind, "raw");
+        let cable = Proxy::to(&raw.endpoint());
+        let mut node = dialling(kind, seeded(), [cable.endpoint.clone()]);
+        raw.accept(&mut node);
+        let large = vec![7; 20_000];
+        let gone = full_then_gone(&mut node, &cable, &mut |node| match kind {
+            Kind::ClientServer => node.outbox().send(&channel(), &[&large]),
+            Kind::Mesh => node.outbox().send((&mesh(), &rid("raw")), &[&large]),
+        });
+        assert!(matches!(gone, SendError::RouteNotConnected(_)), "{gone:?}");
+    }
+}
+
+/// The public report of case 50 had one peer with a full queue. So has this test.
+#[test]
+fn case_50_a_reply_to_a_killed_peer_with_a_full_queue_returns_at_once() {
+    for kind in KINDS {
+        let (mut node, raw, cable) = replies_by_a_cable(kind);
+        node.events();
+        for correlation in 1..=2_000 {
+            raw.request(correlation);
+        }
+        until(&mut [&mut node], "the requests", |nodes| nodes[0].inbox.events.len() == 2_000);
+        let mut tokens = node.events().into_iter().filter_map(|event| match event {
+            OwnedEvent::Request { token, .. } => Some(token),
+            _ => None,
+        });
+        let large = vec![7; 20_000];
+        // A reply that fails returns its token, so the next call uses the same token again.
+        let mut token = tokens.next();
+        let gone = full_then_gone(&mut node, &cable, &mut |node| {
+            match node.outbox().reply(token.take().unwrap(), &[&large]) {
+                Ok(()) => token = tokens.next(),
+                Err(refused) => {
+                    token = Some(refused.token);
+                    return Err(refused.error);
+                }
+            }
+            Ok(())
+        });
+        assert!(matches!(gone, SendError::RouteNotConnected(_) | SendError::RequestGone), "{gone:?}");
+    }
+}
+
+/// Creates a listening node and a ready peer. The node's replies pass through the proxy.
+fn replies_by_a_cable(kind: Kind) -> (Node, Peer, Proxy) {
+    if kind == Kind::ClientServer {
+        let (mut node, at) = peer::listening(kind, seeded());
+        let cable = Proxy::to(&at);
+        let raw = Peer::join(kind, "raw", &cable.endpoint, &mut node);
+        return (node, raw, cable);
+    }
+    let (mut node, bound) = Node::join(host("node"));
+    let bound = bound.unwrap();
+    let completion = Proxy::to(&Endpoint::try_from(&bound.completion).unwrap());
+    let mut raw = RawNode::dialling("raw", &Endpoint::try_from(&bound.application).unwrap());
+    raw.open_application(&mut node);
+    raw.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, &completion.endpoint));
+    raw.open_completion();
+    raw.wait(&mut node, COMPLETION, raw::ADMIT);
+    raw.sync(&mut node);
+    (node, Peer::Mesh(raw), completion)
+}
+
+/// The durations of calls that must not wait for a peer.
+#[derive(Default)]
+struct Calls(Vec<Duration>);
+
+impl Calls {
+    fn time<T>(&mut self, call: impl FnOnce() -> T) -> T {
+        let begin = Instant::now();
+        let result = call();
+        self.0.push(begin.elapsed());
+        result
+    }
+
+    /// Checks that no call waited for a peer. Nine of ten calls take less than 10 ms. On a loaded machine a
+    /// few may take longer, but less than 1 s.
+    fn assert_quick(mut self) {
+        self.0.sort_unstable();
+        let (usual, slowest) = (self.0[self.0.len() * 9 / 10], *self.0.last().unwrap());
+        assert!(usual < ms(10) && slowest < s(1), "{usual:?}, {slowest:?}");
+    }
+}
