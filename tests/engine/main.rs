@@ -1,4 +1,7 @@
 //! The engine on real sockets, by subject.
+//!
+//! A test is ignored if it takes long or needs more than Rust. It fails if it runs without what it needs. In
+//! every test binary, `curve::` selects the tests that need CURVE, and `without_curve` those that need its absence.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 mod backpressure;

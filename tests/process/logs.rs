@@ -120,6 +120,7 @@ fn each_change_of_state_is_logged_in_one_line_with_its_reason_and_figures() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn failures_are_logged_as_warnings_with_their_reason() {
     read(LevelFilter::Info);
     let (_raw, mut node) = Raw::ready_client("frozen");

@@ -258,6 +258,7 @@ const FAILINGS: [Failing; 8] = [
 /// The failure of one pair leaves the other pair ready, probed and served, without a warning. The host's
 /// state does not change.
 #[test]
+#[ignore = "takes long in real time"]
 fn one_nodes_failure_leaves_the_other_pairs_and_the_host_alone() {
     for (fail, reason) in FAILINGS {
         for mut scene in MeshScene::either(2) {

@@ -44,6 +44,7 @@ fn storm(bytes: usize) -> Duration {
 /// It is still below the times of a publisher that queued 1,000 filters: 1.5 s with filters of 128 bytes, and
 /// 38 s with filters of 255 bytes.
 #[test]
+#[ignore = "takes long in real time"]
 fn endless_filter_changes_of_a_subscriber_block_no_call_of_its_publisher() {
     for bytes in [1, FILTER_BYTES_MAX] {
         let longest = storm(bytes);

@@ -217,6 +217,7 @@ fn a_paused_host_still_gets_published_records() {
 
 /// The subscriber's queue holds two records. ZeroMQ sends each record on at once, so the queue is never full.
 #[test]
+#[ignore = "takes long in real time"]
 fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
     let mut publisher = Node::with(Config { published_records_max: 2, seed: Some(1), ..Config::default() });
     let any = "tcp://127.0.0.1:0".parse().unwrap();

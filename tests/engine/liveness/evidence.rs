@@ -5,8 +5,8 @@ use wakeful::{
     SECOND_LOOK, SendError, Silence, Unanswered,
 };
 use wakeful_testkit::bare::{PROBE, RawClient, check};
-use wakeful_testkit::peer::{Kind, Peer};
 use wakeful_testkit::proxy::{Proxy, Way};
+use wakeful_testkit::raw::{Raw, ack};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
@@ -240,13 +240,15 @@ fn case_31_two_dead_peers_around_a_live_one_are_judged_in_the_same_turn() {
 
 #[test]
 fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
-    let mut server = Peer::listening(Kind::ClientServer, "server");
-    let mut client = Node::client("client", &server.endpoint());
-    server.accept(&mut client);
+    let mut server = Raw::server("server");
+    let mut client = Node::client("client", &server.endpoint);
+    server.hello(&mut client);
+    server.admit(&mut client);
     let mut asked = Vec::new();
     for _ in 0..3 {
         let before = asked.len();
         until(&mut [&mut client], "a probe", |_| {
+            server.poll();
             asked.extend(server.probes());
             asked.len() > before
         });
@@ -262,17 +264,17 @@ fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
     assert_eq!(lost(&client.events()), [("server".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
 
     let _ = client.pass(ms(300));
-    server.accept(&mut client);
-    let mut new = Vec::new();
-    until(&mut [&mut client], "a probe on the new connection", |_| {
-        new.extend(server.probes());
-        !new.is_empty()
+    server.hello(&mut client);
+    server.admit(&mut client);
+    let route = server.route.clone();
+    let new = server.wait_for(&mut client, "a probe on the new connection", |seen| {
+        seen.command() == PROBE && seen.route == route
     });
-    assert_ne!(new[0], old);
+    assert_ne!(new.number(), old);
     // An ACK with the old id refreshes nothing. After three such ACKs, the new connection still gets its
     // verdict.
     for _ in 0..3 {
-        server.ack(old);
+        server.send(&ack(old), &[]);
         for _ in 0..5 {
             let _ = client.pass(CHECK_INTERVAL / 5);
         }

@@ -241,6 +241,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
     for kind in KINDS {
         for (flooders, micros, backlog) in

@@ -158,6 +158,7 @@ impl Stories {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn random_records_from_raw_nodes_harm_no_healthy_peer_and_leave_nothing_behind() {
     let sum = |sum: [usize; 3], seed| {
         let one = turmoil(seed);

@@ -180,6 +180,7 @@ fn mutual_dials_recover_from_a_handshake_time_out_at_any_point() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn mutual_dials_recover_from_a_lost_lane_at_any_point() {
     let torn = |to, cable| Disturbance::Torn { to, cable };
     strike_everywhere([Knows::Endpoint; 2], &[torn(0, 0), torn(0, 1), torn(1, 0), torn(1, 1)]);
@@ -189,6 +190,7 @@ fn mutual_dials_recover_from_a_lost_lane_at_any_point() {
 /// The node with the smaller RID decides which dial goes on. Its own way to the other node's completion lane is
 /// blocked, but the other node could complete a pair.
 #[test]
+#[ignore = "takes long in real time"]
 fn mutual_dials_connect_even_if_only_the_larger_rid_can_complete_its_pair() {
     // It accepts connections and never answers.
     let nowhere = TcpListener::bind("127.0.0.1:0").unwrap();

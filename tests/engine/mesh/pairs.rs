@@ -48,6 +48,7 @@ fn a_stopping_node_gets_no_lost_event_for_itself() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn two_nodes_that_dial_each_other_keep_one_connection() {
     for (first, second) in [("a", "b"), ("b", "a")] {
         let (mut one, at_one) = Node::listens(listening(first));

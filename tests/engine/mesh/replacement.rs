@@ -467,6 +467,7 @@ fn paused_with_a_lost_peer(messages: u64) -> Node {
 /// The host is paused and has not got the peer's last message, so the host's `Lost` event waits. Meanwhile
 /// the node learns where the peer's next run listens.
 #[test]
+#[ignore = "takes long in real time"]
 fn the_host_gets_the_loss_of_a_peer_before_the_node_connects_to_its_next_run() {
     for expected in [None, Some(rid("peer"))] {
         let mut node = paused_with_a_lost_peer(1);

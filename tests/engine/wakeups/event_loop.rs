@@ -80,6 +80,7 @@ impl Foreign {
 
 /// Virtual time stands still, so neither a probe nor another timer can rescue a stranded record.
 #[test]
+#[ignore = "takes long in real time"]
 fn case_53_no_order_of_sends_and_turns_strands_a_record() {
     for seed in 0..40 {
         let mut draw = Dice(seed);

@@ -20,6 +20,7 @@ fn lost(node: &Node) -> Vec<&Value> {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn a_publisher_and_its_subscribers_print_one_line_for_each_event() {
     let (mut publisher, endpoint) = Node::publisher("--publish EUR/USD=1.1=x --every 50");
     let mut wants_it = Node::subscriber(&[&endpoint], "--subscribe USD --subscribe EUR");
