@@ -1,13 +1,20 @@
 //! The engine on real sockets, by subject.
+//!
+//! A test is ignored if it takes long or needs more than Rust. It fails if it runs without what it needs. In
+//! every test binary, `curve::` selects the tests that need CURVE, and `without_curve` those that need its absence.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
-#[path = "../cases/proxy.rs"]
-#[allow(dead_code, reason = "no test file uses all of it")]
-mod proxy;
-#[path = "../support/mod.rs"]
-mod support;
-
-mod confirmed_close;
-mod credit;
-mod credit_wire;
-mod stream;
+mod backpressure;
+mod client_server;
+mod contract;
+mod curve;
+mod fanout;
+mod hostile;
+mod invalid_calls;
+mod lifecycle;
+mod liveness;
+mod mesh;
+mod observability;
+mod packs;
+mod requests;
+mod wakeups;

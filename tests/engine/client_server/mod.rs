@@ -1,0 +1,5 @@
+//! ClientServer on real sockets, in virtual time.
+
+mod calls;
+mod identity;
+mod phases;
