@@ -1,0 +1,152 @@
+//! Tables with a job in each row and a library in each column. Every run has fresh processes.
+//!
+//! `--rows A,B` and `--peers A,B` choose by key. `--rounds N` and `--millis N` set the number of runs and the
+//! measured time of each.
+
+use crate::job::{Job, Library, Sink, Source, Traffic, Trips};
+use crate::options::{is_chosen, rounds};
+use crate::process::{Child, end_with_parent};
+use crate::system::{give_way, pin};
+use crate::table::{figure, median, percentile, row, table};
+
+/// A key, a heading, and the settings of a library. A cell shows the setting with the best median.
+pub struct Column<'a>(pub &'a str, pub &'a str, pub &'a [&'a dyn Library]);
+
+/// A key, a label, a job, and what to show of it. Neighbours with the same job share their runs.
+pub struct Row<'a>(pub &'a str, pub &'a str, pub Job, pub Show);
+
+#[derive(Clone, Copy)]
+pub enum Show {
+    /// Thousand records a second.
+    Rate,
+    /// Microseconds of a round trip, or of a quiet peer's delay.
+    P50,
+    P99,
+}
+
+/// The results of one run, in the order of [`Show`].
+type Run = [f64; 3];
+
+pub struct Contest<'a> {
+    pub name: &'a str,
+    pub unit: &'a str,
+    pub rounds: usize,
+    /// A last column is added, with the ratio of the first to the second.
+    pub columns: &'a [Column<'a>],
+    pub rows: &'a [Row<'a>],
+}
+
+impl Contest<'_> {
+    /// Plays a role, if this contest gave it.
+    pub fn play(&self, role: &[&str]) {
+        let &[name, row, column, setting, end, endpoint] = role else { return };
+        if name != self.name {
+            return;
+        }
+        let [row, column, setting] = [row, column, setting].map(|index| index.parse::<usize>().unwrap());
+        let (job, library) = (self.rows[row].2, self.columns[column].2[setting]);
+        end_with_parent();
+        if job.is_pinned {
+            pin();
+        }
+        if end == "flooder" {
+            give_way();
+        }
+        match end {
+            "server" => library.serve(job, Sink::new(job)),
+            "asker" => library.ask(job, endpoint, &mut Trips::new(job)),
+            "quiet" => library.stream(job, endpoint, Source::quiet(job)),
+            _ => library.stream(job, endpoint, Source::busy(job)),
+        }
+    }
+
+    pub fn print(&self) {
+        let is_wanted = |&column: &usize| is_chosen("--peers", self.columns[column].0);
+        let columns: Vec<usize> = (0..self.columns.len()).filter(is_wanted).collect();
+        let mut head = vec![self.unit];
+        head.extend(columns.iter().map(|&column| self.columns[column].1));
+        let ratio = head.get(1..3).map(|pair| pair.join(" / "));
+        head.extend(ratio.as_deref());
+        table(self.name, &head, || {
+            let (mut measured, mut runs) = (None, Vec::new());
+            for (index, &Row(key, label, job, show)) in self.rows.iter().enumerate() {
+                if !is_chosen("--rows", key) {
+                    continue;
+                }
+                if measured.replace(job) != Some(job) {
+                    runs = self.alternate(index, &columns);
+                }
+                let values: Vec<_> = columns.iter().map(|&column| best(&runs, column, show)).collect();
+                let cells = values.iter().map(|values| values.as_deref().map(median).map(figure));
+                let ratio = values.get(..2).map(|pair| Some(ratios(pair[0].as_ref()?, pair[1].as_ref()?)));
+                row(label, cells.chain(ratio).map(Option::unwrap_or_default));
+            }
+        });
+    }
+
+    /// Runs every setting once in each round. Each round starts with another one.
+    fn alternate(&self, row: usize, columns: &[usize]) -> Vec<Entrant> {
+        let mut entrants = Vec::new();
+        for &column in columns {
+            let settings = self.columns[column].2.iter().enumerate();
+            let able = settings.filter(|(_, library)| library.supports(self.rows[row].2));
+            entrants.extend(able.map(|(setting, _)| Entrant { column, setting, runs: Vec::new() }));
+        }
+        let count = entrants.len();
+        for step in (0..rounds(self.rounds)).flat_map(|round| round..round + count) {
+            let Entrant { column, setting, runs } = &mut entrants[step % count];
+            let [row_text, column, setting] = [row, *column, *setting].map(|index| index.to_string());
+            runs.push(run(self.rows[row].2, |end, endpoint| {
+                Child::start(&[self.name, &row_text, &column, &setting, end, endpoint])
+            }));
+        }
+        entrants
+    }
+}
+
+struct Entrant {
+    column: usize,
+    setting: usize,
+    runs: Vec<Run>,
+}
+
+fn run(job: Job, start: impl Fn(&str, &str) -> Child) -> Run {
+    let mut server = start("server", "");
+    let endpoints = server.line("listening");
+    let (first, last) = endpoints.split_once(' ').unwrap_or((&endpoints, &endpoints));
+    let ([rate], [p50, p99]) = match job.traffic {
+        Traffic::Bursts | Traffic::Singles => {
+            let _sender = start("sender", first);
+            (server.numbers("rate"), [0.0; 2])
+        }
+        Traffic::Closed(_) | Traffic::Open(_) => {
+            let mut asker = start("asker", first);
+            (asker.numbers("rate"), asker.numbers("times"))
+        }
+        Traffic::Flood { flooders, .. } => {
+            let _quiet = start("quiet", last);
+            server.line("quiet");
+            let flooders: Vec<Child> = (0..flooders).map(|_| start("flooder", first)).collect();
+            let rate = server.numbers("rate");
+            drop(flooders);
+            (rate, server.numbers("times"))
+        }
+    };
+    [rate / 1e3, p50 * 1e6, p99 * 1e6]
+}
+
+/// Returns the value of each round, for the best setting of a column.
+fn best(entrants: &[Entrant], column: usize, show: Show) -> Option<Vec<f64>> {
+    let sign = if matches!(show, Show::Rate) { -1.0 } else { 1.0 };
+    let settings = entrants.iter().filter(|entrant| entrant.column == column);
+    let values =
+        settings.map(|entrant| entrant.runs.iter().map(|run| run[show as usize]).collect::<Vec<_>>());
+    values.min_by(|one, other| (sign * median(one)).total_cmp(&(sign * median(other))))
+}
+
+/// Formats the median and the range of the ratios within each round.
+fn ratios(ours: &[f64], theirs: &[f64]) -> String {
+    let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
+    let [low, middle, high] = [0, 50, 100].map(|percent| figure(percentile(&ratios, percent)));
+    format!("{middle} ({low} to {high})")
+}

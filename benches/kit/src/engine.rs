@@ -1,0 +1,187 @@
+//! The engine's side of each job, and the steps that every bench takes with an engine.
+
+use std::time::{Duration, Instant};
+
+use wakeful::{
+    BindEndpoint, ChannelName, Client, Completion, Config, Endpoint, Engine, Event, KeyPair, Lanes, MeshName,
+    MeshNode, Outbox, Rid, SendError, Server, Target, host_fn,
+};
+
+use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+
+pub const CHANNEL: &str = "bench";
+/// A bench fails if it waits this long for anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+pub fn engine() -> Engine {
+    Engine::new(Config::default()).unwrap()
+}
+
+pub fn channel() -> ChannelName {
+    ChannelName::new(CHANNEL).unwrap()
+}
+
+pub fn rid(name: &str) -> Rid {
+    Rid::new(name).unwrap()
+}
+
+pub fn any_port() -> BindEndpoint {
+    "tcp://127.0.0.1:0".parse().unwrap()
+}
+
+fn own_rid() -> Rid {
+    rid(&format!("process-{}", std::process::id()))
+}
+
+/// Registers a server, and returns its endpoint.
+pub fn listen(engine: &mut Engine) -> String {
+    engine.serve(Server::new(channel(), own_rid(), any_port())).unwrap().to_string()
+}
+
+pub fn dial(engine: &mut Engine, name: &str, endpoint: &str) {
+    engine.connect(Client::new(channel(), rid(name)).server(endpoint.parse().unwrap())).unwrap();
+}
+
+/// Waits, and runs one turn. Returns whether work is left.
+pub fn step(
+    engine: &mut Engine,
+    wait_max: Duration,
+    mut host: impl FnMut(Event<'_>, &mut Outbox<'_>),
+) -> bool {
+    if !wait_max.is_zero() {
+        engine.wait(Some(wait_max)).unwrap();
+    }
+    engine.turn(&mut host).work_left
+}
+
+/// Turns the engine until `count` events have matched.
+pub fn await_events(engine: &mut Engine, count: usize, matches: impl Fn(&Event<'_>) -> bool) {
+    let (begin, mut seen) = (Instant::now(), 0);
+    while seen < count {
+        step(engine, Duration::from_secs(1), |event, _| seen += usize::from(matches(&event)));
+        assert!(begin.elapsed() < PATIENCE, "only {seen} of {count} events came in time");
+    }
+}
+
+pub fn await_ready(engine: &mut Engine, count: usize) {
+    await_events(engine, count, |event| matches!(event, Event::Ready { .. }));
+}
+
+/// Makes a call up to `count` times, until the queue is full. Returns how many were accepted.
+pub fn offer<T>(count: usize, mut call: impl FnMut() -> Result<T, SendError>) -> usize {
+    let is_accepted = |_: &usize| call().map_err(|error| assert_eq!(error, SendError::WouldBlock)).is_ok();
+    (0..count).take_while(is_accepted).count()
+}
+
+/// Two engines with the default settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wakeful {
+    ClientServer,
+    RouteMesh,
+    /// ClientServer under keys.
+    Curve,
+}
+
+/// ZeroMQ's documentation prints this pair as an example.
+fn keys() -> KeyPair {
+    KeyPair {
+        public: "rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7".parse().unwrap(),
+        secret: "JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6".parse().unwrap(),
+    }
+}
+
+/// The names of the server's socket with a given number.
+struct Names {
+    channel: ChannelName,
+    mesh: MeshName,
+    server: Rid,
+}
+
+impl Names {
+    fn of(socket: usize) -> Self {
+        let name = [CHANNEL, "quiet"][socket];
+        Self {
+            channel: ChannelName::new(name).unwrap(),
+            mesh: MeshName::new(name).unwrap(),
+            server: rid("server"),
+        }
+    }
+}
+
+impl Wakeful {
+    fn listen(self, engine: &mut Engine, names: Names) -> BindEndpoint {
+        if self == Self::RouteMesh {
+            let lanes = Lanes { application: any_port(), completion: any_port() };
+            let node = MeshNode::new(names.mesh, names.server).listen(lanes);
+            return engine.join(node).unwrap().unwrap().application;
+        }
+        let server = Server::new(names.channel, names.server, any_port());
+        engine.serve(if self == Self::Curve { server.keys(keys()) } else { server }).unwrap()
+    }
+
+    fn dial<'n>(self, names: &'n Names, endpoint: &str) -> (Engine, Target<'n>) {
+        let (mut engine, endpoint): (_, Endpoint) = (engine(), endpoint.parse().unwrap());
+        let target = if self == Self::RouteMesh {
+            engine.join(MeshNode::new(names.mesh.clone(), own_rid()).peer(endpoint)).unwrap();
+            (&names.mesh, &names.server).into()
+        } else {
+            let endpoint = if self == Self::Curve { endpoint.with_key(keys().public) } else { endpoint };
+            engine.connect(Client::new(names.channel.clone(), own_rid()).server(endpoint)).unwrap();
+            (&names.channel).into()
+        };
+        await_ready(&mut engine, 1);
+        (engine, target)
+    }
+}
+
+impl Library for Wakeful {
+    fn serve(&self, job: Job, mut sink: Sink) {
+        let mut engine = engine();
+        announce((0..job.sockets()).map(|socket| self.listen(&mut engine, Names::of(socket)).to_string()));
+        let mut host = host_fn(|event, outbox| match event {
+            Event::Message { parts, .. } => sink.take(parts.get(0).unwrap()),
+            // This fails when the parent has killed the asker. Before that, the asker would notice.
+            Event::Request { parts, token, .. } => _ = outbox.reply(token, &[parts.get(0).unwrap()]),
+            _ => {}
+        });
+        loop {
+            if !engine.turn(&mut host).work_left {
+                engine.wait(None).unwrap();
+            }
+        }
+    }
+
+    fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
+        let names = Names::of(if source.pause.is_some() { job.sockets() - 1 } else { 0 });
+        let (mut engine, target) = self.dial(&names, endpoint);
+        loop {
+            let (record, count) = source.burst();
+            let sent = if job.traffic == Traffic::Singles {
+                offer(count, || engine.send(target, &[record]))
+            } else {
+                let mut outbox = engine.outbox();
+                offer(count, || outbox.send(target, &[record]))
+            };
+            step(&mut engine, if sent < count { PATIENCE } else { Duration::ZERO }, |_, _| {});
+            source.sleep();
+        }
+    }
+
+    fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
+        let (names, payload, mut unsent) = (Names::of(0), job.payload(), 0);
+        let (mut engine, target) = self.dial(&names, endpoint);
+        while let Some(count) = trips.due() {
+            unsent += count;
+            if unsent > 0 {
+                let mut outbox = engine.outbox();
+                unsent -= offer(unsent, || outbox.request(target, &[&payload], PATIENCE));
+            }
+            step(&mut engine, if trips.may_sleep() { PATIENCE } else { Duration::ZERO }, |event, _| {
+                if let Event::Completed { outcome, .. } = event {
+                    assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
+                    trips.replied();
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Clocks, processors and memory. What is read from `/proc` is zero on a system without it.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Reads the monotonic clock in a form that another process can compare.
+pub fn monotonic() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap()
+}
+
+/// Returns the processor time of this process, with libzmq's threads.
+pub fn processor_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap()
+}
+
+/// Keeps the processor busy, as a handler with this cost does.
+pub fn spin(cost: Duration) {
+    let begin = Instant::now();
+    while begin.elapsed() < cost {
+        std::hint::spin_loop();
+    }
+}
+
+/// Confines this thread, and those that it starts, to the first allowed processor. Only Linux does so.
+pub fn pin() {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+        let (allowed, mut first) = (sched_getaffinity(None).unwrap(), CpuSet::new());
+        first.set((0..CpuSet::MAX_CPU).find(|&processor| allowed.is_set(processor)).unwrap());
+        sched_setaffinity(None, &first).unwrap();
+    }
+}
+
+/// Gives this thread, and those that it starts, the lowest priority. A flooder stands for another machine, which
+/// takes no processor from its victim.
+pub fn give_way() {
+    rustix::process::setpriority_process(None, 19).unwrap();
+}
+
+/// Raises the soft limit of file descriptors to the hard limit, where the system permits that.
+pub fn allow_many_descriptors() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+/// Returns the resident memory of a process, named by its id or as `self`.
+pub fn resident_kib(process: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+}

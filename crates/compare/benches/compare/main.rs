@@ -1,0 +1,68 @@
+//! How does wakeful compare with raw libzmq, omq-tokio, zenoh and plain TCP?
+//!
+//! ```sh
+//! cargo bench --manifest-path crates/compare/Cargo.toml -- --rows 64,trip --peers wakeful,zmq --rounds 9
+//! ```
+//!
+//! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run.
+
+mod omq;
+mod tcp;
+mod zenoh;
+
+use std::time::Duration;
+
+use wakeful_benchkit::contest::Show::{P50, P99, Rate};
+use wakeful_benchkit::contest::{Column, Contest, Row};
+use wakeful_benchkit::engine::Wakeful;
+use wakeful_benchkit::job::Job;
+use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
+use wakeful_benchkit::process::play_role;
+use wakeful_benchkit::raw::Raw;
+
+const WAKEFUL: Column = Column("wakeful", "wakeful", &[&Wakeful::ClientServer]);
+const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
+const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
+const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
+const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh]);
+const TCP: Column = Column("tcp", "plain TCP", &[&tcp::Tcp]);
+
+const TRIP: Job = Job::new(Closed(1), 64);
+
+const fn flood(sockets: usize) -> Job {
+    Job { cost: Duration::from_micros(1), ..Job::new(Flood { flooders: 1, sockets }, 64) }
+}
+
+const CONTESTS: [Contest; 2] = [
+    Contest {
+        name: "peers-throughput",
+        unit: "thousand records a second",
+        rounds: 5,
+        columns: &[WAKEFUL, ZMQ, BATCHED, OMQ, ZENOH, TCP],
+        rows: &[
+            Row("64", "64 B", Job::new(Bursts, 64), Rate),
+            Row("single", "64 B, one call each", Job::new(Singles, 64), Rate),
+            Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
+            Row("4k", "4 KiB", Job::new(Bursts, 4 << 10), Rate),
+            Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
+        ],
+    },
+    Contest {
+        name: "peers-latency",
+        unit: "µs",
+        rounds: 5,
+        columns: &[WAKEFUL, ZMQ, OMQ, ZENOH, TCP],
+        rows: &[
+            Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
+            Row("trip", "round trip p50", TRIP, P50),
+            Row("trip", "round trip p99", TRIP, P99),
+            Row("flood", "quiet peer p99, shared socket", flood(1), P99),
+            Row("flood-apart", "quiet peer p99, own socket", flood(2), P99),
+        ],
+    },
+];
+
+fn main() {
+    play_role(|role| CONTESTS.iter().for_each(|contest| contest.play(role)));
+    CONTESTS.iter().for_each(Contest::print);
+}

@@ -1,0 +1,52 @@
+//! Plain TCP, as the limit: blocking sockets with `TCP_NODELAY`, records of a known size, and no framing.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+
+pub struct Tcp;
+
+fn without_delay(stream: TcpStream) -> TcpStream {
+    stream.set_nodelay(true).unwrap();
+    stream
+}
+
+impl Library for Tcp {
+    fn supports(&self, job: Job) -> bool {
+        !matches!(job.traffic, Traffic::Flood { .. })
+    }
+
+    fn serve(&self, job: Job, mut sink: Sink) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        announce([listener.local_addr().unwrap().to_string()]);
+        let mut stream = without_delay(listener.accept().unwrap().0);
+        let mut buffer = vec![0; job.bytes * if job.has_requests() { 1 } else { job.batch() }];
+        while stream.read_exact(&mut buffer).is_ok() {
+            if job.has_requests() {
+                stream.write_all(&buffer).unwrap();
+            } else {
+                buffer.chunks(job.bytes).for_each(|record| sink.take(record));
+            }
+        }
+    }
+
+    fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
+        let (mut stream, mut buffer) = (without_delay(TcpStream::connect(endpoint).unwrap()), Vec::new());
+        let batch = if job.traffic == Traffic::Singles { 1 } else { job.batch() };
+        let (record, _) = source.burst();
+        while stream.write_all(&buffer).is_ok() {
+            buffer.clear();
+            (0..batch).for_each(|_| buffer.extend_from_slice(record));
+        }
+    }
+
+    fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
+        let (mut stream, mut record) = (without_delay(TcpStream::connect(endpoint).unwrap()), job.payload());
+        while trips.due().is_some() {
+            stream.write_all(&record).unwrap();
+            stream.read_exact(&mut record).unwrap();
+            trips.replied();
+        }
+    }
+}
