@@ -13,8 +13,7 @@
 //! median time from a real end to its verdict. It also shows how many healthy peers gave up the observer and
 //! reconnected, and how many records the sockets accepted from healthy peers and never delivered.
 //!
-//! `cargo bench --bench verdicts` runs each scene three times with each detector, which takes 25 minutes. Its
-//! options:
+//! `cargo bench --bench verdicts` takes two minutes. Its options:
 //! * `-- --only TEXT`: runs only scenes with this text in their name
 //! * `--ttl`: the heartbeats of libzmq also have a time-to-live of 15 s
 //! * `--soak MINUTES`: runs a server for this time, while clients come and go, flood, freeze and die
@@ -26,69 +25,37 @@
     reason = "a bench measures time and divides it"
 )]
 
-#[path = "../support/mod.rs"]
-mod support;
-
+mod detector;
 mod link;
 mod observer;
 mod peers;
 mod phi;
-mod process;
 mod soak;
 mod suspend;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
+use std::fmt;
 use std::thread;
 use std::time::{Duration, Instant};
-use std::{fmt, iter};
 
 use rustix::process::Signal;
-use support::{flag, median, option};
+use wakeful_benchkit::options::{full_or, option, rounds};
+use wakeful_benchkit::process::{Child, play_role};
+use wakeful_benchkit::table::{median, row, table};
 
+use detector::{DETECTORS, Detector};
 use link::{Link, Path};
-use process::Child;
 use suspend::Clock;
 
 /// The number of peers beside the victim.
 const HEALTHY: usize = 7;
-/// The number of runs of each scene with each detector.
+/// The number of runs of each scene with each detector. A scene under load runs once.
 const RUNS: usize = 3;
 /// The microseconds that the observer's host needs for each record in a flood. So a flooder is faster than the
 /// host.
 const FLOOD_COST: u64 = 20;
 /// The peer to which something happens.
 const VICTIM: &str = "victim";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Detector {
-    Wakeful,
-    Libzmq,
-    LastSeen,
-    Phi,
-}
-
-const DETECTORS: [Detector; 4] = [Detector::Wakeful, Detector::Libzmq, Detector::LastSeen, Detector::Phi];
-
-impl Detector {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Wakeful => "wakeful",
-            Self::Libzmq => "libzmq",
-            Self::LastSeen => "last-seen",
-            Self::Phi => "phi",
-        }
-    }
-}
-
-impl FromStr for Detector {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = DETECTORS.into_iter().find(|detector| detector.name() == name);
-        found.ok_or_else(|| format!("no such detector: {name}"))
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
@@ -135,38 +102,25 @@ struct Scene {
     event: Event,
     /// Records a minute, and their size in bytes.
     load: (u32, usize),
-    /// The scene needs much processor time, so no other scene runs meanwhile.
-    is_alone: bool,
 }
 
 const LIGHT: (u32, usize) = (6, 64);
 const SCENES: [Scene; 11] = [
-    Scene { name: "observer stopped for 20 s", event: Event::StopObserver, load: LIGHT, is_alone: false },
-    Scene {
-        name: "observer's machine suspended for 20 s",
-        event: Event::SuspendObserver,
-        load: LIGHT,
-        is_alone: false,
-    },
-    Scene { name: "all processes stopped for 20 s", event: Event::StopAll, load: LIGHT, is_alone: false },
+    Scene { name: "observer stopped for 20 s", event: Event::StopObserver, load: LIGHT },
+    Scene { name: "observer's machine suspended for 20 s", event: Event::SuspendObserver, load: LIGHT },
+    Scene { name: "all processes stopped for 20 s", event: Event::StopAll, load: LIGHT },
     Scene {
         name: "observer's loop stalls for 20 s, queues full",
         event: Event::StallHost,
         load: (30_000, 4096),
-        is_alone: true,
     },
-    Scene { name: "one peer floods", event: Event::Flood, load: LIGHT, is_alone: true },
-    Scene {
-        name: "one peer floods through a proxy",
-        event: Event::FloodByProxy,
-        load: LIGHT,
-        is_alone: true,
-    },
-    Scene { name: "link with pauses of up to 8 s", event: Event::LossyLink, load: LIGHT, is_alone: false },
-    Scene { name: "peer receives nothing any more", event: Event::OneWayLink, load: LIGHT, is_alone: false },
-    Scene { name: "peer's loop hangs", event: Event::HangVictim, load: LIGHT, is_alone: false },
-    Scene { name: "peer's process is stopped", event: Event::StopVictim, load: LIGHT, is_alone: false },
-    Scene { name: "peer's process is killed", event: Event::KillVictim, load: LIGHT, is_alone: false },
+    Scene { name: "one peer floods", event: Event::Flood, load: LIGHT },
+    Scene { name: "one peer floods through a proxy", event: Event::FloodByProxy, load: LIGHT },
+    Scene { name: "link with pauses of up to 8 s", event: Event::LossyLink, load: LIGHT },
+    Scene { name: "peer receives nothing any more", event: Event::OneWayLink, load: LIGHT },
+    Scene { name: "peer's loop hangs", event: Event::HangVictim, load: LIGHT },
+    Scene { name: "peer's process is stopped", event: Event::StopVictim, load: LIGHT },
+    Scene { name: "peer's process is killed", event: Event::KillVictim, load: LIGHT },
 ];
 
 /// The length of each phase. A flood begins with the first phase and has no last one.
@@ -187,55 +141,53 @@ const TINY: Spans = Spans {
 };
 
 fn main() {
-    if process::is_child() {
-        return;
-    }
+    play_role(|role| match *role {
+        ["observer", detector, cost] => observer::run(detector.parse().unwrap(), cost.parse().unwrap()),
+        ["peers", detector, endpoint, names, rate, bytes] => {
+            let names: Vec<&str> = names.split(',').collect();
+            peers::run(
+                detector.parse().unwrap(),
+                endpoint,
+                &names,
+                rate.parse().unwrap(),
+                bytes.parse().unwrap(),
+            );
+        }
+        _ => unreachable!(),
+    });
     if let Some(minutes) = option::<u64>("--soak") {
         return soak::run(Duration::from_secs(60 * minutes));
     }
-    let full = flag("--bench");
     let only: String = option("--only").unwrap_or_default();
-    let spans = if full { FULL } else { TINY };
     // Only Linux lets the bench replace the clock of a process.
     let is_possible = |scene: &&Scene| cfg!(target_os = "linux") || scene.event != Event::SuspendObserver;
     let scenes = SCENES.iter().filter(|scene| scene.name.contains(&only)).filter(is_possible);
-    let scenes: Vec<&Scene> = scenes.take(if full { SCENES.len() } else { 2 }).collect();
-    let runs = if full { RUNS } else { 1 };
-    let mut cells: Vec<[Cell; DETECTORS.len()]> = scenes.iter().map(|_| Default::default()).collect();
-    thread::scope(|scope| {
-        let mut playing = Vec::new();
-        for (row, &scene) in scenes.iter().enumerate().filter(|(_, scene)| !scene.is_alone) {
-            for (column, detector) in DETECTORS.into_iter().enumerate() {
-                playing.extend(
-                    (0..runs).map(|_| (row, column, scope.spawn(move || play(scene, detector, spans)))),
-                );
-            }
-        }
-        for (row, column, run) in playing {
-            cells[row][column].0.push(run.join().expect("a scene ends by itself"));
-        }
-    });
-    let alone = scenes.iter().enumerate().filter(|(_, scene)| scene.is_alone);
-    for (row, scene) in alone.flat_map(|scene| iter::repeat_n(scene, runs)) {
-        thread::scope(|scope| {
-            let mut playing = Vec::new();
-            for detector in DETECTORS {
-                let run = scope.spawn(move || play(scene, detector, spans));
-                // A flood takes all the processor time that it can get, so only one runs at a time.
-                while scene.event.is_a_flood() && !run.is_finished() {
-                    thread::sleep(Duration::from_millis(10));
-                }
-                playing.push(run);
-            }
-            for (cell, run) in cells[row].iter_mut().zip(playing) {
-                cell.0.push(run.join().expect("a scene ends by itself"));
-            }
-        });
-    }
-    println!("| what happens | wakeful | libzmq's heartbeats | last-seen timer | phi accrual |");
-    println!("|---|---|---|---|---|");
-    for (scene, cells) in scenes.iter().zip(cells) {
-        println!("| {} | {} |", scene.name, cells.map(|cell| cell.to_string()).join(" | "));
+    // Floods take all the processor time that they can get, so they do not run beside the scenes that wait.
+    let (floods, waiting): (Vec<_>, Vec<_>) =
+        scenes.take(full_or(SCENES.len(), 2)).partition(|scene| scene.event.is_a_flood());
+    table(
+        "verdicts",
+        &["what happens", "wakeful", "libzmq's heartbeats", "last-seen timer", "phi accrual"],
+        || {
+            play_side_by_side(&floods);
+            play_side_by_side(&waiting);
+        },
+    );
+}
+
+/// Plays all runs of these scenes at once, and prints their rows.
+fn play_side_by_side(scenes: &[&'static Scene]) {
+    let start = |&scene: &&'static Scene| {
+        let runs = if scene.load == LIGHT && !scene.event.is_a_flood() { rounds(RUNS) } else { 1 };
+        DETECTORS.map(|detector| {
+            let run = |_| thread::spawn(move || play(scene, detector, full_or(FULL, TINY)));
+            (0..runs).map(run).collect::<Vec<_>>()
+        })
+    };
+    let playing: Vec<_> = scenes.iter().map(start).collect();
+    for (scene, cells) in scenes.iter().zip(playing) {
+        let cells = cells.map(|runs| Cell(runs.into_iter().map(|run| run.join().unwrap()).collect()));
+        row(scene.name, cells.map(|cell| cell.to_string()));
     }
 }
 
@@ -257,7 +209,6 @@ struct Outcome {
 }
 
 /// The results of all runs of one scene with one detector.
-#[derive(Default)]
 struct Cell(Vec<Outcome>);
 
 impl fmt::Display for Cell {
@@ -267,13 +218,13 @@ impl fmt::Display for Cell {
             Victim::Declared(after) => Some(after.as_secs_f64()),
             Victim::IsHealthy | Victim::Missed => None,
         };
-        let mut times: Vec<f64> = runs.iter().filter_map(times).collect();
+        let times: Vec<f64> = runs.iter().filter_map(times).collect();
         let missed = runs.iter().filter(|run| matches!(run.victim, Victim::Missed)).count();
         let wrong = runs.iter().filter(|run| run.wrong > 0).count();
         let most = |of: fn(&Outcome) -> u64| runs.iter().map(of).max().unwrap_or_default();
         let mut words = Vec::new();
         if !times.is_empty() {
-            words.push(format!("{:.1} s", median(&mut times)));
+            words.push(format!("{:.1} s", median(&times)));
         } else if missed == 0 && wrong == 0 {
             words.push("right".to_owned());
         }
@@ -309,8 +260,9 @@ fn signal(event: Event, processes: [&Child; 3], signal: Signal) {
 fn play(scene: &Scene, detector: Detector, spans: Spans) -> Outcome {
     let cost = if scene.event.is_a_flood() { FLOOD_COST } else { 0 };
     let clock = (scene.event == Event::SuspendObserver).then(Clock::new);
+    let variables: Vec<_> = clock.iter().flat_map(Clock::variables).collect();
     let launched = Instant::now();
-    let mut observer = Child::start_with(&["observer", detector.name(), &cost.to_string()], clock.as_ref());
+    let mut observer = Child::start_with(&["observer", detector.name(), &cost.to_string()], &variables);
     let endpoint = observer.line("listening");
     let link = scene.event.needs_link().then(|| Link::to(&endpoint));
     let disturb = |path| {

@@ -6,12 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{ChannelName, Config, Engine, Event, LostReason, Outbox, Rid, Server};
+use wakeful_benchkit::engine::CHANNEL;
+use wakeful_benchkit::process::{commands, print_totals, say};
+use wakeful_benchkit::system::spin;
 
-use crate::Detector;
+use crate::detector::Detector;
 use crate::peers::{HEARTBEAT, RECORD, disconnects, set_heartbeats};
 use crate::phi::Phi;
-use crate::process::{commands, print_totals, say};
-use crate::support::CHANNEL;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const LOOK: Duration = Duration::from_millis(100);
@@ -40,13 +41,6 @@ fn is_over(commands: &Receiver<String>) -> bool {
             false
         }
         Err(error) => error == TryRecvError::Disconnected,
-    }
-}
-
-fn spin(cost: Duration) {
-    let begin = Instant::now();
-    while begin.elapsed() < cost {
-        std::hint::spin_loop();
     }
 }
 

@@ -6,10 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{ChannelName, Client, Config, Engine, Event, Outbox, Rid};
+use wakeful_benchkit::engine::CHANNEL;
+use wakeful_benchkit::options::flag;
+use wakeful_benchkit::process::{commands, print_totals, say};
 
-use crate::Detector;
-use crate::process::{commands, print_totals, say};
-use crate::support::{CHANNEL, flag};
+use crate::detector::Detector;
 
 pub const HEARTBEAT: u8 = b'h';
 pub const RECORD: u8 = b'r';

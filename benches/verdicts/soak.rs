@@ -6,9 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-
-use crate::process::Child;
-use crate::support::resident_kib;
+use wakeful_benchkit::process::Child;
+use wakeful_benchkit::system::resident_kib;
 
 /// The time that each generation of clients lives.
 const CYCLE: Duration = Duration::from_secs(20);

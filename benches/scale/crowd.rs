@@ -2,88 +2,31 @@
 //! engine's. Each peer is a bare TCP connection that writes ZMTP 3.0 and the records of WIRE.md by hand. It
 //! completes the handshake, and answers probes.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use wakeful_benchkit::engine::CHANNEL;
 
-use super::{CHANNEL, wire};
+use crate::wire;
 
 /// The number of clients that dial at the same time. It is lower than any listener's backlog.
 const UNDER_WAY_MAX: usize = 100;
 /// The first token of a connection. Lower tokens belong to listeners.
 const FIRST_CONNECTION: usize = 1 << 20;
 
-/// The parent's handle of the process with the peers. Dropping it ends all their connections.
-pub struct Crowd {
-    child: Child,
-    stdin: Option<ChildStdin>,
-    stdout: BufReader<ChildStdout>,
+pub fn dial(count: usize, endpoint: &str) -> ! {
+    Crowd::new().dial(endpoint.trim_start_matches("tcp://").parse().unwrap(), count)
 }
 
-impl Crowd {
-    /// Starts `count` clients. They dial after a call of [`go`](Self::go).
-    pub fn clients(server: &str, count: usize) -> Self {
-        Self::start(&["--crowd-dials", server, &count.to_string()])
-    }
-
-    /// Starts `count` servers. Also returns their endpoints.
-    pub fn servers(count: usize) -> (Self, Vec<String>) {
-        let mut crowd = Self::start(&["--crowd-serves", "-", &count.to_string()]);
-        let endpoints = (0..count).map(|_| crowd.line()).collect();
-        (crowd, endpoints)
-    }
-
-    fn start(arguments: &[&str]) -> Self {
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let stdin = child.stdin.take();
-        let stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut crowd = Self { child, stdin, stdout };
-        assert_eq!(crowd.line(), "here");
-        crowd
-    }
-
-    pub fn go(&mut self) {
-        writeln!(self.stdin.as_ref().unwrap(), "go").unwrap();
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.stdout.read_line(&mut line).unwrap();
-        line.trim().into()
-    }
+pub fn serve(count: usize) -> ! {
+    Crowd::new().serve(count)
 }
 
-impl Drop for Crowd {
-    fn drop(&mut self) {
-        // Closing its input ends the process.
-        drop(self.stdin.take());
-        let _ = self.child.wait();
-    }
-}
-
-/// Runs the peers and never returns, if the arguments request that. Otherwise returns at once.
-pub fn be_one_if_asked() {
-    let arguments: Vec<String> = std::env::args().collect();
-    let [_, role, server, count] = &arguments[..] else { return };
-    let count = count.parse().unwrap_or(0);
-    match role.as_str() {
-        "--crowd-dials" => People::new().dial(server.trim_start_matches("tcp://").parse().unwrap(), count),
-        "--crowd-serves" => People::new().serve(count),
-        _ => {}
-    }
-}
-
-struct People {
+struct Crowd {
     poll: Poll,
     connections: Vec<Option<Connection>>,
     ready: usize,
@@ -102,14 +45,12 @@ struct Connection {
     ready: bool,
 }
 
-impl People {
+impl Crowd {
     fn new() -> Self {
-        println!("here");
         Self { poll: Poll::new().unwrap(), connections: Vec::new(), ready: 0 }
     }
 
     fn dial(mut self, server: SocketAddr, count: usize) -> ! {
-        await_word();
         let mut events = Events::with_capacity(1_024);
         loop {
             while self.connections.len() < count.min(self.ready + UNDER_WAY_MAX) {
@@ -129,10 +70,9 @@ impl People {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             listener.set_nonblocking(true).unwrap();
             self.watch(&listener, number, Interest::READABLE);
-            println!("tcp://{}", listener.local_addr().unwrap());
+            println!("listening tcp://{}", listener.local_addr().unwrap());
             listeners.push(listener);
         }
-        std::thread::spawn(await_end);
         let mut events = Events::with_capacity(1_024);
         loop {
             self.wait(&mut events);
@@ -268,18 +208,4 @@ fn frame(output: &mut Vec<u8>, body: &[u8]) {
         output.extend((body.len() as u64).to_be_bytes());
     }
     output.extend(body);
-}
-
-/// Waits for the line `go`. Then starts a thread that ends the process when the input closes.
-fn await_word() {
-    let mut line = String::new();
-    if io::stdin().read_line(&mut line).unwrap_or(0) == 0 {
-        std::process::exit(0);
-    }
-    std::thread::spawn(await_end);
-}
-
-fn await_end() {
-    let _ = io::stdin().read_to_end(&mut Vec::new());
-    std::process::exit(0);
 }

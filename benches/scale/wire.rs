@@ -4,7 +4,6 @@ pub const HELLO: u8 = 1;
 pub const ADMIT: u8 = 2;
 pub const PROBE: u8 = 5;
 pub const ACK: u8 = 6;
-const SEND: u8 = 18;
 
 /// Builds a head: magic, major version, command, no flags, and the body.
 pub fn head(command: u8, body: &[u8]) -> Vec<u8> {
@@ -16,11 +15,6 @@ pub fn command(head: &[u8]) -> u8 {
     head.get(3).copied().unwrap_or(0)
 }
 
-/// Returns the id of a probe or an ACK.
-pub fn id(head: &[u8]) -> u64 {
-    head.get(5..13).map_or(0, |id| u64::from_be_bytes(id.try_into().unwrap()))
-}
-
 pub fn probe(id: u64) -> Vec<u8> {
     head(PROBE, &id.to_be_bytes())
 }
@@ -28,10 +22,6 @@ pub fn probe(id: u64) -> Vec<u8> {
 /// Builds the ACK of a probe: the same bytes with another command.
 pub fn ack(probe: &[u8]) -> Vec<u8> {
     head(ACK, &probe[5..])
-}
-
-pub fn message(channel: &str) -> Vec<u8> {
-    head(SEND, &text8(channel))
 }
 
 pub fn hello(channel: &str, rid: &str) -> Vec<u8> {
@@ -73,19 +63,4 @@ fn admission(command: u8, role: u8, channel: &str, rid: &str, pair: u64) -> Vec<
 
 fn text8(text: &str) -> Vec<u8> {
     [&[text.len() as u8], text.as_bytes()].concat()
-}
-
-/// Answers the hello and the first probe of `peers` clients at a bare ROUTER. The answers are as short as
-/// these clients accept.
-pub fn shake_hands(router: &zmq::Socket, peers: usize) {
-    let (mut route, mut record) = (zmq::Message::new(), zmq::Message::new());
-    let mut ready = 0;
-    while ready < peers {
-        router.recv(&mut route, 0).unwrap();
-        router.recv(&mut record, 0).unwrap();
-        let is_probe = command(&record) == PROBE;
-        let answer = if is_probe { ack(&record) } else { head(ADMIT, &[]) };
-        router.send_multipart([&route[..], &answer[..]], 0).unwrap();
-        ready += usize::from(is_probe);
-    }
 }

@@ -1,0 +1,73 @@
+//! Connections that carry nothing but handshakes and probes.
+
+use std::hint::black_box;
+use std::time::{Duration, Instant};
+
+use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, Snapshot, host_fn};
+use wakeful_benchkit::engine::{await_events, await_ready, channel, engine, listen, rid, step};
+use wakeful_benchkit::options::{full_or, rounds};
+use wakeful_benchkit::process::Child;
+use wakeful_benchkit::system::{processor_time, resident_kib};
+use wakeful_benchkit::table::median;
+
+/// Returns a row of the table `idle`. Clients share one ROUTER, and each server has a socket of its own.
+pub fn rest(count: usize, kind: &str) -> [f64; 5] {
+    let mut engine = engine();
+    let empty = resident_kib("self");
+    let _crowd = if kind == "servers" {
+        let mut crowd = Child::start(&["servers", &count.to_string(), ""]);
+        let endpoints = (0..count).map(|_| crowd.line("listening").parse().unwrap());
+        engine.connect(endpoints.fold(Client::new(channel(), rid("host")), Client::server)).unwrap();
+        crowd
+    } else {
+        Child::start(&["clients", &count.to_string(), &listen(&mut engine)])
+    };
+    await_ready(&mut engine, count);
+
+    let mut host = host_fn(|event, _| assert!(!matches!(event, Event::Lost { .. }), "{event:?}"));
+    let (begin, ran) = (Instant::now(), processor_time());
+    while let Some(left) = full_or(CHECK_INTERVAL, Duration::from_millis(10)).checked_sub(begin.elapsed()) {
+        step(&mut engine, left, host);
+    }
+    let share = (processor_time() - ran).div_duration_f64(begin.elapsed());
+    let memory = resident_kib("self").saturating_sub(empty) as f64 / count as f64;
+
+    // The time of these turns stands still, so that nothing becomes due.
+    let now = Instant::now();
+    let turn = seconds(full_or(50_000, 10), || _ = black_box(engine.turn_at(now, &mut host)));
+    let (mut snapshot, mut metrics) = (Snapshot::default(), Metrics::default());
+    let snapshot = seconds(10, || engine.snapshot_into(black_box(&mut snapshot)));
+    let metrics = seconds(10, || engine.metrics_into(black_box(&mut metrics)));
+    [turn * 1e9, share * 100.0, memory, snapshot * 1e6, metrics * 1e6]
+}
+
+/// Returns the time of one call, in the median round.
+fn seconds(calls: u32, mut call: impl FnMut()) -> f64 {
+    let round = |_| {
+        let begin = Instant::now();
+        (0..calls).for_each(|_| call());
+        begin.elapsed().as_secs_f64() / f64::from(calls)
+    };
+    median(&(0..rounds(9)).map(round).collect::<Vec<_>>())
+}
+
+/// Returns the row of the table `churn`. In each cycle all clients connect, and then end with their process.
+pub fn churn(count: usize) -> [f64; 4] {
+    let mut engine = engine();
+    let endpoint = listen(&mut engine);
+    let (mut opened, mut ended) = (Vec::new(), Vec::new());
+    let [early, late] = [(); 2].map(|()| {
+        for _ in 0..full_or(10, 1) {
+            let (begin, crowd) = (Instant::now(), Child::start(&["clients", &count.to_string(), &endpoint]));
+            await_ready(&mut engine, count);
+            opened.push(count as f64 / begin.elapsed().as_secs_f64());
+            let begin = Instant::now();
+            drop(crowd);
+            await_events(&mut engine, count, |event| matches!(event, Event::Lost { .. }));
+            ended.push(count as f64 / begin.elapsed().as_secs_f64());
+        }
+        resident_kib("self") as f64 / 1024.0
+    });
+    assert!(engine.snapshot().connections.is_empty());
+    [median(&opened), median(&ended), early, late]
+}

@@ -1,0 +1,33 @@
+//! The ways to detect a dead peer.
+
+use std::str::FromStr;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detector {
+    Wakeful,
+    Libzmq,
+    LastSeen,
+    Phi,
+}
+
+pub const DETECTORS: [Detector; 4] = [Detector::Wakeful, Detector::Libzmq, Detector::LastSeen, Detector::Phi];
+
+impl Detector {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Wakeful => "wakeful",
+            Self::Libzmq => "libzmq",
+            Self::LastSeen => "last-seen",
+            Self::Phi => "phi",
+        }
+    }
+}
+
+impl FromStr for Detector {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = DETECTORS.into_iter().find(|detector| detector.name() == name);
+        found.ok_or_else(|| format!("no such detector: {name}"))
+    }
+}
