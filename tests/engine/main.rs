@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 mod backpressure;
+mod calls;
 mod client_server;
 mod contract;
 mod curve;
@@ -14,7 +15,10 @@ mod invalid_calls;
 mod lifecycle;
 mod liveness;
 mod mesh;
+mod numbered;
 mod observability;
 mod packs;
 mod requests;
+mod secret;
+mod sessions;
 mod wakeups;

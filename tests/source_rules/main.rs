@@ -14,9 +14,10 @@ use source::{File, code_lines, house, item_end, rust_files, test_modules};
 
 /// The top-level modules, lowest first. A module imports only from itself and from modules listed before it.
 /// `error` comes after `io` because it wraps the errors of `io`.
-const ROOMS: [&str; 25] = [
+const ROOMS: [&str; 26] = [
     "name",
     "keys",
+    "secret",
     "endpoint",
     "resolve",
     "rng",
@@ -57,6 +58,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
             &["zap"],
             &["contexts"],
             &["lane"],
+            &["tcp"],
             &["tests"],
         ],
     ),
@@ -65,12 +67,14 @@ const FILES: [(&str, &[&[&str]]); 4] = [
         &[
             &["ids"],
             &["peer"],
+            &["session_view"],
             &["events"],
             &["stats"],
             &["connection"],
             &["dial"],
             &["table"],
             &["topology"],
+            &["sessions"],
             &["timers"],
             &["file_descriptors"],
         ],
@@ -83,6 +87,9 @@ const FILES: [(&str, &[&[&str]]); 4] = [
             &["notice"],
             &["lifecycle"],
             &["calls"],
+            &["deadlines"],
+            &["session"],
+            &["publishing"],
             &["flushing"],
             &["parting"],
             &["half_close"],
@@ -102,7 +109,14 @@ const FILES: [(&str, &[&[&str]]); 4] = [
     ),
     (
         "registration",
-        &[&["intents", "registry", "verify"], &["keys"], &["client_server"], &["mesh"], &["fanout"]],
+        &[
+            &["intents", "registry", "verify"],
+            &["keys"],
+            &["client_server"],
+            &["mesh"],
+            &["fanout"],
+            &["session"],
+        ],
     ),
 ];
 /// `src/lib.rs`, the public interface. It may import from every module; no module imports from it.

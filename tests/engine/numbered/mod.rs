@@ -1,0 +1,1 @@
+//! Fanout that reports what it loses.

@@ -1,0 +1,1 @@
+//! A shared secret keeps strangers from a listener.
