@@ -45,6 +45,7 @@ const CONTESTS: [Contest; 2] = [
             Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
             Row("4k", "4 KiB", Job::new(Bursts, 4 << 10), Rate),
             Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
+            Row("flood", "64 B, 1 µs handler", flood(1), Rate),
         ],
     },
     Contest {
