@@ -147,16 +147,19 @@ impl Members {
     }
 
     /// Returns the connection for the next call on a channel. `fitness` says whether the peer of a connection
-    /// can take the call.
+    /// can take the call, given whether it could at the last pick.
     pub(crate) fn route_to_channel(
         &mut self,
         channel: &ChannelName,
-        mut fitness: impl FnMut(ConnectionIx) -> Fitness,
+        mut fitness: impl FnMut(ConnectionIx, bool) -> Fitness,
     ) -> Destination {
         let Self { nodes, selectors, .. } = self;
         let Some(selector) = selectors.get_mut(channel) else { return Destination::NotFound };
         let connection = |number: MemberIx| nodes.get(number.place()).and_then(|known| known.connection);
-        match selector.pick(|number| connection(number).map_or(Fitness::NotReady, &mut fitness)) {
+        let rid = |number: MemberIx| nodes.get(number.place()).map(|known| known.rid.as_bytes());
+        let fitness =
+            |number, was_fit| connection(number).map_or(Fitness::NotReady, |it| fitness(it, was_fit));
+        match selector.pick_ranked(fitness, rid) {
             Selection::Member(number) => {
                 connection(number).map_or(Destination::Unavailable, Destination::Connection)
             }

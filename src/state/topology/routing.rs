@@ -220,20 +220,38 @@ impl<K: Copy + Ord> Selector<K> {
         self.members.is_empty()
     }
 
-    /// Picks the member for one call, in O(members). Calls `fitness` at most once for each member.
+    /// Picks the member for one call, in O(members). Calls `fitness` at most once for each member, and tells it whether
+    /// the member was ready at the last pick. `rank` orders the members for the first pick, so that a seed repeats it.
     #[inline]
-    pub(crate) fn pick(&mut self, mut fitness: impl FnMut(K) -> Fitness) -> Selection<K> {
+    pub(crate) fn pick_ranked<R: Ord>(
+        &mut self,
+        mut fitness: impl FnMut(K, bool) -> Fitness,
+        rank: impl Fn(K) -> R,
+    ) -> Selection<K> {
         if let [only] = &mut self.members[..] {
-            return only.pick_alone(fitness(only.number));
+            return only.pick_alone(fitness(only.number, true));
         }
-        self.pick_one(fitness)
+        self.pick_one(fitness, rank)
     }
 
-    fn pick_one(&mut self, mut fitness: impl FnMut(K) -> Fitness) -> Selection<K> {
+    #[cfg(test)]
+    fn pick(&mut self, mut fitness: impl FnMut(K) -> Fitness) -> Selection<K> {
+        self.pick_ranked(|number, _| fitness(number), |number| number)
+    }
+
+    fn pick_one<R: Ord>(
+        &mut self,
+        mut fitness: impl FnMut(K, bool) -> Fitness,
+        rank: impl Fn(K) -> R,
+    ) -> Selection<K> {
         let mut serving = false;
         let mut price = 0;
         for member in &mut self.members {
-            let fitness = if member.weight.get() == 0 { Fitness::NotServing } else { fitness(member.number) };
+            let fitness = if member.weight.get() == 0 {
+                Fitness::NotServing
+            } else {
+                fitness(member.number, member.ready)
+            };
             serving |= fitness != Fitness::NotServing;
             member.ready = fitness == Fitness::Ready;
             if member.ready {
@@ -243,7 +261,7 @@ impl<K: Copy + Ord> Selector<K> {
                 member.credit = 0;
             }
         }
-        let is_first = price > 0 && self.draw_start(price);
+        let is_first = price > 0 && self.draw_start(price, rank);
         let mut best: Option<&mut Candidate<K>> = None;
         let start = self.start.min(self.members.len());
         let (before, after) = self.members.split_at_mut(start);
@@ -267,17 +285,16 @@ impl<K: Copy + Ord> Selector<K> {
 
     /// Draws the first member by weight, so that many short-lived clients spread like one. Returns whether this is
     /// the first pick.
-    fn draw_start(&mut self, price: i64) -> bool {
+    fn draw_start<R: Ord>(&mut self, price: i64, rank: impl Fn(K) -> R) -> bool {
         let Some(random) = self.first_pick.take() else { return false };
         let mut left = i64::from(random as u32) % price;
-        self.start = self
-            .members
-            .iter()
-            .position(|member| {
-                left -= if member.ready { member.earns() } else { 0 };
-                left < 0
-            })
-            .unwrap_or(0);
+        let mut ready: Vec<_> = self.members.iter().enumerate().filter(|(_, member)| member.ready).collect();
+        ready.sort_by_key(|(_, member)| rank(member.number));
+        let drawn = ready.into_iter().find(|(_, member)| {
+            left -= member.earns();
+            left < 0
+        });
+        self.start = drawn.map_or(0, |(at, _)| at);
         true
     }
 

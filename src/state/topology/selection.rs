@@ -42,7 +42,7 @@ pub(crate) fn select(
             });
         }
     };
-    let end = &mut topology.end;
+    let (end, mut picked) = (&mut topology.end, None);
     if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
         let (key, mix) = (fnv1a(key), |number| Draws::new(number).next());
         let owner = serving(end, table, channel)
@@ -52,38 +52,46 @@ pub(crate) fn select(
         }
     } else if topology.policy.balancing == Balancing::RoundRobin {
         // Asking only the member whose turn it is costs less than asking all, and that member is nearly always fit.
-        match in_turn(end, table, channel, |_| true) {
-            Destination::Connection(index)
-                if table.get(index).is_some_and(|it| it.calls.has_missed || !has_room(it)) => {}
-            picked => return Ok(picked),
+        // One that was not is asked until it is, because each wasted pick distorts the shares of the others.
+        let is_fit = |member: &Connection| !member.calls.has_missed && has_room(member);
+        if let Destination::Connection(index) =
+            in_turn(end, table, channel, |member, was_fit| was_fit || is_fit(member))
+        {
+            picked = table.get(index);
+            if picked.is_none_or(is_fit) {
+                return Ok(Destination::Connection(index));
+            }
         }
     }
     let Some(healthiest) = serving(end, table, channel).min_by_key(|each| each.calls.has_missed) else {
-        return Ok(in_turn(end, table, channel, |_| true));
+        return Ok(in_turn(end, table, channel, |_, _| true));
     };
     let is_fit =
         |member: &Connection| member.calls.has_missed == healthiest.calls.has_missed && has_room(member);
+    if let Some(member) = picked.filter(|member| is_fit(member)) {
+        return Ok(Destination::Connection(member.id.index()));
+    }
     let counts = topology.policy.balancing == Balancing::FewestPending;
     let load = |member: &Connection| {
         if counts { requests.count(member.id.index().number()) + member.calls.timed_out } else { 0 }
     };
     Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
-        Some(least) => in_turn(end, table, channel, |member| is_fit(member) && load(member) == least),
+        Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
         None => Destination::Full(healthiest.id.index()),
     })
 }
 
-/// Picks by weight among the members that take calls and are fit.
+/// Picks by weight among the members that take calls and are fit. `is_fit` learns whether a member was at the last pick.
 fn in_turn(
     end: &mut TopologyEnd,
     table: &Table,
     channel: &ChannelName,
-    is_fit: impl Fn(&Connection) -> bool,
+    is_fit: impl Fn(&Connection, bool) -> bool,
 ) -> Destination {
-    let fitness = |index: ConnectionIx| {
+    let fitness = |index: ConnectionIx, was_fit| {
         let connection = table.get(index);
         match Fitness::of(connection) {
-            Fitness::Ready if !connection.is_some_and(&is_fit) => Fitness::NotReady,
+            Fitness::Ready if !connection.is_some_and(|it| is_fit(it, was_fit)) => Fitness::NotReady,
             fitness => fitness,
         }
     };
@@ -92,12 +100,12 @@ fn in_turn(
         TopologyEnd::Mesh(mesh) => return mesh.members.route_to_channel(channel, fitness),
         _ => return Destination::NotFound,
     };
-    let picked = selector.pick(|intent| match table.intent(intent).phase {
+    let fitness = |intent, was_fit| match table.intent(intent).phase {
         IntentPhase::NotRequired | IntentPhase::Retired | IntentPhase::Off => Fitness::NotServing,
         IntentPhase::Waiting { .. } | IntentPhase::Covered { .. } => Fitness::NotReady,
-        IntentPhase::Connected { connection } => fitness(connection),
-    });
-    match picked {
+        IntentPhase::Connected { connection } => fitness(connection, was_fit),
+    };
+    match selector.pick_ranked(fitness, |intent| intent) {
         Selection::Member(intent) => {
             connected(table, intent).map_or(Destination::Unavailable, Destination::Connection)
         }
