@@ -65,7 +65,14 @@ pub(super) fn open(
     millis: u32,
 ) -> Option<ReplyToken> {
     let (now, connection) = (core.watch.moment().now, core.table.get_mut(index)?);
-    let arrived = connection.calls.deadlines.arrival(connection.window.place()).unwrap_or(now);
+    let arrived = if let Side::Loopback = connection.side {
+        // A node's own request arrived when it was made: its time-out before its deadline.
+        let own = core.requests.deadline_of(correlation.get()).zip(time_left(millis));
+        own.map(|(deadline, left)| ClockTime::START.plus(deadline.since(ClockTime::START.plus(left))))
+    } else {
+        connection.calls.deadlines.arrival(connection.window.place())
+    };
+    let arrived = arrived.unwrap_or(now);
     let asked = Asked {
         record: connection.ledger.taken,
         arrived,

@@ -39,8 +39,8 @@ impl RequestId {
 /// The pending requests of this host.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    /// The value is the number of the request among the records of its lane.
-    pending: Pending<u64>,
+    /// The value is the number of the request among the records of its lane, and its deadline.
+    pending: Pending<(u64, ClockTime)>,
     /// The deadline of each pending request, the earliest on top. Deadlines of ended requests can remain
     /// below the top.
     deadlines: BinaryHeap<Reverse<(ClockTime, Key)>>,
@@ -56,7 +56,7 @@ impl Requests {
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
-        let key = self.pending.add(owner, 0)?;
+        let key = self.pending.add(owner, (0, deadline))?;
         self.deadlines.push(Reverse((deadline, key)));
         Ok(self.id(key))
     }
@@ -126,14 +126,19 @@ impl Requests {
 
     /// Notes as which record of its lane a request was sent.
     pub(crate) fn sent_as(&mut self, id: RequestId, record: u64) {
-        if let Some(known) = self.pending.get_mut(id.key) {
+        if let Some((known, _)) = self.pending.get_mut(id.key) {
             *known = record;
         }
     }
 
     /// Returns as which record a pending request was sent.
     pub(crate) fn record_of(&self, id: RequestId) -> Option<u64> {
-        self.pending.get(id.key).map(|(_, record)| *record)
+        self.pending.get(id.key).map(|(_, (record, _))| *record)
+    }
+
+    /// Returns the deadline of the pending request with this number on the wire.
+    pub(crate) fn deadline_of(&self, correlation: u64) -> Option<ClockTime> {
+        self.pending.get(Key::from_u64(correlation)?).map(|(_, (_, deadline))| *deadline)
     }
 
     /// Returns the request with the earliest deadline, if that has passed. The request stays pending.
