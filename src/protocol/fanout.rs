@@ -120,8 +120,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     };
     match content {
         Content::Records { topic, first, count } => {
-            let (is_new, gap) =
-                state.runs[at].records(topic, name, first..first + u64::from(count), state.filters.fit(name));
+            let (is_new, gap) = state.records(at, topic, name, first..first + u64::from(count));
             gap.map(report);
             return is_new.then_some(Published::Batch { records: count });
         }

@@ -1,6 +1,8 @@
 //! Publishers and subscribers of fanout channels: their settings, their registration, and changes of them
 //! (contract §4).
 
+use std::collections::VecDeque;
+
 use super::keys::ClientKind;
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
@@ -225,8 +227,8 @@ macro_rules! queues {
         impl $end {
             /// Makes the channel numbered. Both ends must choose this. A subscriber then gets
             /// [`Event::Gap`](crate::Event::Gap) for what it misses, and no record twice or from another channel.
-            /// Records of one topic that are published together share a frame of up to 32 KiB, which counts as
-            /// one record in a queue.
+            /// Records of one topic that follow each other through one [`Outbox`](crate::Outbox) share a frame of
+            /// up to 32 KiB, which counts as one record in a queue.
             pub fn numbered(mut self) -> Self {
                 self.queue.is_numbered = true;
                 self
@@ -339,6 +341,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),
         removals: 0,
+        removed: VecDeque::new(),
     });
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
@@ -394,8 +397,9 @@ pub(crate) fn set_filter(
     wanted: bool,
 ) -> Result<bool, RegisterError> {
     check_filter(prefix)?;
+    let now = core.watch.moment().watched;
     let (index, state) = subscription(core, channel)?;
-    let is_changed = if wanted { state.filters.add(prefix) } else { state.remove_filter(prefix) };
+    let is_changed = if wanted { state.filters.add(prefix) } else { state.remove_filter(prefix, now) };
     if !is_changed {
         return Ok(false);
     }

@@ -1,5 +1,6 @@
 //! The state of a subscriber: its filters, and on a numbered channel the next number of each topic.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,9 @@ const ABSENT_RUNS_MAX: usize = 64;
 const PATH_PATIENCE: Duration = Duration::from_secs(6);
 /// After this many counts, a change of filters has reached the publisher.
 const COUNTS_IN_DOUBT: u8 = 2;
+/// How many removed filters are remembered, and for how long, for topics whose first record is still on its way.
+const REMOVED_MAX: usize = 256;
+const REMOVED_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Subscribing {
@@ -25,6 +29,8 @@ pub(crate) struct Subscribing {
     pub(crate) runs: Vec<Run>,
     /// How many filters were removed.
     pub(crate) removals: u64,
+    /// The last of them, the oldest first.
+    pub(crate) removed: VecDeque<(WatchTime, Box<[u8]>)>,
 }
 
 /// One run of a publisher.
@@ -42,7 +48,9 @@ pub(crate) struct Run {
 struct Topic {
     name: Arc<[u8]>,
     next: u64,
-    /// Above 0 while a removed filter may explain the next jump of the numbers.
+    /// How many jumps of the numbers removed filters may still explain: one for each removal.
+    excuses: u32,
+    /// For how many more counts they may, once a filter matches again.
     doubt: u8,
 }
 
@@ -79,59 +87,70 @@ impl Subscribing {
     }
 
     /// Removes a filter. Returns whether it existed.
-    pub(crate) fn remove_filter(&mut self, prefix: &[u8]) -> bool {
+    pub(crate) fn remove_filter(&mut self, prefix: &[u8], now: WatchTime) -> bool {
         if !self.filters.remove(prefix) {
             return false;
         }
         self.removals += 1;
+        if self.channel.is_none() || self.filters.fit(prefix) {
+            return true;
+        }
+        if self.removed.len() == REMOVED_MAX {
+            self.removed.pop_front();
+        }
+        self.removed.push_back((now, prefix.into()));
         for topic in self.runs.iter_mut().flat_map(|run| run.topics.iter_mut().flatten()) {
             if topic.name.starts_with(prefix) && !self.filters.fit(&topic.name) {
-                topic.doubt = COUNTS_IN_DOUBT;
+                (topic.excuses, topic.doubt) = (topic.excuses.saturating_add(1), COUNTS_IN_DOUBT);
             }
         }
         true
     }
-}
 
-impl Run {
-    /// Notes the records of one envelope. Returns whether they are new, and the gap before them.
+    /// Notes the records of one envelope of the run at this place. Returns whether they are new, and the gap before them.
     #[inline]
     pub(crate) fn records(
         &mut self,
+        at: usize,
         index: u32,
         name: &[u8],
         numbers: std::ops::Range<u64>,
-        is_wanted: bool,
     ) -> (bool, Option<Gap>) {
-        if self.topics.len() <= index as usize {
-            self.topics.resize_with(index as usize + 1, || None);
+        let Run { topics, heard_at, .. } = &mut self.runs[at];
+        if topics.len() <= index as usize {
+            topics.resize_with(index as usize + 1, || None);
         }
-        let topic = self.topics[index as usize].get_or_insert_with(|| Topic {
-            name: name.into(),
-            next: numbers.start,
-            doubt: 0,
+        let topic = topics[index as usize].get_or_insert_with(|| {
+            let recent =
+                self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_PATIENCE);
+            let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
+            let excuses = removals.max((!self.filters.fit(name)).into());
+            Topic { name: name.into(), next: numbers.start, excuses, doubt: COUNTS_IN_DOUBT }
         });
         let Some(missed) = numbers.start.checked_sub(topic.next) else { return (false, None) };
         topic.next = numbers.end;
-        let is_gap = missed > 0 && std::mem::take(&mut topic.doubt) == 0 && is_wanted;
-        if !is_wanted {
-            topic.doubt = COUNTS_IN_DOUBT;
+        if missed == 0 || !self.filters.fit(name) {
+            return (true, None);
         }
-        (true, is_gap.then(|| (topic.name.clone(), missed)))
+        let gap = (topic.excuses == 0).then(|| (topic.name.clone(), missed));
+        topic.excuses = topic.excuses.saturating_sub(1);
+        (true, gap)
     }
+}
 
+impl Run {
     /// Notes how many records were published on a topic. Returns the gap that this shows.
     pub(crate) fn count(&mut self, index: usize, count: u64, filters: &Filters) -> Option<Gap> {
-        let place = self.topics.get_mut(index)?;
-        let topic = place.as_mut()?;
+        let topic = self.topics.get_mut(index)?.as_mut()?;
         let missed = count.saturating_sub(topic.next);
-        topic.next += missed;
-        if topic.doubt == 0 {
+        if topic.excuses == 0 {
+            topic.next += missed;
             return (missed > 0).then(|| (topic.name.clone(), missed));
         }
-        topic.doubt -= 1;
-        if missed > 0 || topic.doubt == 0 && !filters.fit(&topic.name) {
-            *place = None;
+        // The jump may still grow, so it is left to the next record until the doubt ends.
+        topic.doubt -= u8::from(filters.fit(&topic.name));
+        if topic.doubt == 0 {
+            (topic.excuses, topic.next) = (0, topic.next + missed);
         }
         None
     }
