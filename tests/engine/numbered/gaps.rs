@@ -1,0 +1,141 @@
+//! Every record is delivered or reported as missed, and nothing else is reported.
+
+use wakeful::{Event, OwnedEvent, SendError, TOPIC_BYTES_MAX, TOPICS_MAX, host_fn};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::{channel, ms, s, until, wait_until};
+
+use super::wire::{STATUS, counts, raw_pair, records};
+use super::{
+    broadcast, expect, hear, pair, publish, publish_together, publisher, step_until, story, subscribe,
+    subscriber,
+};
+
+#[test]
+fn each_record_of_ten_large_bursts_is_delivered_or_reported_in_its_place() {
+    let (mut source, mut sink) =
+        pair(publisher(true).queue_records_max(8), subscriber(true).queue_records_max(8));
+    for (topic, line) in [("t0", "t0="), ("t1", "t1=")] {
+        publish(&mut source, topic, "");
+        expect(&mut source, &mut sink, &[line]);
+    }
+    for number in 0..100_000 {
+        publish(&mut source, ["t0", "t1"][number % 2], &format!("{:0100}", number / 2));
+        if number % 10_000 == 0 {
+            let _ = (source.turn(), sink.turn());
+        }
+    }
+    let (mut next, mut lost) = ([0; 2], 0);
+    step_until(&mut source, &mut sink, "the whole account", |sink| {
+        for event in sink.events() {
+            match event {
+                OwnedEvent::Published { topic, parts, .. } => {
+                    let next = &mut next[usize::from(topic == b"t1")];
+                    assert_eq!(parts, [format!("{next:0100}").into_bytes()]);
+                    *next += 1;
+                }
+                OwnedEvent::Gap { topic, missed, .. } => {
+                    next[usize::from(topic == b"t1")] += missed;
+                    lost += missed;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        next == [50_000; 2]
+    });
+    assert!(lost > 0);
+    assert_eq!(sink.engine.snapshot().counters.published_missed, lost);
+}
+
+#[test]
+fn a_gap_across_a_reconnect_shows_at_the_next_record_or_within_one_beacon_interval() {
+    let (mut source, at) = broadcast(publisher(true));
+    // The counts of these topics fill more than one envelope.
+    (0..5_000).for_each(|topic| publish(&mut source, &format!("other{topic}"), ""));
+    let proxy = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true), &proxy.endpoint);
+    publish(&mut source, "t0", "before the subscriber");
+    let _ = source.turn();
+    expect(&mut source, &mut sink, &["ready"]);
+    publish(&mut source, "t0", "a");
+    publish(&mut source, "t1", "a");
+    expect(&mut source, &mut sink, &["t0=a", "t1=a"]);
+    proxy.tear();
+    hear(&mut sink, &["transport"]);
+    for topic in ["t0", "t0", "t1", "other0"] {
+        publish(&mut source, topic, "lost");
+    }
+    let _ = (source.turn(), sink.pass(ms(500)));
+    step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
+    publish(&mut source, "t0", "b");
+    let _ = source.pass(s(5));
+    until(&mut [&mut sink], "both gaps", |nodes| nodes[0].inbox.events.len() >= 4);
+    let (last, others): (Vec<_>, Vec<_>) =
+        story(&mut sink).into_iter().partition(|line| line.starts_with("t1"));
+    assert_eq!(others, ["ready", "t0 missed 2", "t0=b"]);
+    assert_eq!(last, ["t1 missed 1"]);
+}
+
+/// Plays a script for one topic, and returns how many records are reported as missed. A number is a record, `#`
+/// precedes a count, `-` removes the filter and `+` adds it.
+fn missed_in(script: &str) -> u64 {
+    let (raw, mut sink) = raw_pair();
+    for (at, step) in (0..).zip(script.split(' ')) {
+        match step.split_at(1) {
+            ("-", _) => assert!(sink.engine.remove_filter(&channel(), b"t").unwrap()),
+            ("+", _) => assert!(sink.engine.add_filter(&channel(), b"t").unwrap()),
+            ("#", count) => raw.send(STATUS, &[&counts(&[count.parse().unwrap()])]),
+            _ => raw.send(b"t", &[&records(0, step.parse().unwrap(), &["x"])]),
+        }
+        raw.send(b"mark", &[&records(1, at, &[""])]);
+        until(&mut [&mut sink], script, |nodes| story(nodes[0]).contains(&"mark=".into()));
+    }
+    sink.engine.snapshot().counters.published_missed
+}
+
+#[test]
+fn changes_of_filters_cause_no_false_gap_and_later_gaps_still_show() {
+    let cases = [
+        ("0 - + 5", 0),
+        ("0 - #3 #4 #5 + 9", 0),
+        ("0 - + #3 5", 0),
+        // Records and counts from before a change are still on their way.
+        ("0 - + 1 5", 0),
+        ("0 - + - + 3 7", 0),
+        ("0 - + - + #2 3 7", 0),
+        ("0 - #1 + #1 5", 0),
+        ("- + 0 5", 0),
+        ("0 - + 5 8", 2),
+        ("0 - #3 #3 #3 + 3 6", 2),
+        ("0 - + #1 #1 3", 2),
+    ];
+    assert_eq!(cases.map(|(script, _)| (script, missed_in(script))), cases);
+}
+
+#[test]
+fn a_filter_that_a_handler_removes_ends_the_batch() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true).filter(b"end"));
+    publish_together(&mut source, ["t", "t", "t", "end"].map(|topic| (topic, "")));
+    let (_, mut topics) = (source.turn(), Vec::new());
+    wait_until("the last record", || {
+        let mut host = host_fn(|event, outbox| {
+            let Event::Published { topic, .. } = event else { panic!("{event:?}") };
+            topics.push(topic.to_vec());
+            outbox.remove_filter(&channel(), b"t").unwrap();
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut host);
+        topics.len() >= 2
+    });
+    assert_eq!(topics, [&b"t"[..], b"end"]);
+}
+
+#[test]
+fn the_topics_of_a_run_are_bounded_in_length_and_number() {
+    let ((mut source, _), channel) = (broadcast(publisher(true)), channel());
+    let mut publish = |topic: &[u8]| source.engine.publish(&channel, topic, &[]);
+    assert_eq!(publish(STATUS), Err(SendError::ReservedTopic));
+    assert_eq!(publish(&[0; TOPIC_BYTES_MAX + 1]), Err(SendError::TopicLimit));
+    assert_eq!(publish(&[0; TOPIC_BYTES_MAX]), Ok(()));
+    (1..TOPICS_MAX).for_each(|topic| publish(&topic.to_be_bytes()).unwrap());
+    assert_eq!(publish(b"one more"), Err(SendError::TopicLimit));
+    assert_eq!(publish(&[0; TOPIC_BYTES_MAX]), Ok(()));
+}

@@ -1,0 +1,161 @@
+//! Queues, counted subscribers and many filters, on classic and numbered channels.
+
+use std::io::Write;
+
+use wakeful::{Event, OwnedEvent, RegisterError, SendError, host_fn};
+use wakeful_testkit::stream::STEP;
+use wakeful_testkit::{Node, channel, ms, until, wait_until, zmtp};
+
+use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
+
+#[test]
+fn a_burst_up_to_the_stated_queue_is_not_dropped() {
+    for is_numbered in [false, true] {
+        let usual = || publisher(is_numbered);
+        for (publisher, burst) in
+            [(usual(), 900), (usual(), 1_000), (usual().queue_records_max(3_000), 2_999)]
+        {
+            let (mut source, mut sink) = pair(publisher, subscriber(is_numbered));
+            for _ in 0..10 {
+                (0..burst).for_each(|number| publish(&mut source, ["t0", "t1"][number % 2], "x"));
+                until(&mut [&mut sink, &mut source], "the burst", |nodes| {
+                    nodes[0].inbox.events.len() == burst
+                });
+                assert!(sink.events().iter().all(|event| matches!(event, OwnedEvent::Published { .. })));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_publisher_counts_subscribers_but_no_strangers_and_reports_them_if_asked() {
+    for (is_numbered, reports) in [(false, true), (true, true), (true, false)] {
+        let usual = publisher(is_numbered);
+        let (mut source, at) = broadcast(if reports { usual.report_subscribers() } else { usual });
+        let mut strangers = vec![zmtp::connect(&at), zmtp::connect(&at), zmtp::connect(&at)];
+        strangers[0].write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+        let mut sinks: Vec<_> = (0..10).map(|_| subscribe(subscriber(is_numbered), &at)).collect();
+        for left in [10, 4, 0] {
+            sinks.truncate(left);
+            let mut nodes: Vec<_> = std::iter::once(&mut source).chain(&mut sinks).collect();
+            until(&mut nodes, &format!("{left} subscribers"), |nodes| {
+                nodes[0].engine.snapshot().topologies[0].ready == left
+            });
+            let _ = (source.pass(STEP), source.pass(STEP));
+            match source.events()[..] {
+                [OwnedEvent::Subscribers { count, .. }] if reports => assert_eq!(count, left),
+                ref events => assert!(events.is_empty() && !reports, "{events:?}"),
+            }
+            strangers.pop();
+        }
+    }
+}
+
+#[test]
+fn queues_in_bytes_bound_what_waits_for_a_stalled_subscriber() {
+    const RECORD: u32 = 512 << 10;
+    for is_numbered in [false, true] {
+        // The buffers of a path are smaller than one record. Those of TCP depend on the machine.
+        let classic = wakeful::Publisher::new(channel(), wakeful_testkit::stream::ALL[2].bind());
+        let (mut source, mut sink) = pair(
+            if is_numbered { classic.numbered() } else { classic }.queue_bytes_max(4 << 20, RECORD),
+            subscriber(is_numbered).queue_bytes_max(4 << 20, RECORD),
+        );
+        let part = vec![0; RECORD as usize - 1];
+        let too_large = SendError::TooLarge { bytes: part.len() + 2, bytes_max: RECORD };
+        assert_eq!(source.engine.publish(&channel(), b"t2", &[&part]), Err(too_large));
+        for _ in 0..100 {
+            source.engine.publish(&channel(), b"t", &[&part]).unwrap();
+            let _ = source.turn();
+            source.engine.wait(Some(ms(1))).unwrap();
+        }
+        let is_last =
+            |event: &OwnedEvent| matches!(event, OwnedEvent::Published { topic, .. } if topic == b"the end");
+        until(&mut [&mut sink, &mut source], "the end", |nodes| {
+            publish(nodes[1], "the end", "");
+            nodes[0].inbox.events.iter().any(is_last)
+        });
+        let kept = sink.events().iter().position(is_last).unwrap();
+        assert!((4..=20).contains(&kept), "{kept}");
+    }
+}
+
+#[test]
+fn a_setting_out_of_bounds_is_refused_by_its_name() {
+    let mut node = Node::new();
+    for (publisher, name) in [
+        (publisher(false).queue_records_max(1), "queue_records_max"),
+        (publisher(false).queue_records_max(u32::MAX), "queue_records_max"),
+        (publisher(false).queue_bytes_max(1 << 20, 0), "record_bytes_max"),
+        (publisher(false).queue_bytes_max(16_383, 4_096), "queue_bytes_max"),
+        (publisher(true).queue_bytes_max(131_071, 4_096), "queue_bytes_max"),
+        (publisher(false).filters_queued_max(0), "filters_queued_max"),
+    ] {
+        assert!(
+            matches!(node.engine.broadcast(publisher), Err(RegisterError::Setting(error)) if error.setting == name)
+        );
+    }
+    assert!(matches!(
+        node.engine.subscribe(subscriber(true).queue_records_max(0)),
+        Err(RegisterError::Setting(_))
+    ));
+}
+
+#[test]
+fn twenty_thousand_filters_take_at_most_120_steps_with_a_longer_queue() {
+    for is_numbered in [false, true] {
+        let (mut source, at) = broadcast(publisher(is_numbered).filters_queued_max(1_024));
+        let many = (0..20_000)
+            .fold(subscriber(is_numbered), |all, topic| all.filter(format!("u{topic:05}").as_bytes()));
+        let mut sink = subscribe(many, &at);
+        until(&mut [&mut source, &mut sink], "connected", |nodes| {
+            nodes[0].engine.snapshot().topologies[0].ready == 1
+        });
+        let has_arrived = (0..120).any(|_| {
+            publish(&mut source, "u19999", "");
+            let _ = source.pass(STEP);
+            std::thread::sleep(STEP);
+            let _ = sink.turn();
+            sink.events().iter().any(|event| matches!(event, OwnedEvent::Published { .. }))
+        });
+        assert!(has_arrived);
+    }
+}
+
+#[test]
+fn a_batch_leaves_with_its_outbox_keeps_its_parts_and_may_exceed_the_limit_of_a_record() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true).message_bytes_max(4_096));
+    let mut outbox = source.engine.outbox();
+    for parts in [&[][..], &[&b"a"[..], b"", b"b"]] {
+        outbox.publish(&channel(), b"t", parts).unwrap();
+    }
+    drop(outbox);
+    hear(&mut sink, &["t=", "t=a,,b"]);
+    let text = "x".repeat(4_095);
+    publish_together(&mut source, [("t", &text); 20]);
+    expect(&mut source, &mut sink, &[format!("t={text}").as_str(); 20]);
+    publish(&mut source, "t2", &text);
+    expect(&mut source, &mut sink, &["protocol"]);
+}
+
+#[test]
+fn a_numbered_record_allocates_nothing_at_either_end() {
+    let ((mut source, mut sink), channel) = (pair(publisher(true), subscriber(true)), channel());
+    for together in [1_u32, 500] {
+        let mut round = || {
+            let mut outbox = source.engine.outbox();
+            for number in 0..1_000 {
+                outbox.publish(&channel, &[b't', (number / together % 100) as u8], &[&[0; 64]]).unwrap();
+            }
+            drop(outbox);
+            let (_, mut got) = (source.turn(), 0);
+            wait_until("the records", || {
+                let mut host = host_fn(|event, _| got += u32::from(matches!(event, Event::Published { .. })));
+                let _ = sink.engine.turn_at(sink.now, &mut host);
+                got == 1_000
+            });
+        };
+        // The first rounds let the buffers grow.
+        assert_eq!((0..8).map(|_| allocation_counter::measure(&mut round).count_total).min(), Some(0));
+    }
+}

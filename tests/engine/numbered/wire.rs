@@ -1,0 +1,138 @@
+//! The bytes of a numbered channel, from raw peers.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use wakeful::TOPICS_MAX;
+use wakeful_testkit::raw::Raw;
+use wakeful_testkit::{Node, s, until, zmtp};
+
+use super::{broadcast, hear, publish_together, publisher, subscribe, subscriber};
+
+const BEACON: [&[u8]; 2] = [b"\x01ZLF1", b"ZF\x01\x01"];
+pub(super) const STATUS: &[u8] = b"\x01ZLF1N";
+/// The low half of the FNV-1a hash of the channel's name.
+const CHANNEL_ID: [u8; 4] = [0x50, 0xBE, 0x8B, 0x4C];
+const RUN: [u8; 8] = [7; 8];
+
+fn envelope(kind: u8, topic: u32, body: &[u8]) -> Vec<u8> {
+    [&[b'Z', b'N', kind][..], &CHANNEL_ID, &RUN, &topic.to_be_bytes(), body].concat()
+}
+
+pub(super) fn records(topic: u32, first: u64, texts: &[&str]) -> Vec<u8> {
+    let mut bytes = envelope(1, topic, &first.to_be_bytes());
+    for text in texts {
+        bytes.extend([&[0, 0, 1][..], &(text.len() as u32).to_be_bytes(), text.as_bytes()].concat());
+    }
+    bytes
+}
+
+pub(super) fn counts(counts: &[u64]) -> Vec<u8> {
+    envelope(2, 0, &counts.iter().flat_map(|count| count.to_be_bytes()).collect::<Vec<_>>())
+}
+
+/// A publisher over plain TCP. It ignores filters, so a test decides what is on its way.
+pub(super) struct RawPublisher(TcpStream);
+
+impl RawPublisher {
+    pub(super) fn send(&self, topic: &[u8], parts: &[&[u8]]) {
+        (&self.0).write_all(&zmtp::record(&[&[topic], parts].concat())).unwrap();
+    }
+}
+
+/// Returns a raw publisher, and its ready subscriber of "t" and "mark".
+pub(super) fn raw_pair() -> (RawPublisher, Node) {
+    let (listener, at) = wakeful_testkit::mute();
+    listener.set_nonblocking(true).unwrap();
+    let (mut sink, mut accepted) = (subscribe(subscriber(true).filter(b"mark"), &at), None);
+    until(&mut [&mut sink], "the dial", |_| {
+        accepted = listener.accept().ok();
+        accepted.is_some()
+    });
+    let mut raw = RawPublisher(accepted.unwrap().0);
+    raw.0.set_nodelay(true).unwrap();
+    raw.0.set_read_timeout(Some(s(10))).unwrap();
+    zmtp::shake_hands(&mut raw.0, "PUB", b"").unwrap();
+    raw.send(STATUS, &[&counts(&[])]);
+    hear(&mut sink, &["ready"]);
+    (raw, sink)
+}
+
+#[test]
+fn a_plain_sub_sees_shared_frames_counts_the_usual_beacon_and_the_stop() {
+    let (mut source, at) = broadcast(publisher(true));
+    let mut raw = Raw::subscriber(&at);
+    until(&mut [&mut source], "a first frame", |nodes| {
+        let _ = nodes[0].pass(s(5));
+        raw.poll();
+        !raw.seen.is_empty()
+    });
+    publish_together(&mut source, [("t", "a"), ("t", "b"), ("u", "c"), ("t", "d")]);
+    let _ = source.pass(s(5));
+    source.engine.stop(&mut source.inbox);
+    until(&mut [&mut source], "the stop", |_| {
+        raw.poll();
+        raw.seen.last().unwrap().frames[1][2] == 3
+    });
+    let mut seen: Vec<_> =
+        raw.seen.drain(..).map(|seen| seen.frames).skip_while(|frames| frames[0] != b"t").collect();
+    let run = seen[0][1][7..15].to_vec();
+    for bytes in seen.iter_mut().filter_map(|frames| frames[1].get_mut(7..15)) {
+        assert_eq!(bytes, run);
+        bytes.copy_from_slice(&RUN);
+    }
+    seen.retain(|frames| frames[1] != counts(&[]));
+    let expected: [[&[u8]; 2]; 7] = [
+        [b"t", &records(0, 0, &["a", "b"])],
+        [b"u", &records(1, 0, &["c"])],
+        [b"t", &records(0, 2, &["d"])],
+        [STATUS, &counts(&[3, 1])],
+        BEACON,
+        [STATUS, &counts(&[3, 1])],
+        [STATUS, &envelope(3, 0, &[])],
+    ];
+    assert_eq!(seen, expected);
+}
+
+#[test]
+fn a_subscriber_reports_each_gap_once_and_drops_repeated_records() {
+    let (raw, mut sink) = raw_pair();
+    for (first, texts) in [(5, &["a", "b"][..]), (5, &["a", "b"]), (10, &["c"])] {
+        raw.send(b"t", &[&records(0, first, texts)]);
+    }
+    for count in [12, 12, 3] {
+        raw.send(STATUS, &[&counts(&[count, u64::MAX])]);
+    }
+    raw.send(BEACON[0], &BEACON[1..]);
+    raw.send(STATUS, &[&envelope(3, 0, &[])]);
+    hear(&mut sink, &["t=a", "t=b", "t missed 3", "t=c", "t missed 1", "orderly"]);
+}
+
+#[test]
+fn a_malformed_envelope_loses_its_publisher_and_delivers_nothing() {
+    let good = records(0, 0, &["a"]);
+    let changed = |at: usize| [&good[..at], &[good[at] ^ 8], &good[at + 1..]].concat();
+    let mut cases: Vec<(&[u8], _)> = vec![
+        (b"t", vec![]),
+        (b"t", vec![good.clone(), vec![]]),
+        (b"t", vec![[&good[..], &[0]].concat()]),
+        (b"t", vec![records(TOPICS_MAX as u32, 0, &["a"])]),
+        (b"t", vec![records(0, u64::MAX, &["a"])]),
+        (b"t", vec![records(0, 0, &["a"; 5_000])]),
+        (b"t", vec![counts(&[1])]),
+        (&[b't'; 256], vec![good.clone()]),
+        (STATUS, vec![good.clone()]),
+        (STATUS, vec![envelope(2, 0, &[0; 7])]),
+        (STATUS, vec![counts(&vec![0; 5_000])]),
+        (STATUS, vec![envelope(3, 0, &[0])]),
+    ];
+    // The magic, the kind, the channel, the run, and the three lengths of a record.
+    cases.extend([0, 2, 3, 7, 28, 29, 30].map(|at| (&b"t"[..], vec![changed(at)])));
+    cases.extend((0..good.len()).map(|length| (&b"t"[..], vec![good[..length].to_vec()])));
+    for (topic, parts) in cases {
+        let (raw, mut sink) = raw_pair();
+        raw.send(topic, &parts.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        hear(&mut sink, &["protocol"]);
+        assert_eq!(sink.engine.snapshot().counters.protocol_errors, 1);
+    }
+}
