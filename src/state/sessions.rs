@@ -1,7 +1,7 @@
 //! All STREAM sessions of one engine, with their listeners and diallers. An idle session holds no buffer.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -186,7 +186,7 @@ pub(crate) struct Sessions {
     /// Sessions whose output will be written soon.
     pub(crate) unflushed: Vec<Key>,
     /// Sessions that a leaving host closes now, unless they have an open request or unread input.
-    pub(crate) draining: Vec<Key>,
+    pub(crate) draining: BTreeSet<Key>,
     pub(crate) buffers: Buffers,
     /// Every socket is read into this buffer.
     pub(crate) scratch: Vec<u8>,
@@ -204,7 +204,7 @@ impl Sessions {
             replies: Replies::new(config.replies_max, engine),
             timers: BinaryHeap::new(),
             unflushed: Vec::new(),
-            draining: Vec::new(),
+            draining: BTreeSet::new(),
             buffers: Buffers::default(),
             scratch: Vec::new(),
         }
@@ -229,6 +229,13 @@ impl Sessions {
     }
 
     pub(crate) fn set_timer(&mut self, at: ClockTime, timer: Timer) {
+        // A link has only a few entries. Clients that come and go must not pile up theirs until they are due.
+        if self.timers.len() >= 8 * (self.links.len() + self.origins.len()) {
+            self.timers.retain(|Reverse((_, timer))| match *timer {
+                Timer::Beat(key) | Timer::Dial(key) | Timer::Close(key) => self.links.get(key).is_some(),
+                Timer::Origin(key) => self.origins.get(key).is_some(),
+            });
+        }
         self.timers.push(Reverse((at, timer)));
     }
 

@@ -21,11 +21,12 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
     let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
     let mut scratch = std::mem::take(&mut core.sessions.scratch);
     scratch.resize(READ_BYTES, 0);
-    let (key, mut is_emptied) = (session.id.key, false);
+    let (key, mut is_emptied, mut bytes_read) = (session.id.key, false, 0);
     while core.rotation.may_read() {
         let used = handle_frames(core, &session, input.bytes(), host);
         input.consume(used, &mut core.sessions.buffers);
-        if !core.rotation.may_read() {
+        // The rotation is charged only for whole frames, and one frame can be larger than a share.
+        if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
             break;
         }
         let bytes = if is_emptied { 0 } else { read(core, key, &mut scratch, &mut is_emptied) };
@@ -33,9 +34,13 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
             if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
                 link.unfinished_since.get_or_insert(core.watch.moment().watched);
             }
+            if core.host_state.is_leaving() {
+                core.sessions.draining.insert(key);
+            }
             core.rotation.emptied();
             break;
         }
+        bytes_read += bytes as u64;
         let used = if input.is_empty() { handle_frames(core, &session, &scratch[..bytes], host) } else { 0 };
         if used < bytes {
             input.tail(&mut core.sessions.buffers).extend_from_slice(&scratch[used..bytes]);

@@ -114,10 +114,11 @@ pub(crate) fn begin_drain(core: &mut Core) {
     core.sessions.draining = core.sessions.links.iter().map(|(key, _)| key).collect();
 }
 
-/// Closes the listed sessions whose input is read. The others get until their next ping.
+/// Closes the listed sessions whose input is read. The others are listed again then, and get at most until their
+/// next ping.
 pub(super) fn drain_listed(core: &mut Core) {
     for _ in 0..DRAINED_PER_TURN_MAX {
-        let Some(key) = core.sessions.draining.pop() else { return };
+        let Some(key) = core.sessions.draining.pop_last() else { return };
         if core
             .sessions
             .links

@@ -92,14 +92,19 @@ fn beat(core: &mut Core, key: Key) {
     let limits = origin.limits;
     let lasts =
         |since: Option<WatchTime>, time| since.is_some_and(|since| moment.watched.since(since) >= time);
-    let is_unread = core.rotation.look(link.account, None) != Some(Looked::Empty);
     let is_silent = lasts(Some(link.heard_at), limits.silence_time_max)
         && limits.ping_interval * (link.pings + 1) >= limits.silence_time_max;
+    let is_unfinished = lasts(link.unfinished_since, limits.frame_time_max);
+    // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
+    if (is_silent || is_unfinished) && link.stream.has_input() {
+        core.rotation.mark(link.lane);
+    }
+    let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
     let (end, text) = if lasts(link.stuck_since, limits.write_time_max) {
         (SessionEnd::NotReading, "")
-    } else if !is_unread && lasts(link.unfinished_since, limits.frame_time_max) && !link.stream.has_input() {
+    } else if is_read && is_unfinished {
         (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")
-    } else if !is_unread && is_silent && !link.stream.has_input() {
+    } else if is_read && is_silent {
         (SessionEnd::Silent, "")
     } else {
         link.pings += 1;
