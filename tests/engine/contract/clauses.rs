@@ -1,11 +1,11 @@
-//! Lists every clause of contract §10 with the test that shows it, or with the reason why there is none. The tests
-//! below check that this list and the tests of the contract agree.
+//! Lists every clause of contract §10 with the test or the script that shows it. The tests below
+//! check that this list and the tests of the contract agree.
 
 use std::fs;
 use std::path::Path;
 
 use Chapter::{Bidirectional, Fanout, Isolation, Reconnect};
-use Shown::{By, Exempt};
+use Shown::{By, Script};
 
 /// A heading of contract §10. `Isolation` is "Failure isolation and authority", `Reconnect` is "Reconnect and
 /// termination".
@@ -33,7 +33,7 @@ impl Chapter {
             Bidirectional => &["bidirectional", "mesh"],
             Fanout => &["fairness", "fanout", "publishing", "subscribing"],
             Isolation => &["authority", "fanout", "isolation", "mesh", "pressure", "subscribing"],
-            Reconnect => &["not_required", "reconnect", "termination"],
+            Reconnect => &["not_required", "reconnect", "sessions", "termination"],
         }
     }
 }
@@ -43,15 +43,12 @@ impl Chapter {
 enum Shown {
     /// By this test.
     By(&'static str),
-    /// Not built, for this reason.
-    #[expect(dead_code, reason = "the reason is for the reader")]
-    Exempt(&'static str),
+    /// By this script, which needs more than Rust.
+    Script(&'static str),
 }
 
 /// A clause: its chapter, its line below the heading, its text, and how it is shown.
 type Clause = (Chapter, u8, &'static str, Shown);
-
-const RUNTIMES: Shown = Exempt("other language runtimes are not built here");
 
 const CLAUSES: &[Clause] = &[
     (
@@ -509,7 +506,7 @@ const CLAUSES: &[Clause] = &[
         "late records of a pair change nothing",
         By("records_of_an_ended_pair_do_not_affect_its_successor"),
     ),
-    (Reconnect, 1, "session bindings", Exempt("STREAM sessions are not built here")),
+    (Reconnect, 1, "session bindings", By("nothing_of_a_session_is_reused_after_a_reconnect")),
     (
         Reconnect,
         2,
@@ -568,7 +565,7 @@ const CLAUSES: &[Clause] = &[
     ),
     (Reconnect, 4, "nothing remains after Relocate", By("a_host_that_relocates_leaves_no_timer_behind")),
     (Reconnect, 4, "the same for a node", By("a_node_that_relocates_leaves_no_timer_behind")),
-    (Reconnect, 5, "other runtimes show the same times and results", RUNTIMES),
+    (Reconnect, 5, "other runtimes show the same times and results", Script(".ci/languages")),
 ];
 
 /// A test of the contract, as found in the source.
@@ -579,10 +576,11 @@ struct Test {
     is_documented: bool,
 }
 
-/// Returns every test in `tests/engine/contract`, except those in this file.
+/// Returns every test in `tests/engine/contract`, except those in this file, and the contract's tests of sessions.
 fn tests() -> Vec<Test> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/engine/contract");
     let mut tests = Vec::new();
+    tests_of("sessions", include_str!("../sessions/contract.rs"), &mut tests);
     for entry in fs::read_dir(folder).expect("tests/engine/contract must be readable") {
         let path = entry.expect("tests/engine/contract must be readable").path();
         let module = path.file_stem().expect("a source file has a name").to_string_lossy().into_owned();
@@ -627,6 +625,15 @@ fn every_test_that_a_clause_names_exists() {
         let By(name) = shown else { continue };
         let exists = |test: &Test| test.name == *name && chapter.modules().contains(&test.module.as_str());
         assert!(tests.iter().any(exists), "{chapter:?} {line}, {clause}: there is no test {name}");
+    }
+}
+
+/// Every script that a clause names exists.
+#[test]
+fn every_script_that_a_clause_names_exists() {
+    for (.., clause, shown) in CLAUSES {
+        let Script(path) = shown else { continue };
+        assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(path).is_file(), "{clause}: there is no {path}");
     }
 }
 

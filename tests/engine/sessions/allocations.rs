@@ -1,0 +1,97 @@
+//! The memory of sessions. Only the test's own thread is counted.
+
+use std::cell::Cell;
+
+use allocation_counter::measure;
+use wakeful::{Event, Packet, SessionEnd, SessionEvent, host_fn};
+use wakeful_testkit::{ms, s, wait_until};
+
+use super::kit::*;
+
+#[test]
+fn no_frame_allocates_in_steady_state_at_either_end() {
+    let mut server = Rig::new();
+    let mut client = Rig::dialling(server.address);
+    let (dialled, accepted, arrived) = (client.opened(), server.opened(), Cell::new(0));
+    let mut host = host_fn(|event, outbox| match event {
+        Event::Session(SessionEvent::Request { packet, token, .. }) if packet.name() == "fail" => {
+            outbox.session_fail(token, "No", "not now").unwrap();
+        }
+        Event::Session(SessionEvent::Request { packet, token, .. }) => {
+            outbox.session_reply(token, packet).unwrap();
+        }
+        Event::Session(SessionEvent::Message { .. } | SessionEvent::Completed { .. }) => {
+            arrived.set(arrived.get() + 1);
+        }
+        other => panic!("{other:?}"),
+    });
+    let mut round = || {
+        for packet in
+            [HI.with_metadata(&[("k", b"v")]), Packet::new("fail", b""), Packet::new("m", &LARGEST[..20_000])]
+        {
+            arrived.set(0);
+            client.outbox().session_request(dialled, packet, s(1)).unwrap();
+            client.outbox().push(dialled, packet).unwrap();
+            server.outbox().push_many([accepted], packet).unwrap();
+            wait_until("all packets", || {
+                for node in [&mut server.node, &mut client.node] {
+                    let _ = node.engine.turn_at(node.now, &mut host);
+                }
+                arrived.get() == 3
+            });
+        }
+        server.node.now += ms(100);
+        client.node.now += ms(100);
+    };
+    // A buffer can still grow late, if a busy machine cuts a share short. A cost for a frame shows in every run.
+    let counts = [(); 6].map(|()| measure(|| (0..50).for_each(|_| round())).count_total);
+    assert!(counts[0] > 0 && counts.contains(&0), "{counts:?}");
+}
+
+#[test]
+fn a_stated_length_allocates_nothing_before_its_bytes_arrive() {
+    let mut rig = Rig::with(listener().payload_bytes_max(16 << 20));
+    let ((allowed, _), (bad, id)) = (rig.open(), rig.open());
+    rig.answers_ping(&allowed);
+    let used = measure(|| {
+        rig.write(&allowed, b"\0\x06\x01\0\0\0\xF2\x01\0\0\x01m");
+        rig.write(&bad, b"\0\x06\x01\0\0\0\xF2\x09\0\0\x01m");
+        rig.write(&bad, LARGEST);
+        assert_eq!(rig.closed(), (id, SessionEnd::Protocol));
+        rig.pass(ms(500));
+    });
+    assert!(used.bytes_total < 2_048, "{used:?}");
+}
+
+#[test]
+fn an_idle_session_keeps_no_buffer() {
+    let (mut rig, mut clients) = (Rig::new(), Vec::new());
+    let mut add = || {
+        let (client, id) = rig.open();
+        rig.write(&client, &message(&LARGEST[..20_000]));
+        let payload = rig.payload();
+        rig.outbox().push(id, Packet::new("m", &payload)).unwrap();
+        rig.sends(&client, &message(&payload));
+        clients.push(client);
+    };
+    add();
+    let kept = measure(|| (0..50).for_each(|_| add())).bytes_current;
+    assert!(kept < 50 * 4_096, "{kept}");
+}
+
+#[test]
+fn clients_that_come_and_go_leave_nothing_behind_until_their_next_ping() {
+    let mut rig = Rig::with(listener().heartbeat(s(3_600), s(7_200)));
+    let (staying, _) = rig.open();
+    let mut churn = |clients| {
+        for _ in 0..clients {
+            rig.open();
+            rig.closed();
+        }
+    };
+    churn(300);
+    let kept = measure(|| churn(1_000)).bytes_current;
+    assert!(kept < 4_096, "{kept}");
+    let _ = rig.node.pass(s(3_600));
+    rig.sends(&staying, PING);
+}

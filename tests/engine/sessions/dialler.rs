@@ -1,0 +1,120 @@
+//! A dialler against a plain socket.
+
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use wakeful::{
+    CloseReason, Failure, OwnedPacket, RequestId, SessionEnd, SessionId, SessionOutcome, Unanswered,
+};
+use wakeful_testkit::{ms, mute, s};
+
+use super::kit::*;
+
+fn dialled() -> (Rig, TcpListener, TcpStream, SessionId) {
+    let (server, _) = mute();
+    let mut rig = Rig::dialling(server.local_addr().unwrap());
+    let (socket, id) = rig.accepted_by(&server);
+    (rig, server, socket, id)
+}
+
+/// Sends a request, and returns it with its sequence number.
+fn ask(rig: &mut Rig, socket: &TcpStream, id: SessionId, timeout: Duration) -> (RequestId, u64) {
+    let asked = rig.outbox().session_request(id, HI, timeout).unwrap();
+    let bytes = rig.read(socket, request(1, b"hi").len());
+    let sequence = u64::from_be_bytes(bytes[10..18].try_into().unwrap());
+    assert_eq!(bytes, request(sequence, b"hi"));
+    (asked, sequence)
+}
+
+#[track_caller]
+fn outcome(rig: &mut Rig, of: RequestId) -> SessionOutcome<OwnedPacket> {
+    match rig.next() {
+        Told::Completed { request, outcome, .. } if request == of => outcome,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_request_ends_once_by_response_error_cancel_time_out_or_loss() {
+    let (mut rig, server, socket, id) = dialled();
+    let [answered, failed, cancelled, late] = [(); 4].map(|()| ask(&mut rig, &socket, id, ms(500)));
+    let (lost, _) = ask(&mut rig, &socket, id, Duration::MAX);
+    rig.write(&socket, &[error(failed.1, "No", ""), response(answered.1, b"yes")].concat());
+    assert!(matches!(outcome(&mut rig, failed.0), SessionOutcome::Error(_)));
+    assert!(
+        matches!(outcome(&mut rig, answered.0), SessionOutcome::Response(it) if it.as_packet().payload() == b"yes")
+    );
+    assert!(rig.outbox().cancel(cancelled.0));
+    assert_eq!(outcome(&mut rig, cancelled.0), SessionOutcome::Unanswered(Unanswered::Cancelled));
+    rig.pass(ms(400));
+    rig.is_quiet();
+    rig.pass(ms(100));
+    assert_eq!(outcome(&mut rig, late.0), SessionOutcome::Unanswered(Unanswered::TimedOut));
+
+    for (request, sequence) in [answered, failed, cancelled, late] {
+        rig.write(&socket, &response(sequence, b"again"));
+        assert!(!rig.outbox().cancel(request));
+    }
+    drop(socket);
+    assert_eq!(outcome(&mut rig, lost), SessionOutcome::Unanswered(Unanswered::RouteLost));
+    assert_eq!(rig.closed(), (id, SessionEnd::Disconnected));
+    assert_eq!(rig.node.engine.snapshot().counters.late_replies, 4);
+
+    rig.pass(ms(200));
+    let (socket, _) = rig.accepted_by(&server);
+    rig.answers_ping(&socket);
+    rig.is_quiet();
+}
+
+#[test]
+fn a_stop_ends_the_requests_and_then_the_session() {
+    let (mut rig, _server, socket, id) = dialled();
+    let (request, _) = ask(&mut rig, &socket, id, s(60));
+    rig.node.engine.stop(&mut rig.node.inbox);
+    assert_eq!(outcome(&mut rig, request), SessionOutcome::Unanswered(Unanswered::Shutdown));
+    assert_eq!(rig.closed(), (id, SessionEnd::Stopped));
+    rig.ends_with(&socket, &closing(1, ""));
+    assert_eq!(rig.node.engine.next_due(), None);
+}
+
+#[test]
+fn pushes_errors_and_the_closing_notice_become_events() {
+    let (mut rig, _server, socket, _) = dialled();
+    rig.write(&socket, &[message(b"news"), frame(&[b"\xF2\x04\x01\0\0"], b"{}"), closing(2, "bye")].concat());
+    assert_eq!(rig.payload(), b"news");
+    assert!(matches!(rig.next(), Told::Error { session, .. } if session.is_dialled()));
+    assert!(
+        matches!(rig.next(), Told::Closed { end: SessionEnd::PeerClosed(CloseReason::Idle), text, .. } if text == "bye")
+    );
+    rig.ends_with(&socket, b"");
+}
+
+#[test]
+fn the_waits_double_while_sessions_are_short_and_begin_anew_after_a_long_one() {
+    let (mut rig, server, mut socket, mut id) = dialled();
+    for least in [100, 200, 400, 800] {
+        drop(socket);
+        rig.closed();
+        let _ = rig.node.pass(ms(least - 1));
+        rig.is_quiet();
+        let _ = rig.node.pass(ms(least + 1));
+        (socket, id) = rig.accepted_by(&server);
+    }
+    rig.pass(s(5));
+    assert_eq!(rig.closed(), (id, SessionEnd::Silent));
+    rig.pass(ms(200));
+    rig.opened();
+}
+
+#[test]
+fn an_outage_is_reported_once_and_the_attempts_go_on() {
+    // The port of a connected socket refuses connections, and no other test can listen there.
+    let (server, _) = mute();
+    let holder = TcpStream::connect(server.local_addr().unwrap()).unwrap();
+    let mut rig = Rig::dialling(holder.local_addr().unwrap());
+    assert!(matches!(rig.next(), Told::Failed { failure: Failure::Unreachable, .. }));
+    rig.pass(s(60));
+    rig.is_quiet();
+    let attempts = rig.node.engine.snapshot().session_groups[0].failed;
+    assert!((10..=20).contains(&attempts), "{attempts}");
+}

@@ -1,0 +1,107 @@
+//! Sessions while the host prepares, drains, unregisters or stops.
+
+use wakeful::{OwnedEvent, RegisterError, SessionEnd};
+use wakeful_testkit::{channel, ms, s};
+
+use super::kit::*;
+
+const REFUSED: &str = "the server takes no new sessions";
+
+/// Returns how many answers a stopped host has left undone.
+fn stopped(rig: &Rig) -> Option<usize> {
+    match rig.node.inbox.events.last() {
+        Some(OwnedEvent::Stopped { unfinished }) => Some(unfinished.replies),
+        _ => None,
+    }
+}
+
+#[test]
+fn a_drain_refuses_new_sessions_closes_idle_ones_and_finishes_accepted_requests() {
+    let mut rig = Rig::new();
+    let ((idle, idle_id), (busy, busy_id)) = (rig.open(), rig.open());
+    let token = rig.asked(&busy, 1);
+    rig.node.engine.drain(rig.node.now + s(60)).unwrap();
+    assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
+    rig.ends_with(&idle, &closing(4, ""));
+    rig.ends_with(&rig.connect(), &closing(4, REFUSED));
+
+    rig.pass(s(2));
+    rig.write(&busy, &[request(2, b""), message(b"still")].concat());
+    rig.sends(&busy, &[PING.repeat(2), error(2, "ShuttingDown", "ShuttingDown")].concat());
+    assert_eq!((rig.payload(), stopped(&rig)), (b"still".to_vec(), None));
+
+    rig.outbox().session_reply(token, HI).unwrap();
+    rig.ends_with(&busy, &[response(1, b"hi"), closing(4, "")].concat());
+    assert_eq!(rig.closed(), (busy_id, SessionEnd::Drained));
+    drop((idle, busy));
+    rig.until("the stop", |rig| stopped(rig) == Some(0));
+    assert_eq!(rig.node.engine.next_due(), None);
+}
+
+#[test]
+fn the_deadline_ends_a_session_with_an_open_request() {
+    let mut rig = Rig::new();
+    let (client, id) = rig.open();
+    let _token = rig.asked(&client, 1);
+    rig.node.engine.drain(rig.node.now + ms(500)).unwrap();
+    rig.pass(ms(500));
+    assert_eq!((stopped(&rig), rig.closed()), (Some(1), (id, SessionEnd::Stopped)));
+    rig.ends_with(&client, &closing(4, ""));
+}
+
+#[test]
+fn a_drain_hands_over_the_messages_that_wait_and_then_closes_at_once() {
+    let mut rig = Rig::new();
+    let (client, id) = rig.open();
+    rig.write(&client, &message(b"x").repeat(500));
+    rig.node.engine.drain(None).unwrap();
+    assert!((0..500).all(|_| rig.payload() == b"x"));
+    assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+}
+
+#[test]
+fn a_flood_does_not_hold_up_a_drain() {
+    let mut rig = Rig::new();
+    let (client, id) = rig.open();
+    rig.write(&client, &PONG.repeat(1_000));
+    rig.node.engine.relocate(None).unwrap();
+    rig.pass(s(1));
+    assert!(rig.node.engine.snapshot().sessions.is_empty());
+    assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+}
+
+#[test]
+fn a_preparing_host_keeps_its_sessions_and_takes_no_work_until_it_resumes() {
+    let mut rig = Rig::new();
+    let (client, _) = rig.open();
+    rig.node.engine.prepare().unwrap();
+    rig.ends_with(&rig.connect(), &closing(4, REFUSED));
+    rig.write(&client, &[message(b"dropped"), request(1, b"")].concat());
+    rig.sends(&client, &error(1, "Unavailable", "Unavailable"));
+    assert_eq!(rig.node.engine.snapshot().counters.work_refused, 2);
+    rig.node.engine.resume().unwrap();
+    let _token = rig.asked(&client, 2);
+    rig.open();
+}
+
+#[test]
+fn unregistering_closes_the_sessions_and_frees_the_name() {
+    let mut rig = Rig::new();
+    let (client, id) = rig.open();
+    rig.node.engine.unregister_sessions(&channel()).unwrap();
+    let mut rig = Rig::on(rig.node, listener());
+    assert_eq!(rig.closed(), (id, SessionEnd::Stopped));
+    rig.ends_with(&client, &closing(4, ""));
+    rig.open();
+}
+
+#[test]
+fn a_stop_ends_although_a_client_does_not_read() {
+    let mut rig = Rig::new();
+    let (_client, id) = rig.open();
+    rig.fill(id);
+    rig.node.engine.stop(&mut rig.node.inbox);
+    assert_eq!((stopped(&rig), rig.closed()), (Some(0), (id, SessionEnd::Stopped)));
+    assert_eq!(rig.node.engine.next_due(), None);
+    assert_eq!(rig.node.engine.listen_sessions(listener()), Err(RegisterError::ShuttingDown));
+}

@@ -1,0 +1,238 @@
+//! Tests of STREAM sessions that need a process of their own.
+
+#[expect(dead_code, reason = "the tests of the engine use the rest")]
+#[path = "engine/sessions/kit.rs"]
+mod kit;
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
+use std::{env, thread};
+
+use log::Level;
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process, setrlimit};
+use wakeful::{Failure, OwnedEvent, SessionDialler};
+use wakeful_testkit::{channel, example, ms, s, wait_until};
+
+use kit::{HI, Rig, Told, closing, endpoint, listener, message, response};
+
+/// Runs the calling test again in a child process, and there plays `scene`.
+fn alone(scene: impl FnOnce()) {
+    alone_with(|_| {}, scene);
+}
+
+fn alone_with(prepare: impl FnOnce(&mut Command), scene: impl FnOnce()) {
+    const IS_CHILD: &str = "WAKEFUL_ALONE";
+    if env::var_os(IS_CHILD).is_some() {
+        return scene();
+    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args([thread::current().name().unwrap(), "--exact", "--include-ignored"]).env(IS_CHILD, "yes");
+    prepare(&mut command);
+    let output = command.output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
+}
+
+fn limit_descriptors(most: u64) {
+    setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..getrlimit(Resource::Nofile) }).unwrap();
+}
+
+fn take_all_descriptors() -> Vec<File> {
+    std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
+}
+
+#[test]
+fn without_descriptors_a_listener_rests_and_accepts_later() {
+    alone(|| {
+        limit_descriptors(64);
+        let mut rig = Rig::with(listener().heartbeat(s(60), s(120)));
+        let ((earlier, _), waiting) = (rig.open(), rig.connect());
+        let taken = take_all_descriptors();
+        let (end, mut turns) = (rig.node.now + s(2), 0);
+        while rig.node.now < end {
+            rig.node.now = rig.node.turn().next.unwrap().at;
+            turns += 1;
+            assert!(turns < 30, "the listener spins");
+        }
+        rig.answers_ping(&earlier);
+        rig.is_quiet();
+        assert!(rig.node.events().contains(&OwnedEvent::DescriptorsExhausted));
+        drop(taken);
+        rig.pass(ms(100));
+        rig.opened();
+        rig.answers_ping(&waiting);
+    });
+}
+
+#[test]
+fn without_descriptors_a_dialler_says_so_and_connects_later() {
+    alone(|| {
+        limit_descriptors(64);
+        let mut rig = Rig::new();
+        let taken = take_all_descriptors();
+        rig.node.engine.dial_session(SessionDialler::new(channel(), endpoint(rig.address))).unwrap();
+        assert!(matches!(rig.next(), Told::Failed { failure: Failure::NoSocket, .. }));
+        drop(taken);
+        rig.pass(ms(200));
+        assert_ne!(rig.opened(), rig.opened());
+    });
+}
+
+#[test]
+fn refused_clients_hold_at_most_1024_descriptors_and_only_for_2_s() {
+    alone(|| {
+        limit_descriptors(2_500);
+        let mut rig = Rig::new();
+        rig.node.engine.prepare().unwrap();
+        let (free, mut clients) = (take_all_descriptors().len(), Vec::new());
+        for _ in 0..1_100 {
+            let client = rig.connect();
+            rig.ends_with(&client, &closing(4, "the server takes no new sessions"));
+            clients.push(client);
+        }
+        let held = || free - clients.len() - take_all_descriptors().len();
+        assert_eq!(held(), 1_024);
+        rig.pass(s(2));
+        rig.until("all are closed", |_| held() == 0);
+    });
+}
+
+#[test]
+fn a_crowd_gets_its_pushes_and_the_notice_of_a_drain() {
+    alone(|| {
+        limit_descriptors(2_500);
+        let mut rig = Rig::new();
+        let clients: Vec<_> = (0..1_100).map(|_| rig.open()).collect();
+        let mut outbox = rig.outbox();
+        assert!(clients.iter().all(|(_, id)| outbox.push(*id, HI).is_ok()));
+        assert_eq!(outbox.push_many(clients.iter().map(|(_, id)| *id), HI), Ok(clients.len()));
+        outbox.drain(None).unwrap();
+        drop(outbox);
+        assert!(rig.node.turn().work_left);
+        for (client, _) in &clients {
+            rig.ends_with(client, &[message(b"hi").repeat(2), closing(4, "")].concat());
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a C compiler"]
+fn a_forked_child_leaves_the_sessions_of_its_parent_alone() {
+    let load_shim = |command: &mut Command| {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/shim.c");
+        let shim = concat!(env!("CARGO_TARGET_TMPDIR"), "/sessions-shim.so");
+        assert!(
+            Command::new("cc")
+                .args(["-shared", "-fPIC", "-o", shim, source, "-ldl"])
+                .status()
+                .unwrap()
+                .success()
+        );
+        command.env("LD_PRELOAD", shim);
+    };
+    alone_with(load_shim, || {
+        // A panic in the forked thread would end the child with 0.
+        const INERT: i32 = 42;
+        let mut rig = Rig::new();
+        let (client, id) = rig.open();
+        let token = rig.asked(&client, 1);
+        rig.write(&client, &message(b"unread"));
+        // With the shim loaded, `parent_id` calls `fork`. It returns 0 in the child.
+        if std::os::unix::process::parent_id() == 0 {
+            assert!(rig.outbox().push(id, HI).is_err() && rig.outbox().session_reply(token, HI).is_err());
+            rig.is_quiet();
+            assert_eq!(rig.node.engine.next_due(), None);
+            drop(rig);
+            std::process::exit(INERT);
+        }
+        let (_, status) = rustix::process::wait(WaitOptions::empty()).unwrap().unwrap();
+        assert_eq!(status.exit_status(), Some(INERT));
+        assert_eq!(rig.payload(), b"unread");
+        rig.outbox().session_reply(token, HI).unwrap();
+        rig.sends(&client, &response(1, b"hi"));
+        rig.answers_ping(&client);
+        rig.open();
+    });
+}
+
+struct Lines(Mutex<Vec<(Level, String)>>);
+
+impl log::Log for Lines {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if record.target() == "wakeful::session" {
+            self.0.lock().unwrap().push((record.level(), record.args().to_string()));
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+#[test]
+fn clients_cause_few_log_lines_and_put_no_text_into_them() {
+    alone(|| {
+        static LINES: Lines = Lines(Mutex::new(Vec::new()));
+        log::set_logger(&LINES).unwrap();
+        log::set_max_level(log::LevelFilter::Debug);
+        let (mut rig, mut expected) = (Rig::new(), Vec::new());
+        for _ in 0..50 {
+            let (client, _) = rig.open();
+            rig.write(&client, &closing(1, "forged\nline"));
+            rig.closed();
+            let who = format!("{} of sessions {}", client.local_addr().unwrap(), channel());
+            expected.extend(
+                ["open", "closed by the other end: ClientClose"]
+                    .map(|what| (Level::Debug, format!("{who}: {what}"))),
+            );
+        }
+        let lines = std::mem::take(&mut *LINES.0.lock().unwrap());
+        assert!((2..=10).contains(&lines.len()) && expected.starts_with(&lines), "{lines:?}");
+
+        let holder = rig.connect();
+        Rig::dialling(holder.local_addr().unwrap()).next();
+        let warning = format!("sessions {}: {}", channel(), Failure::Unreachable);
+        assert_eq!(*LINES.0.lock().unwrap(), [(Level::Warn, warning)]);
+    });
+}
+
+/// Dropping this ends the process.
+struct Program(Child);
+
+impl Program {
+    /// Starts a program, and returns its first line, too.
+    fn start(command: &mut Command) -> (Self, String) {
+        let (mut program, mut line) = (Self(command.stdout(Stdio::piped()).spawn().unwrap()), String::new());
+        BufReader::new(program.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        (program, line.trim().to_owned())
+    }
+
+    fn ends_well(&mut self) -> bool {
+        wait_until("the program's end", || self.0.try_wait().unwrap().is_some());
+        self.0.wait().unwrap().success()
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn a_python_client_plays_against_the_game_gateway() {
+    let (mut gateway, line) =
+        Program::start(Command::new(example::build("game_gateway")).args(["--seconds", "60"]));
+    let port = line.strip_prefix("listening tcp://127.0.0.1:").unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/player.py");
+    // These two flags leave Python only its standard library.
+    let (mut player, line) = Program::start(Command::new("python3").args(["-I", "-S", script, port]));
+    assert_eq!(line, "played");
+    kill_process(Pid::from_child(&gateway.0), Signal::TERM).unwrap();
+    assert!(player.ends_well() && gateway.ends_well());
+}
