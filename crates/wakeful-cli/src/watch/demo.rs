@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::feed::Feed;
+use crate::watch::feed::Feed;
 
 /// The processes of the demonstration, and the signals that they will get.
 pub struct Demo {

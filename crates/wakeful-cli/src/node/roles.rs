@@ -4,20 +4,21 @@ use std::error::Error;
 use std::time::Duration;
 
 use serde_json::json;
-use wakeful::{Client, Engine, Lanes, MeshNode, NameError, Publisher, Rid, Server, Subscriber};
+use wakeful::{Client, Engine, Lanes, MeshNode, NameError, Publisher, Rid, Server, SessionListener, Subscriber};
 
-use crate::flags::{
-    Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
+use crate::node::flags::{
+    Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags, SessionsFlags,
     SubscriberFlags,
 };
-use crate::host::{Node, Sends, Sent};
-use crate::keys::AllowList;
-use crate::lines::rid_text;
-use crate::names::{Dialler, Names, Targets};
-use crate::pace::Pace;
+use crate::node::host::{Node, Sends, Sent};
+use crate::node::keys::AllowList;
+use crate::node::lines::rid_text;
+use crate::node::names::{Dialler, Names, Targets};
+use crate::node::pace::Pace;
 
 pub const CLIENT_SERVER: &str = "ClientServer";
 pub const FANOUT: &str = "Fanout";
+pub const STREAM: &str = "Stream";
 const ROUTE_MESH: &str = "RouteMesh";
 
 /// The time that a mesh node waits for a reply.
@@ -31,6 +32,7 @@ pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box
         Role::Mesh(flags) => join(engine, flags),
         Role::Publisher(flags) => broadcast(engine, flags),
         Role::Subscriber(flags) => subscribe(engine, flags),
+        Role::Sessions(flags) => accept(engine, flags),
         Role::Keys => unreachable!("`keys` runs no node"),
     }
 }
@@ -137,6 +139,14 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     node.names = Names::follow(Dialler::Subscriber(flags.channel), targets);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
+    Ok((node, flags.common))
+}
+
+fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(STREAM, &flags.common);
+    node.echo = flags.echo;
+    let endpoint = engine.listen_sessions(SessionListener::new(flags.channel.clone(), flags.bind))?;
+    listening(&mut node, flags.channel.as_str(), None, endpoint.as_str(), None);
     Ok((node, flags.common))
 }
 

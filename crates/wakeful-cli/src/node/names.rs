@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{ChannelName, Endpoint, Engine, MeshName, NodeEndpoint, RegisterError, ResolveError};
 
-use crate::keys;
+use crate::node::keys;
 
 /// The time between two checks whether to resolve the names again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

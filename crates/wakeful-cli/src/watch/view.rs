@@ -9,7 +9,7 @@ use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
-use crate::model::{Model, Node, Peer};
+use crate::watch::model::{Model, Node, Peer};
 
 /// The smallest size of a terminal in which the dashboard is readable.
 const WIDTH_MIN: u16 = 60;
@@ -342,7 +342,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::feed::News;
+    use crate::watch::feed::News;
 
     fn scene() -> Model {
         let mut model = Model::new(["gateway".to_owned(), "gone".to_owned()]);

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use wakeful::{
     ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, PublicKey,
-    ReplyError, ReplyToken, SendError, Target,
+    ReplyError, ReplyToken, SendError, SessionEvent, Target,
 };
 
-use crate::flags::{CommonFlags, Publication};
-use crate::lines::{Lines, failed, lost, texts, whole_ms};
-use crate::names::Names;
-use crate::pace::Pace;
+use crate::node::flags::{CommonFlags, Publication};
+use crate::node::lines::{Lines, failed, lost, texts, whole_ms};
+use crate::node::names::Names;
+use crate::node::pace::Pace;
+use crate::node::sessions::Sessions;
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
 pub const RESPONSE_MAX: Duration = Duration::from_millis(50);
@@ -36,6 +37,7 @@ pub struct Node {
     pub has_stopped: bool,
     /// Answers that found a full queue, by caller. The node tries them again before each turn.
     unsent: BTreeMap<ConnectionId, VecDeque<Answer>>,
+    sessions: Sessions,
 }
 
 /// An answer that was not sent yet.
@@ -161,6 +163,7 @@ impl Node {
             names: None,
             has_stopped: false,
             unsent: BTreeMap::new(),
+            sessions: Sessions::default(),
         }
     }
 
@@ -251,6 +254,12 @@ impl Host for Node {
                 thread::sleep(self.slow);
                 let topic = String::from_utf8_lossy(topic);
                 lines.publisher("published", publisher, json!({ "topic": topic, "parts": texts(parts) }));
+            }
+            Event::Session(event) => {
+                if matches!(event, SessionEvent::Message { .. } | SessionEvent::Request { .. }) {
+                    thread::sleep(self.slow);
+                }
+                self.sessions.on_event(event.into(), self.echo, lines, outbox);
             }
             Event::Stalled { unwatched } => {
                 lines.print("stall", json!({ "unwatched_ms": whole_ms(unwatched) }));

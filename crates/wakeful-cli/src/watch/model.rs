@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::feed::News;
+use crate::watch::feed::News;
 
 /// The number of round trips that are kept for each peer.
 const TRIPS: usize = 32;

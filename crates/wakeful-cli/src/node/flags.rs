@@ -6,8 +6,8 @@ use wakeful::{
     BindEndpoint, ChannelName, Generation, KeyPair, MeshName, RegisterError, Rid, WEIGHT_MAX, Weight,
 };
 
-use crate::keys::{self, AllowList};
-use crate::names::name;
+use crate::node::keys::{self, AllowList};
+use crate::node::names::name;
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
@@ -34,6 +34,8 @@ pub enum Role {
     Publisher(PublisherFlags),
     /// Run a subscriber of a fanout channel.
     Subscriber(SubscriberFlags),
+    /// Accept STREAM sessions of end users' clients over plain TCP.
+    Sessions(SessionsFlags),
     /// Print a new pair of keys. Write it to a file for --keys.
     Keys,
 }
@@ -196,6 +198,21 @@ pub struct SubscriberFlags {
     pub common: CommonFlags,
 }
 
+#[derive(Args)]
+pub struct SessionsFlags {
+    /// The name of the listener.
+    #[arg(long)]
+    pub channel: ChannelName,
+    /// The address to listen at: tcp:// with a literal IP address and a port (0 or * for any).
+    #[arg(long, value_name = "EP")]
+    pub bind: BindEndpoint,
+    /// Answer each request with its own packet. Without this flag the node fails requests.
+    #[arg(long)]
+    pub echo: bool,
+    #[command(flatten)]
+    pub common: CommonFlags,
+}
+
 /// A record to publish.
 #[derive(Clone)]
 pub struct Publication {
@@ -280,6 +297,7 @@ pub fn parse() -> Result<Flags, clap::Error> {
         Role::Mesh(mesh) => mesh.common.flood && mesh.send.is_none() && mesh.request.is_none(),
         Role::Publisher(publisher) => publisher.common.flood && publisher.publish.is_none(),
         Role::Subscriber(subscriber) => subscriber.common.flood,
+        Role::Sessions(sessions) => sessions.common.flood,
         Role::Keys => false,
     };
     if flood_of_nothing {
