@@ -3,6 +3,9 @@
 //! Start it with `cargo run --release --example metrics`, then run `curl http://127.0.0.1:9464/metrics`.
 //! `--listen ADDRESS` sets another address. `--for SECONDS` stops the example after this time.
 //!
+//! The answer is OpenMetrics text if `Accept` names it, or is absent. Every other client, such as `curl`, gets
+//! Prometheus's text format.
+//!
 //! Once a second, the loop writes the metrics into a page. A separate thread serves that page. So a scrape
 //! that hangs never delays the loop, and neither do a hundred scrapes.
 //!
@@ -24,7 +27,7 @@ use std::{fmt, thread};
 
 use clap::Parser;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE};
+use hyper::header::{ACCEPT, ALLOW, CONTENT_TYPE};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -40,6 +43,7 @@ const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
 const SCRAPES_MAX: usize = 16;
 const SCRAPE_TIME_MAX: Duration = Duration::from_secs(2);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Serves an engine's metrics over HTTP.
 #[derive(Parser)]
@@ -52,8 +56,9 @@ struct Arguments {
     seconds: Option<u64>,
 }
 
-/// The text to serve. The loop writes it, and the thread of the HTTP server copies it.
-type Page = Arc<Mutex<String>>;
+/// The text to serve, as OpenMetrics and in Prometheus's format.
+/// The loop writes it, and the thread of the HTTP server copies it.
+type Page = Arc<Mutex<[String; 2]>>;
 
 fn main() -> ExitCode {
     match run(&Arguments::parse()) {
@@ -136,8 +141,10 @@ fn live(engine: &mut Engine, page: &Page, end: Option<Instant>) -> Result<(), Bo
 /// allocation. The loop does not wait while a scrape copies the page: the next text replaces it a second later.
 fn write_page(page: &Page, metrics: &Metrics) {
     let Ok(mut page) = page.try_lock() else { return };
-    page.clear();
-    fmt::Write::write_fmt(&mut *page, format_args!("{metrics}")).expect("writing to a string does not fail");
+    for (text, form) in page.iter_mut().zip([metrics as &dyn fmt::Display, &metrics.prometheus()]) {
+        text.clear();
+        fmt::write(text, format_args!("{form}")).expect("writing to a string does not fail");
+    }
 }
 
 /// Serves the page on one thread until the process ends.
@@ -173,8 +180,11 @@ fn answer(request: &Request<Incoming>, page: &Page) -> Response<String> {
         *response.status_mut() = StatusCode::NOT_FOUND;
         response.body_mut().push_str("the only path is /metrics\n");
     } else if request.method() == Method::GET {
-        response.headers_mut().insert(CONTENT_TYPE, OPEN_METRICS.parse().expect("a valid header"));
-        response.body_mut().clone_from(&page.lock().unwrap_or_else(PoisonError::into_inner));
+        let accepted = request.headers().get(ACCEPT).and_then(|kinds| kinds.to_str().ok());
+        let is_open = accepted.is_none_or(|kinds| kinds.contains("application/openmetrics-text"));
+        let (form, kind) = if is_open { (0, OPEN_METRICS) } else { (1, PROMETHEUS) };
+        response.headers_mut().insert(CONTENT_TYPE, kind.parse().expect("a valid header"));
+        response.body_mut().clone_from(&page.lock().unwrap_or_else(PoisonError::into_inner)[form]);
     } else {
         *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
         response.headers_mut().insert(ALLOW, "GET".parse().expect("a valid header"));

@@ -1,4 +1,4 @@
-//! Writes metrics as OpenMetrics text, version 1.0.0.
+//! Writes metrics as OpenMetrics text, version 1.0.0, and in Prometheus's text format, version 0.0.4.
 
 use std::fmt;
 use std::ptr;
@@ -16,6 +16,36 @@ const BOUNDS: [&str; histogram::BOUNDS.len()] = [
 impl fmt::Display for Metrics {
     /// Writes OpenMetrics text, including its end mark.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, head)?;
+        f.write_str("# EOF\n")
+    }
+}
+
+struct Prometheus<'a>(&'a Metrics);
+
+impl fmt::Display for Prometheus<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.write(f, prometheus_head)
+    }
+}
+
+impl Metrics {
+    /// Returns the metrics in Prometheus's text format (`text/plain; version=0.0.4`). The series are those of the
+    /// OpenMetrics text that `Display` writes. A state set is declared as a gauge.
+    ///
+    /// ```
+    /// let text = wakeful::Metrics::default().prometheus().to_string();
+    /// assert!(text.contains("# TYPE wakeful_stalls_total counter\n") && !text.contains("stateset"));
+    /// ```
+    pub fn prometheus(&self) -> impl fmt::Display + '_ {
+        Prometheus(self)
+    }
+
+    fn write(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        head: fn(&mut fmt::Formatter<'_>, &Metric) -> fmt::Result,
+    ) -> fmt::Result {
         let mut written: fmt::Result = Ok(());
         let mut last: Option<&'static Metric> = None;
         self.for_each(|sample| {
@@ -27,8 +57,7 @@ impl fmt::Display for Metrics {
                 written = lines(f, sample);
             }
         });
-        written?;
-        f.write_str("# EOF\n")
+        written
     }
 }
 
@@ -46,6 +75,17 @@ fn head(f: &mut fmt::Formatter<'_>, metric: &Metric) -> fmt::Result {
         writeln!(f, "# UNIT {name} {unit}")?;
     }
     writeln!(f, "# HELP {name} {help}")
+}
+
+/// Prometheus's format has no units and no state sets, and declares a counter with its suffix.
+fn prometheus_head(f: &mut fmt::Formatter<'_>, metric: &Metric) -> fmt::Result {
+    let Metric { name, help, kind, .. } = metric;
+    let (suffix, kind) = match kind {
+        MetricKind::Counter => ("_total", "counter"),
+        MetricKind::Gauge | MetricKind::StateSet => ("", "gauge"),
+        MetricKind::Histogram => ("", "histogram"),
+    };
+    writeln!(f, "# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}")
 }
 
 /// Writes the lines of one sample.
