@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Replace the file by a rename, so that no program reads half of it. Reading a local file takes
-//! microseconds. Query a registry across the network on a separate thread, and pass the answer to the loop.
+//! microseconds. Query a registry across the network on a separate thread, and pass the answer to the loop,
+//! as the crate `wakeful-etcd` does.
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
 use std::error::Error;
@@ -20,9 +21,10 @@ use std::{env, fs, process};
 
 use serde_json::{Value, json};
 use wakeful::{
-    ChannelName, Client, Config, Descriptors, Endpoint, Engine, Event, Generation, NoRoute, Rid, SecurityId,
-    SendError, Server, ServerDescriptor, TopologyName, host_fn,
+    ChannelName, Client, Config, Descriptors, Endpoint, Engine, Event, Generation, NoRoute, Rid, SendError,
+    Server, TopologyName, host_fn,
 };
+use wakeful_cli::input;
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 
@@ -55,9 +57,13 @@ impl Watcher {
 
     /// Follows the file until `end`, or without an end. The same loop turns `servers`.
     fn run(&mut self, end: Option<Instant>, servers: &mut [Engine]) -> Result<(), Fault> {
+        let file = self.file.clone();
         let mut host = host_fn(|event, _| match event {
             Event::Ready { peer } => println!("  {} of run {} is ready", peer.rid(), peer.generation().get()),
             Event::Lost { peer, reason } => println!("  {} is gone: {reason}", peer.rid()),
+            Event::Failed { endpoint, failure, .. } => {
+                println!("  {}: the entry for {endpoint} fails: {failure}", file.display())
+            }
             _ => {}
         });
         while end.is_none_or(|end| Instant::now() < end) {
@@ -76,8 +82,8 @@ impl Watcher {
 
     /// Reads the file. Passes its content to the engine, or reports that the file cannot be read.
     fn read_store(&mut self) -> Result<(), Fault> {
-        let fault = match read(&self.file) {
-            Ok((revision, servers)) => {
+        let fault = match input::read(&self.file, input::registry) {
+            Ok(input::Registry { revision, servers, .. }) => {
                 let snapshot = Descriptors::at(revision, &servers);
                 // A file from a backup has an older revision. The engine refuses it, and the host prints the
                 // error.
@@ -97,24 +103,6 @@ impl Watcher {
         }
         Ok(())
     }
-}
-
-fn read(file: &Path) -> Result<(u64, Vec<ServerDescriptor>), Fault> {
-    let text = fs::read_to_string(file)?;
-    let store: Value = serde_json::from_str(&text)?;
-    let revision = store["revision"].as_u64().ok_or("no revision")?;
-    let servers = store["servers"].as_array().ok_or("no servers")?;
-    let servers = servers.iter().map(|server| {
-        Ok::<_, Fault>(ServerDescriptor {
-            endpoint: server["endpoint"].as_str().ok_or("a server without an endpoint")?.parse()?,
-            rid: server["rid"].as_str().ok_or("a server without a rid")?.parse()?,
-            generation: Generation::new(
-                server["generation"].as_u64().ok_or("a server without a generation")?,
-            )?,
-            security: SecurityId::default(),
-        })
-    });
-    Ok((revision, servers.collect::<Result<_, _>>()?))
 }
 
 // ---- The demonstration ----

@@ -39,6 +39,7 @@ fn clients_with_allowed_keys_are_served_and_other_clients_report_why_they_are_re
     assert_eq!(thief.next("refused")["reason"], "identityMismatch");
     let mut stranger = client("stranger", &other);
     assert_eq!(stranger.next("refused")["reason"], "KeyRefused");
+    assert!(server.next("denied")["keys_refused"].as_u64() > Some(0));
     // The list changes while all processes run. `trader` is lost, and `stranger` is admitted.
     allowed.say(&format!("{other_public} stranger ops\n\n{other_public}\n"));
     server.command(&format!("allow {}", allowed.path()));

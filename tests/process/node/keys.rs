@@ -5,6 +5,10 @@ use std::process::Command;
 
 use super::process::{Node, binary};
 
+/// A pair of keys that belong together.
+const PAIR: &str =
+    "public YWQA0wi9kyyg]Q[Yf}iYI0[uvTf[aFcalEkDU:rd\nsecret 1111111111111111111111111111111111111111";
+
 /// A temporary file. Dropping it deletes the file.
 pub struct File(tempfile::NamedTempFile);
 
@@ -31,8 +35,7 @@ fn without_curve_a_node_with_keys_says_how_to_get_it() {
     let [said, error] = [output.stdout, output.stderr].map(|said| String::from_utf8(said).unwrap());
     assert_eq!(output.status.code(), Some(1), "this test needs a libzmq without CURVE");
     assert!(said.is_empty() && error.contains("no CURVE"), "{error}");
-    let zeroes = "0".repeat(40);
-    let file = File::new(&format!("public {zeroes}\nsecret {zeroes}\n"));
+    let file = File::new(PAIR);
     let mut node =
         Node::start(&format!("server --channel c --bind tcp://127.0.0.1:0 --keys {}", file.path()));
     assert_eq!(node.end().code(), Some(2));
@@ -44,7 +47,7 @@ fn bad_keys_give_one_error_line_and_exit_code_2() {
     let key = "rq:rM>}U?@Lns47E1%kR.o@n%FcmmsL/@{H8]yf7";
     let (short, public_alone) =
         (File::new("public abc\nsecret abc\n"), File::new(&format!("public {key}\n")));
-    let good = File::new(&format!("public {key}\nsecret {}\n", key.replace("rq", "qr")));
+    let good = File::new(PAIR);
     let (strange, long) = (File::new(&format!("{key}\nnonsense\n")), File::new(&format!("{key} a b c\n")));
     let server = "server --channel c --bind tcp://127.0.0.1:0";
     let cases = [

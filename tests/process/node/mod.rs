@@ -8,6 +8,7 @@ mod fanout;
 mod keys;
 mod kills;
 mod mesh;
+mod operators;
 mod process;
 mod slow_link;
 
@@ -63,7 +64,7 @@ fn bad_flags_print_one_line_with_the_reason_and_exit_with_2() {
         ("", "subcommand"),
         ("ring --ring r", "ring"),
         ("server", "--channel"),
-        ("server --channel c --bind tcp://localhost:5555", "literal IP address"),
+        ("server --channel c --bind tcp://gateway:5555", "literal IP address"),
         ("server --channel c --bind udp://127.0.0.1:5555", "tcp:// or ipc://"),
         ("server --channel c --bind tcp://127.0.0.1:0 --generation 0", "zero"),
         ("server --channel c --bind tcp://127.0.0.1:0 --generation x", "whole number"),

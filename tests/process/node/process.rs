@@ -141,6 +141,10 @@ impl Node {
         writeln!(self.input, "{line}").unwrap();
     }
 
+    pub fn write(&mut self, bytes: &[u8]) {
+        self.input.write_all(bytes).unwrap();
+    }
+
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
         kill_process(pid, signal).unwrap();

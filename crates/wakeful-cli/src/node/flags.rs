@@ -1,26 +1,19 @@
 //! The command-line flags and their checks. The doc comments of the flags are the text of `--help`.
 
-use clap::error::ErrorKind as FlagError;
-use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use wakeful::{
-    BindEndpoint, ChannelName, Generation, KeyPair, MeshName, RegisterError, Rid, WEIGHT_MAX, Weight,
+    AllowedKey, BindEndpoint, ChannelName, Endpoint, Generation, MeshName, RegisterError, Rid, WEIGHT_MAX,
+    Weight,
 };
 
-use crate::node::keys::{self, AllowList};
+use crate::credentials::{Credentials, read_allowed};
 use crate::node::names::name;
+use crate::node::registry::RegistryFlags;
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
-
-/// Runs a node of a `wakeful` channel or mesh. It writes one JSON object per line to standard output and
-/// reads commands from standard input: relocate, drain, resume, allow FILE, keys FILE, snapshot, stop.
-/// Servers, clients and mesh nodes also take prepare, pause, run, weight CHANNEL N.
-#[derive(Parser)]
-#[command(name = "node", arg_required_else_help = false)]
-pub struct Flags {
-    #[command(subcommand)]
-    pub role: Role,
-}
 
 #[derive(Subcommand)]
 pub enum Role {
@@ -36,8 +29,6 @@ pub enum Role {
     Subscriber(SubscriberFlags),
     /// Accept STREAM sessions of end users' clients over plain TCP.
     Sessions(SessionsFlags),
-    /// Print a new pair of keys. Write it to a file for --keys.
-    Keys,
 }
 
 #[derive(Args)]
@@ -49,7 +40,7 @@ pub struct ServerFlags {
     /// a path.
     #[arg(long, value_name = "EP")]
     pub bind: BindEndpoint,
-    /// The node's routing id [default: server- and the process id].
+    /// The node's routing id [default: server- and the process id, or a random number with --registry].
     #[arg(long)]
     pub rid: Option<Rid>,
     /// The lifecycle generation, any number except 0. Use a new one for each run [default: random].
@@ -61,6 +52,10 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]
+    pub credentials: Credentials,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
+    #[command(flatten)]
     pub common: CommonFlags,
 }
 
@@ -71,7 +66,7 @@ pub struct ClientFlags {
     pub channel: ChannelName,
     /// The address or host name of a server of the channel. Repeat the flag for more servers. A host name is
     /// resolved at the start, and again while a server is unreachable.
-    #[arg(long, value_name = "EP", required = true, value_parser = name)]
+    #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
     /// The node's routing id [default: client- and the process id].
     #[arg(long)]
@@ -86,11 +81,16 @@ pub struct ClientFlags {
     #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
     pub timeout: u64,
     #[command(flatten)]
+    pub credentials: Credentials,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
+    #[command(flatten)]
     pub common: CommonFlags,
 }
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("sent").args(["send", "request"]).multiple(true))]
+#[command(group = ArgGroup::new("advertised").arg("advertise").requires("advertise_completion"))]
 pub struct MeshFlags {
     /// The name of the mesh.
     #[arg(long)]
@@ -108,6 +108,9 @@ pub struct MeshFlags {
     /// The address to accept completion lanes at.
     #[arg(long, value_name = "EP", requires = "bind")]
     pub bind_completion: Option<BindEndpoint>,
+    /// The address that peers dial for completion lanes, if it is not that of --bind-completion.
+    #[arg(long, value_name = "EP", requires = "advertise")]
+    pub advertise_completion: Option<Endpoint>,
     /// The address or host name where another node accepts application lanes. Repeat the flag for more nodes.
     /// A host name is resolved at the start, and again while a node is unreachable.
     #[arg(long, value_name = "EP", value_parser = name)]
@@ -134,6 +137,10 @@ pub struct MeshFlags {
     pub echo: bool,
     #[command(flatten)]
     pub door: AccessFlags,
+    #[command(flatten)]
+    pub credentials: Credentials,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
 }
@@ -172,11 +179,21 @@ pub struct PublisherFlags {
     /// A record to publish repeatedly. Its topic ends at the first =.
     #[arg(long, value_name = "TOPIC=TEXT", value_parser = publication)]
     pub publish: Option<Publication>,
+    /// Number the records, so that subscribers with --numbered see what they miss.
+    #[arg(long)]
+    pub numbered: bool,
+    /// The publisher's name in the registry [default: publisher- and a random number].
+    #[arg(long, requires = "registry")]
+    pub rid: Option<Rid>,
     /// The time between two records, in milliseconds.
     #[arg(long, value_name = "MS", default_value = "1000", requires = "publish", value_parser = millis())]
     pub every: u64,
     #[command(flatten)]
     pub door: AccessFlags,
+    #[command(flatten)]
+    pub credentials: Credentials,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
 }
@@ -188,12 +205,19 @@ pub struct SubscriberFlags {
     pub channel: ChannelName,
     /// The address or host name of a publisher of the channel. Repeat the flag for more publishers. A host
     /// name is resolved at the start, and again while a publisher is unreachable.
-    #[arg(long, value_name = "EP", required = true, value_parser = name)]
+    #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
     /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes. Without it
     /// the node only reports which publishers are alive.
     #[arg(long, value_name = "PREFIX", value_parser = topic)]
     pub subscribe: Vec<String>,
+    /// Print a `gap` line for missed records. The publishers need --numbered, too.
+    #[arg(long)]
+    pub numbered: bool,
+    #[command(flatten)]
+    pub credentials: Credentials,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
 }
@@ -225,22 +249,27 @@ pub struct AccessFlags {
     /// A file with the keys that may connect, one public key per line. A RID and a security identity may
     /// follow, and then the owner of the key must have them. Without this flag, every client that knows this
     /// node's public key may connect.
-    #[arg(long, value_name = "FILE", requires = "keys", value_parser = keys::read_allowed)]
-    pub allow: Option<AllowList>,
+    #[arg(long, value_name = "FILE", requires = "keys", value_parser = |file: &str| read_allowed(file))]
+    pub allow: Option<Box<[AllowedKey]>>,
+    /// The address that peers dial, if it is not that of --bind.
+    #[arg(long, value_name = "EP", requires = "bind")]
+    pub advertise: Option<Endpoint>,
 }
 
 #[derive(Args)]
 pub struct CommonFlags {
-    /// A file with this node's keys, as `node keys` prints them. All traffic is encrypted then. Each endpoint
-    /// to dial needs the public key of the other side, after a #.
-    #[arg(long, value_name = "FILE", value_parser = keys::read)]
-    pub keys: Option<KeyPair>,
     /// Stop after this number of seconds.
     #[arg(long = "for", value_name = "SECONDS", value_parser = millis())]
     pub seconds: Option<u64>,
     /// Print a snapshot each time this number of milliseconds has passed.
     #[arg(long, value_name = "MS", value_parser = millis())]
     pub report: Option<u64>,
+    /// Replace this file once a second by the metrics, in Prometheus's text format.
+    #[arg(long, value_name = "FILE")]
+    pub metrics_file: Option<PathBuf>,
+    /// Write the engine's log to standard error. It names each refused key.
+    #[arg(long, short)]
+    pub verbose: bool,
     /// Send without pauses.
     #[arg(long)]
     pub flood: bool,
@@ -250,7 +279,7 @@ pub struct CommonFlags {
 }
 
 /// Accepts a time of at least 1 and at most `u32::MAX`. So no sum of times overflows.
-fn millis() -> clap::builder::RangedU64ValueParser {
+pub fn millis() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=u64::from(u32::MAX))
 }
 
@@ -288,30 +317,15 @@ fn topic(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Parses and checks the flags.
-pub fn parse() -> Result<Flags, clap::Error> {
-    let flags = Flags::try_parse()?;
-    let flood_of_nothing = match &flags.role {
-        Role::Server(server) => server.common.flood,
-        Role::Client(client) => client.common.flood && client.request.is_none(),
-        Role::Mesh(mesh) => mesh.common.flood && mesh.send.is_none() && mesh.request.is_none(),
-        Role::Publisher(publisher) => publisher.common.flood && publisher.publish.is_none(),
-        Role::Subscriber(subscriber) => subscriber.common.flood,
-        Role::Sessions(sessions) => sessions.common.flood,
-        Role::Keys => false,
-    };
-    if flood_of_nothing {
-        let what = "--flood needs something to send: a client's --request, a mesh node's --send or --request, or a \
-                    publisher's --publish";
-        return Err(Flags::command().error(FlagError::MissingRequiredArgument, what));
+impl Role {
+    pub fn floods_nothing(&self) -> bool {
+        match self {
+            Role::Server(server) => server.common.flood,
+            Role::Client(client) => client.common.flood && client.request.is_none(),
+            Role::Mesh(mesh) => mesh.common.flood && mesh.send.is_none() && mesh.request.is_none(),
+            Role::Publisher(publisher) => publisher.common.flood && publisher.publish.is_none(),
+            Role::Subscriber(subscriber) => subscriber.common.flood,
+            Role::Sessions(sessions) => sessions.common.flood,
+        }
     }
-    Ok(flags)
-}
-
-/// Joins the lines of a clap error into one line.
-pub fn one_line(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let what = text.split("\n\nUsage:").next().unwrap_or_default();
-    let what = what.split("\n\nFor more information").next().unwrap_or_default();
-    what.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -6,20 +6,19 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use wakeful::{
-    ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, PublicKey,
-    ReplyError, ReplyToken, SendError, SessionEvent, Target,
+    ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, ReplyError,
+    ReplyToken, SendError, SessionEvent, Target,
 };
 
 use crate::node::flags::{CommonFlags, Publication};
 use crate::node::lines::{Lines, failed, lost, texts, whole_ms};
 use crate::node::names::Names;
 use crate::node::pace::Pace;
+use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
 pub const RESPONSE_MAX: Duration = Duration::from_millis(50);
-/// The wait before a retry, after a send found a full queue.
-const ROOM_PAUSE: Duration = Duration::from_millis(1);
 /// The number of records that a flood sends between two turns.
 const FLOOD_PER_TURN: usize = 64;
 
@@ -27,15 +26,14 @@ const FLOOD_PER_TURN: usize = 64;
 pub struct Node {
     pub lines: Lines,
     pub echo: bool,
-    /// The node's public key, if it has keys.
-    pub key: Option<PublicKey>,
+    pub registry: Registry,
     slow: Duration,
     pub sends: Vec<Sends>,
     /// The host names that the node dials, if any.
     pub names: Option<Names>,
-    /// Whether the engine has stopped, after a drain or a stop.
-    pub has_stopped: bool,
-    /// Answers that found a full queue, by caller. The node tries them again before each turn.
+    /// Whether the loop must end, after a drain or a `stop`.
+    pub is_done: bool,
+    /// Answers that found a full queue, by caller. The node tries them again at `Event::Writable`.
     unsent: BTreeMap<ConnectionId, VecDeque<Answer>>,
     sessions: Sessions,
 }
@@ -117,6 +115,10 @@ impl Sends {
 
     /// Sends the records that are due.
     fn send_due(&mut self, outbox: &mut Outbox<'_>, now: Instant) {
+        // A flood that has met a full queue rests until `Event::Writable`.
+        if self.pace.is_none() && self.refused == Some(SendError::WouldBlock) {
+            return;
+        }
         let due = self.pace.as_mut().map_or(FLOOD_PER_TURN, |pace| usize::from(pace.is_due(now)));
         for _ in 0..due {
             let refused = self.send(outbox).err();
@@ -138,8 +140,6 @@ impl Sends {
     fn sleep_max(&self) -> Duration {
         match (&self.pace, self.refused) {
             (None, None) => Duration::ZERO,
-            // The engine's descriptor does not reliably report a free slot in a full queue.
-            (None, Some(SendError::WouldBlock)) => ROOM_PAUSE,
             _ => RESPONSE_MAX,
         }
     }
@@ -157,11 +157,11 @@ impl Node {
         Self {
             lines: Lines { topology, began: Instant::now(), closed: false },
             echo: false,
-            key: common.keys.as_ref().map(|keys| keys.public),
+            registry: Registry::default(),
             slow: Duration::from_millis(common.slow),
             sends: Vec::new(),
             names: None,
-            has_stopped: false,
+            is_done: false,
             unsent: BTreeMap::new(),
             sessions: Sessions::default(),
         }
@@ -169,8 +169,7 @@ impl Node {
 
     /// Returns the longest sleep of the loop that all pending work permits.
     pub fn sleep_max(&self) -> Duration {
-        let unsent = if self.unsent.is_empty() { RESPONSE_MAX } else { ROOM_PAUSE };
-        self.sends.iter().map(Sends::sleep_max).fold(unsent, Duration::min)
+        self.sends.iter().map(Sends::sleep_max).fold(RESPONSE_MAX, Duration::min)
     }
 
     /// Sends the records that are due.
@@ -189,19 +188,22 @@ impl Node {
         }
     }
 
-    /// Sends the waiting answers again. A caller with a full queue costs one attempt per turn, even if many
-    /// answers wait for it.
-    pub fn answer_left(&mut self, outbox: &mut Outbox<'_>) {
-        let echo = self.echo;
-        self.unsent.retain(|_, waiting| {
-            while let Some(answer) = waiting.pop_front() {
-                if let Err(answer) = answer.send(echo, outbox) {
-                    waiting.push_front(answer);
-                    return true;
-                }
+    /// Sends the answers that wait for a caller, until its queue is full again.
+    fn answer_left(&mut self, caller: ConnectionId, outbox: &mut Outbox<'_>) {
+        let mut waiting = self.unsent.remove(&caller).unwrap_or_default();
+        while let Some(answer) = waiting.pop_front() {
+            if let Err(answer) = answer.send(self.echo, outbox) {
+                waiting.push_front(answer);
+                self.unsent.insert(caller, waiting);
+                return;
             }
-            false
-        });
+        }
+    }
+
+    fn wake_floods(&mut self) {
+        for flood in self.sends.iter_mut().filter(|sends| sends.pace.is_none()) {
+            flood.refused.take_if(|error| *error == SendError::WouldBlock);
+        }
     }
 }
 
@@ -215,7 +217,16 @@ impl Host for Node {
                 lines.peer("state", peer, json!({ "state": state.to_string() }));
             }
             Event::Missed { peer, asks } => lines.peer("missed", peer, json!({ "asks": asks })),
-            Event::Lost { peer, reason } => lines.peer("lost", peer, json!({ "reason": lost(reason) })),
+            Event::Lost { peer, reason } => {
+                lines.peer("lost", peer, json!({ "reason": lost(reason) }));
+                self.unsent.remove(&peer.connection());
+            }
+            Event::Writable { peer, .. } => {
+                if let Some(peer) = peer {
+                    self.answer_left(peer.connection(), outbox);
+                }
+                self.wake_floods();
+            }
             Event::Failed { topology, endpoint, failure, attempt } => {
                 let line = json!({
                     "topology": lines.topology, "name": topology.as_str(), "rid": null,
@@ -255,6 +266,10 @@ impl Host for Node {
                 let topic = String::from_utf8_lossy(topic);
                 lines.publisher("published", publisher, json!({ "topic": topic, "parts": texts(parts) }));
             }
+            Event::Gap { publisher, topic, missed, .. } => {
+                let topic = String::from_utf8_lossy(topic);
+                lines.publisher("gap", publisher, json!({ "topic": topic, "missed": missed }));
+            }
             Event::Session(event) => {
                 if matches!(event, SessionEvent::Message { .. } | SessionEvent::Request { .. }) {
                     thread::sleep(self.slow);
@@ -265,7 +280,7 @@ impl Host for Node {
                 lines.print("stall", json!({ "unwatched_ms": whole_ms(unwatched) }));
             }
             Event::Stopped { unfinished } => {
-                self.has_stopped = true;
+                self.is_done = true;
                 let left = json!({ "replies": unfinished.replies, "requests": unfinished.requests });
                 lines.print("stopped", left);
             }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use wakeful::{
-    Failure, LastFailure, ListenerStatus, LostReason, MeshStatus, NodeStatus, Parts, Peer, PublisherInfo,
-    Rid, RoundTrip, Snapshot, Volume,
+    Failure, FlowStatus, LastFailure, ListenerStatus, LostReason, MeshStatus, NodeStatus, Parts, Peer,
+    PublisherInfo, Rid, RoundTrip, SessionGroupStatus, Snapshot, Volume,
 };
 
 /// Writes to standard output: one JSON object per line, flushed at once.
@@ -48,6 +48,7 @@ impl Lines {
             json!({
                 "name": intent.topology.as_str(), "endpoint": intent.endpoint.as_str(),
                 "state": format!("{:?}", intent.state), "last_failure": intent.last_failure.map(ended),
+                "attempts_failed": intent.attempts_failed, "failing_ms": intent.failing_for.map(whole_ms),
             })
         });
         let listeners = |all: &[ListenerStatus]| -> Vec<Value> {
@@ -63,6 +64,7 @@ impl Lines {
                 "ready_ms": each.ready_for.map(whole_ms), "left_ms": each.deadline_left.map(whole_ms),
                 "asks": each.asks, "asked_ms": each.asked_ago.map(whole_ms), "round_trip": each.round_trip.map(round_trip),
                 "received": volume(each.received), "sent": volume(each.sent), "queue_full": each.queue_full,
+                "flow": flow(each.flow), "blocked_ms": whole_ms(each.blocked),
             })
         });
         let sources = seen.sources.iter().map(|each| {
@@ -98,12 +100,15 @@ impl Lines {
             "losses": losses.collect::<Vec<_>>(), "left_out": seen.left_out.connections + seen.left_out.sources,
             "fenced_open": seen.fenced_open, "unadmitted": seen.unadmitted, "requests": seen.requests,
             "replies": seen.replies, "contexts": seen.contexts,
+            "session_groups": seen.session_groups.iter().map(session_group).collect::<Vec<_>>(),
+            "registry_unavailable_ms": seen.registries.iter().find_map(|each| each.unavailable_for).map(whole_ms),
             "counters": {
                 "late_replies": counted.late_replies, "misdirected": counted.misdirected,
                 "unadmitted": counted.unadmitted, "unsubscribed": counted.unsubscribed, "protocol_errors": counted.protocol_errors,
                 "refused": counted.refused, "failed_handshakes": counted.failed_handshakes, "keys_refused": counted.keys_refused, "lost_orderly": counted.lost_orderly,
                 "lost_transport": counted.lost_transport, "lost_silence": counted.lost_silence,
                 "lost_otherwise": counted.lost_otherwise, "work_refused": counted.work_refused, "unclaimed": counted.unclaimed,
+                "secrets_refused": counted.secrets_refused,
             },
         });
         self.print("snapshot", line);
@@ -113,6 +118,21 @@ impl Lines {
 fn round_trip(trip: RoundTrip) -> Value {
     let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
     json!({ "last_us": micros(trip.last), "smoothed_us": micros(trip.smoothed), "worst_us": micros(trip.worst) })
+}
+
+fn flow(flow: FlowStatus) -> Value {
+    json!({
+        "send_window": flow.send_window, "in_flight": flow.in_flight, "queued": flow.queued,
+        "receive_window": flow.receive_window, "unhandled": flow.unhandled,
+    })
+}
+
+fn session_group(group: &SessionGroupStatus) -> Value {
+    json!({
+        "name": group.channel.as_str(), "address": group.address.to_string(), "open": group.open,
+        "opened": group.opened, "failed": group.failed, "received": volume(group.received),
+        "sent": volume(group.sent), "queue_full": group.queue_full,
+    })
 }
 
 fn volume(volume: Volume) -> Value {

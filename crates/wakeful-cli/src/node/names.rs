@@ -2,13 +2,14 @@
 //! and again while a peer is unreachable or a name does not resolve. A separate thread resolves them, because
 //! the resolver blocks.
 
+use std::error::Error;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Endpoint, Engine, MeshName, NodeEndpoint, RegisterError, ResolveError};
-
-use crate::node::keys;
+use wakeful::{
+    ChannelName, Endpoint, Engine, KeyError, MeshName, NodeEndpoint, PublicKey, RegisterError, ResolveError,
+};
 
 /// The time between two checks whether to resolve the names again.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -16,13 +17,38 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Checks the text of an endpoint. It has an address or a host name, and may end with a `#` and the public
 /// key of the other side.
 pub fn name(text: &str) -> Result<String, String> {
-    let (name, _) = keys::split(text).map_err(|error| error.to_string())?;
+    let (name, _) = split(text).map_err(|error| error.to_string())?;
     wakeful::check_name(name).map(|()| text.to_owned()).map_err(|error| error.to_string())
+}
+
+/// Splits an endpoint from the public key after its `#`, if there is one.
+fn split(text: &str) -> Result<(&str, Option<PublicKey>), KeyError> {
+    match text.split_once('#') {
+        Some((endpoint, key)) => Ok((endpoint, Some(key.trim().parse()?))),
+        None => Ok((text, None)),
+    }
+}
+
+pub fn with_key(endpoint: Endpoint, key: Option<PublicKey>) -> Endpoint {
+    key.into_iter().fold(endpoint, Endpoint::with_key)
+}
+
+/// Resolves the names at the start. A name that does not resolve is an error only if no other name resolves.
+/// Otherwise it is resolved again later.
+pub fn known(texts: Vec<String>) -> Result<Targets, Box<dyn Error>> {
+    let mut targets = Targets::new(texts);
+    targets.look_up(wakeful::resolve);
+    match &targets.failure {
+        Some(failure) if targets.endpoints().is_empty() => return Err(failure.as_str().into()),
+        Some(failure) => eprintln!("{failure}"),
+        None => {}
+    }
+    Ok(targets)
 }
 
 /// Returns true if the text has an address and no host name.
 fn is_address(text: &str) -> bool {
-    keys::split(text).is_ok_and(|(name, _)| name.parse::<Endpoint>().is_ok())
+    split(text).is_ok_and(|(name, _)| name.parse::<Endpoint>().is_ok())
 }
 
 /// The texts that name the endpoints to dial. Each has the endpoints of its last look-up that succeeded.
@@ -45,9 +71,9 @@ impl Targets {
         self.failure = None;
         for (text, endpoints) in &mut self.known {
             // `name` has checked the text before.
-            let Ok((name, key)) = keys::split(text) else { continue };
+            let Ok((name, key)) = split(text) else { continue };
             match resolve(name) {
-                Ok(found) => *endpoints = found.into_iter().map(|found| keys::with(found, key)).collect(),
+                Ok(found) => *endpoints = found.into_iter().map(|found| with_key(found, key)).collect(),
                 Err(error) => self.failure = Some(format!("{name}: {error}")),
             }
         }

@@ -4,17 +4,22 @@ use std::error::Error;
 use std::time::Duration;
 
 use serde_json::json;
-use wakeful::{Client, Engine, Lanes, MeshNode, NameError, Publisher, Rid, Server, SessionListener, Subscriber};
+use wakeful::{
+    BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NameError, NodeDescriptor,
+    PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
+    SessionListener, Subscriber,
+};
 
 use crate::node::flags::{
-    Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags, SessionsFlags,
-    SubscriberFlags,
+    Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
+    SessionsFlags, SubscriberFlags,
 };
 use crate::node::host::{Node, Sends, Sent};
-use crate::node::keys::AllowList;
 use crate::node::lines::rid_text;
-use crate::node::names::{Dialler, Names, Targets};
+use crate::node::names::{Dialler, Names, known, with_key};
 use crate::node::pace::Pace;
+use crate::node::random_generation;
+use crate::node::registry::{Part, Registry};
 
 pub const CLIENT_SERVER: &str = "ClientServer";
 pub const FANOUT: &str = "Fanout";
@@ -33,26 +38,34 @@ pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box
         Role::Publisher(flags) => broadcast(engine, flags),
         Role::Subscriber(flags) => subscribe(engine, flags),
         Role::Sessions(flags) => accept(engine, flags),
-        Role::Keys => unreachable!("`keys` runs no node"),
     }
 }
 
 fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let mut node = Node::new(CLIENT_SERVER, &flags.common);
     node.echo = flags.echo;
-    let rid = flags.rid.map_or_else(|| own_rid("server"), Ok)?;
+    let rid = flags.rid.map_or_else(
+        || if flags.registry.is_given() { unique_rid("server") } else { own_rid("server") },
+        Ok,
+    )?;
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind);
-    if let Some(generation) = flags.generation {
-        server = server.generation(generation);
-    }
-    if let Some(keys) = flags.common.keys.clone() {
-        server = server.keys(keys);
-    }
-    if let Some(AllowList(allowed)) = flags.door.allow {
+    let generation = flags.generation.unwrap_or_else(random_generation);
+    server = server.generation(generation);
+    server = flags.credentials.protect(server, Server::keys, Server::secret);
+    if let Some(allowed) = flags.door.allow {
         server = server.allowed_keys(allowed);
     }
-    let endpoint = engine.serve(server)?;
-    listening(&mut node, flags.channel.as_str(), Some(&rid), endpoint.as_str(), None);
+    if let Some(endpoint) = flags.door.advertise.clone() {
+        server = server.advertised(endpoint);
+    }
+    let (bound, key) = (engine.serve(server)?, flags.credentials.public());
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint = dialable(&bound, flags.door.advertise, key)?;
+        let own =
+            ServerDescriptor { endpoint, rid: rid.clone(), generation, security: SecurityId::default() };
+        Ok(Part::Server(flags.channel.clone(), own))
+    })?;
+    listening(&mut node, flags.channel.as_str(), Some((&rid, generation)), &bound, None, key);
     Ok((node, flags.common))
 }
 
@@ -60,11 +73,14 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
     let mut node = Node::new(CLIENT_SERVER, &flags.common);
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
-    if let Some(keys) = flags.common.keys.clone() {
-        client = client.keys(keys);
+    client = flags.credentials.protect(client, Client::keys, Client::secret);
+    if flags.registry.is_given() {
+        client = client.described([]);
     }
     let targets = known(flags.connect)?;
     engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
+    node.registry =
+        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Client(flags.channel.clone())))?;
     node.names = Names::follow(Dialler::Client(flags.channel.clone()), targets);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     let timeout = Duration::from_millis(flags.timeout);
@@ -76,30 +92,44 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
 fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let mut node = Node::new(ROUTE_MESH, &flags.common);
     node.echo = flags.echo;
-    let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(match flags.role {
+    let role = match flags.role {
         ObjectRole::None => wakeful::ObjectRole::None,
         ObjectRole::Client => wakeful::ObjectRole::Client,
         ObjectRole::Server => wakeful::ObjectRole::Server,
-    });
-    if let Some(generation) = flags.generation {
-        options = options.generation(generation);
-    }
+    };
+    let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(role);
+    let generation = flags.generation.unwrap_or_else(random_generation);
+    options = options.generation(generation);
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
     }
-    if let Some(keys) = flags.common.keys.clone() {
-        options = options.keys(keys);
-    }
-    if let Some(AllowList(allowed)) = flags.door.allow {
+    options = flags.credentials.protect(options, MeshNode::keys, MeshNode::secret);
+    if let Some(allowed) = flags.door.allow {
         options = options.allowed_keys(allowed);
     }
-    options = flags.serve.into_iter().fold(options, |options, each| options.serve(each.channel, each.weight));
+    if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
+    {
+        options = options.advertised(Lanes { application, completion });
+    }
+    let serves: Vec<_> = flags.serve.into_iter().map(|each| (each.channel, each.weight)).collect();
+    options =
+        serves.iter().fold(options, |options, (channel, weight)| options.serve(channel.clone(), *weight));
     let targets = known(flags.connect)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Names::follow(Dialler::Node(flags.mesh.clone()), targets);
-    if let Some(bound) = bound {
-        let (endpoint, completion) = (bound.application.as_str(), bound.completion.as_str());
-        listening(&mut node, flags.mesh.as_str(), Some(&flags.rid), endpoint, Some(completion));
+    let key = flags.credentials.public();
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint =
+            bound.as_ref().map(|at| dialable(&at.application, flags.door.advertise, key)).transpose()?;
+        let (rid, security) = (flags.rid.clone(), SecurityId::default());
+        Ok(Part::Node(
+            flags.mesh.clone(),
+            NodeDescriptor { rid, generation, security, role, serves, endpoint },
+        ))
+    })?;
+    if let Some(Lanes { application, completion }) = &bound {
+        let identity = Some((&flags.rid, generation));
+        listening(&mut node, flags.mesh.as_str(), identity, application, Some(completion), key);
     }
     let message = flags.send.map(|Addressed { channel, text }| (channel, Sent::Message(text)));
     let request = flags
@@ -115,14 +145,24 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let mut node = Node::new(FANOUT, &flags.common);
     let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
-    if let Some(keys) = flags.common.keys.clone() {
-        publisher = publisher.keys(keys);
+    publisher = flags.credentials.protect(publisher, Publisher::keys, Publisher::secret);
+    if flags.numbered {
+        publisher = publisher.numbered();
     }
-    if let Some(AllowList(allowed)) = flags.door.allow {
+    if let Some(allowed) = flags.door.allow {
         publisher = publisher.allowed_keys(allowed);
     }
-    let endpoint = engine.broadcast(publisher)?;
-    listening(&mut node, flags.channel.as_str(), None, endpoint.as_str(), None);
+    let (bound, key) = (engine.broadcast(publisher)?, flags.credentials.public());
+    let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint = dialable(&bound, flags.door.advertise, key)?;
+        Ok(Part::Publisher(
+            flags.channel.clone(),
+            PublisherDescriptor { endpoint, rid: rid.clone(), generation },
+        ))
+    })?;
+    let identity = flags.registry.is_given().then_some((&rid, generation));
+    listening(&mut node, flags.channel.as_str(), identity, &bound, None, key);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     node.sends.extend(flags.publish.map(|record| Sends::new(flags.channel, Sent::Record(record), pace)));
     Ok((node, flags.common))
@@ -132,10 +172,13 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     let mut node = Node::new(FANOUT, &flags.common);
     let targets = known(flags.connect)?;
     let mut subscriber = Subscriber::new(flags.channel.clone());
-    if let Some(keys) = flags.common.keys.clone() {
-        subscriber = subscriber.keys(keys);
+    subscriber = flags.credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    if flags.numbered {
+        subscriber = subscriber.numbered();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
+    node.registry =
+        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Subscriber(flags.channel.clone())))?;
     node.names = Names::follow(Dialler::Subscriber(flags.channel), targets);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
@@ -146,32 +189,43 @@ fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlag
     let mut node = Node::new(STREAM, &flags.common);
     node.echo = flags.echo;
     let endpoint = engine.listen_sessions(SessionListener::new(flags.channel.clone(), flags.bind))?;
-    listening(&mut node, flags.channel.as_str(), None, endpoint.as_str(), None);
+    listening(&mut node, flags.channel.as_str(), None, &endpoint, None, None);
     Ok((node, flags.common))
 }
 
-/// Resolves the names at the start. A name that does not resolve is an error only if no other name resolves.
-/// Otherwise it is resolved again later.
-fn known(texts: Vec<String>) -> Result<Targets, Box<dyn Error>> {
-    let mut targets = Targets::new(texts);
-    targets.look_up(wakeful::resolve);
-    match &targets.failure {
-        Some(failure) if targets.endpoints().is_empty() => return Err(failure.as_str().into()),
-        Some(failure) => eprintln!("{failure}"),
-        None => {}
-    }
-    Ok(targets)
-}
-
 /// Reports where the node listens. Only a mesh node has an endpoint for completion lanes.
-fn listening(node: &mut Node, name: &str, rid: Option<&Rid>, endpoint: &str, completion: Option<&str>) {
+fn listening(
+    node: &mut Node,
+    name: &str,
+    identity: Option<(&Rid, Generation)>,
+    endpoint: &BindEndpoint,
+    completion: Option<&BindEndpoint>,
+    key: Option<PublicKey>,
+) {
+    let (rid, generation) = identity.unzip();
     let line = json!({
         "topology": node.lines.topology, "name": name, "rid": rid.map(rid_text),
-        "endpoint": endpoint, "completion": completion, "key": node.key.map(|key| key.to_string()),
+        "generation": generation.map(Generation::get), "endpoint": endpoint.as_str(),
+        "completion": completion.map(BindEndpoint::as_str), "key": key.map(|key| key.to_string()),
     });
     node.lines.print("listening", line);
 }
 
 fn own_rid(role: &str) -> Result<Rid, NameError> {
     Rid::new(format!("{role}-{}", std::process::id()))
+}
+
+/// Makes a RID for a registry. Process ids would not do, because they repeat among containers.
+fn unique_rid(role: &str) -> Result<Rid, NameError> {
+    Rid::new(format!("{role}-{:x}", random_generation().get()))
+}
+
+/// Returns the endpoint to register.
+fn dialable(
+    bound: &BindEndpoint,
+    advertised: Option<Endpoint>,
+    key: Option<PublicKey>,
+) -> Result<Endpoint, RegisterError> {
+    let endpoint = advertised.or_else(|| Endpoint::try_from(bound).ok());
+    Ok(with_key(endpoint.ok_or_else(|| RegisterError::NotDialable { endpoint: bound.clone() })?, key))
 }

@@ -3,7 +3,7 @@
 
 use std::error::Error;
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -22,14 +22,16 @@ pub struct Demo {
 
 impl Demo {
     /// Starts two servers and their clients. Adds the servers to `names`. The dashboard shows only these.
-    pub fn start(feed: &Feed, names: &mut Vec<String>) -> Result<Self, Box<dyn Error>> {
-        let node = sibling("node")?;
+    pub fn start(node: &Path, feed: &Feed, names: &mut Vec<String>) -> Result<Self, Box<dyn Error>> {
+        if !node.exists() {
+            return Err(format!("{} does not exist: build the example node first", node.display()).into());
+        }
         let mut demo = Self { children: Vec::new(), began: Instant::now(), plan: Vec::new() };
         let mut clients = Vec::new();
         for name in ["gateway", "sleeper"] {
             let flags =
                 format!("server --channel orders --bind tcp://127.0.0.1:0 --rid {name} --echo --report 250");
-            let (server, output) = demo.run(&node, &flags)?;
+            let (server, output) = demo.run(node, &flags)?;
             let mut output = BufReader::new(output);
             let mut line = String::new();
             output.read_line(&mut line)?;
@@ -43,7 +45,7 @@ impl Demo {
             let flags = format!("client --channel orders --connect {} --rid {rid} {more}", clients[server].1);
             // A thread reads and drops the output of each client. Otherwise the client would block on a full
             // pipe.
-            let (child, output) = demo.run(&node, &flags)?;
+            let (child, output) = demo.run(node, &flags)?;
             std::thread::spawn(move || BufReader::new(output).lines().map_while(Result::ok).for_each(drop));
             Ok::<_, Box<dyn Error>>(child)
         };
@@ -99,15 +101,5 @@ impl Drop for Demo {
             let _ = child.kill();
             let _ = child.wait();
         }
-    }
-}
-
-/// Returns the path of another example in the same build folder.
-fn sibling(name: &str) -> Result<PathBuf, Box<dyn Error>> {
-    let path = std::env::current_exe()?.with_file_name(name);
-    if path.exists() {
-        Ok(path)
-    } else {
-        Err(format!("{} does not exist: build the example {name} first", path.display()).into())
     }
 }

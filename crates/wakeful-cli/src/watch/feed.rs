@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Duration;
@@ -24,10 +25,21 @@ pub struct Feed {
     pub news: Receiver<(usize, News)>,
 }
 
-/// A file that its writer may begin again, as `> node.log` does at each start of a node.
+/// A file that its writer may begin again, as `> node.log` does at each start of a node, or that a rotation
+/// may replace.
 struct Growing {
+    path: String,
     file: File,
     read: u64,
+}
+
+impl Growing {
+    /// Opens the file that has taken the path, once it has content. Until then the node may write to the old one.
+    fn successor(&self) -> Option<File> {
+        let (old, new) = (self.file.metadata().ok()?, fs::metadata(&self.path).ok()?);
+        let is_other = (old.dev(), old.ino()) != (new.dev(), new.ino());
+        (is_other && new.len() > 0).then(|| File::open(&self.path).ok())?
+    }
 }
 
 impl Read for Growing {
@@ -36,7 +48,11 @@ impl Read for Growing {
             self.file.rewind()?;
             self.read = 0;
         }
-        let count = self.file.read(buffer)?;
+        let mut count = self.file.read(buffer)?;
+        if let Some(file) = (count == 0).then(|| self.successor()).flatten() {
+            (self.file, self.read) = (file, 0);
+            count = self.file.read(buffer)?;
+        }
         self.read += count as u64;
         Ok(count)
     }
@@ -60,7 +76,7 @@ impl Feed {
         }
         let path = path.to_owned();
         if kind.is_file() {
-            self.read(number, || File::open(path).map(|file| Growing { file, read: 0 }), true);
+            self.read(number, || File::open(&path).map(|file| Growing { path, file, read: 0 }), true);
         } else {
             self.read(number, || File::open(path), false);
         }
@@ -110,5 +126,30 @@ impl Feed {
                 }
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_followed_through_a_rotation_and_a_truncation() {
+        let folder = tempfile::tempdir().unwrap();
+        let [log, old] = ["log", "log.1"].map(|name| folder.path().join(name));
+        fs::write(&log, "one").unwrap();
+        let mut growing =
+            Growing { path: log.to_str().unwrap().into(), file: File::open(&log).unwrap(), read: 0 };
+        fs::rename(&log, &old).unwrap();
+        assert_eq!(io::read_to_string(&mut growing).unwrap(), "one");
+        for (file, content, news) in [
+            (&log, "", ""),
+            (&old, "one two", " two"),
+            (&log, "a longer one", "a longer one"),
+            (&log, "x", "x"),
+        ] {
+            fs::write(file, content).unwrap();
+            assert_eq!(io::read_to_string(&mut growing).unwrap(), news);
+        }
     }
 }

@@ -12,11 +12,13 @@ mod demo;
 mod feed;
 mod model;
 mod picture;
+mod remarks;
 mod view;
 
 use std::error::Error;
 use std::fs;
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +41,7 @@ const FRAME: Duration = Duration::from_millis(100);
 /// Shows a dashboard of the lines that nodes print with --report.
 #[derive(Parser)]
 #[command(name = "watch")]
-struct Arguments {
+pub struct Arguments {
     /// The lines of a node: a file, a pipe, or - for standard input. NAME=PATH sets the name of the node.
     #[arg(value_name = "SOURCE", required_unless_present = "demo")]
     sources: Vec<String>,
@@ -67,7 +69,7 @@ fn size(text: &str) -> Result<(u16, u16), String> {
 
 /// Runs `wakeful watch` as a program of its own. Its `--demo` starts the program `node` beside it.
 pub fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match run(&Arguments::parse(), || Ok(std::env::current_exe()?.with_file_name("node"))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("watch: {error}");
@@ -76,7 +78,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
+/// Runs the dashboard. `node` finds the program for the nodes of `--demo`.
+pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(), Box<dyn Error>> {
     if arguments.picture.is_none() && !io::stdout().is_terminal() {
         return Err("standard output is no terminal; to draw a file, use --picture and --for".into());
     }
@@ -91,12 +94,12 @@ fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         feed.open(number, path).map_err(|error| format!("{path}: {error}"))?;
         names.push(name.to_owned());
     }
-    let mut demo = arguments.demo.then(|| Demo::start(&feed, &mut names)).transpose()?;
+    let mut demo = arguments.demo.then(|| Demo::start(&node()?, &feed, &mut names)).transpose()?;
     let mut watch = Watch {
         model: Model::new(names),
         feed,
         view: View::default(),
-        end: arguments.seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)),
+        end: arguments.seconds.and_then(|seconds| Instant::now().checked_add(Duration::from_secs(seconds))),
         stop,
     };
     let mut play = || demo.as_mut().map_or(Ok(()), Demo::play);
@@ -111,6 +114,7 @@ fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         watch.listen();
         std::thread::sleep(FRAME);
     }
+    watch.listen();
     let (columns, rows) = arguments.size;
     let mut terminal = Terminal::new(TestBackend::new(columns, rows))?;
     terminal.draw(|frame| draw(frame, &watch.model, &mut watch.view))?;

@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use serde_json::Value;
 
+use crate::input::{log_line, printable};
 use crate::watch::feed::News;
+use crate::watch::remarks::Remarks;
 
 /// The number of round trips that are kept for each peer.
 const TRIPS: usize = 32;
@@ -38,6 +40,10 @@ pub struct Node {
     pub broken_lines: u64,
     /// The reason why no more lines will arrive.
     pub ended: Option<String>,
+    /// Whether the node's last line says that it has stopped.
+    pub has_stopped: bool,
+    pub remarks: Remarks,
+    was_heard: bool,
     /// The time of the last snapshot, by the node's own clock.
     at_ms: u64,
     /// When the last snapshot came, and the time between the last two snapshots.
@@ -88,22 +94,43 @@ impl Model {
         let Some(node) = self.nodes.get_mut(number) else { return };
         match news {
             News::Ended(why) => node.ended = Some(why),
-            News::Line(line) => match serde_json::from_str::<Value>(&line) {
-                Ok(line) if line["event"].is_string() => {
-                    if line["event"] == "snapshot" {
-                        node.take(&line);
-                        node.seen_at = self.now;
-                    }
-                }
-                _ => node.broken_lines += 1,
+            News::Line(line) => match log_line(line.as_bytes()) {
+                Ok(Some(line)) => node.hear(&line, self.now),
+                Ok(None) => {}
+                Err(_) => node.broken_lines += 1,
             },
         }
     }
 }
 
 impl Node {
+    fn hear(&mut self, line: &Value, now: Option<Instant>) {
+        let is_earlier = line["at_ms"].as_u64().is_some_and(|at_ms| at_ms < self.at_ms);
+        let has_stopped = line["event"] == "stopped";
+        // What was known of a run holds neither after its end nor for the next run.
+        if has_stopped || self.has_stopped || is_earlier {
+            let name = std::mem::take(&mut self.name);
+            *self = Self { name, has_stopped, broken_lines: self.broken_lines, ..Self::default() };
+        }
+        self.was_heard = true;
+        if line["event"] == "snapshot" {
+            self.take(line);
+            self.remarks.take(line, self.report_ms);
+            self.seen_at = now;
+        }
+    }
+
+    /// Returns true if the node prints lines, but has printed no snapshot.
+    pub fn lacks_report(&self) -> bool {
+        self.was_heard && self.host.is_none() && !self.has_stopped
+    }
+
+    /// Returns true if the last snapshot still describes the node.
+    pub fn is_current(&self, now: Option<Instant>) -> bool {
+        self.ended.is_none() && self.silent_ms(now).is_none()
+    }
+
     fn take(&mut self, line: &Value) {
-        let number = |value: &Value| value.as_u64().unwrap_or_default();
         let at_ms = number(&line["at_ms"]);
         let passed_ms = at_ms.saturating_sub(self.at_ms);
         (self.at_ms, self.report_ms) = (at_ms, passed_ms);
@@ -147,7 +174,7 @@ impl Node {
 
     /// Returns the number of ready peers, and how many of them are late. A node that ended or is silent has none.
     pub fn counts(&self, now: Option<Instant>) -> (usize, usize) {
-        if self.ended.is_some() || self.silent_ms(now).is_some() {
+        if !self.is_current(now) {
             return (0, 0);
         }
         let ready = self.peers.values().filter(|peer| peer.state == "Ready");
@@ -158,7 +185,6 @@ impl Node {
 impl Peer {
     /// Updates the peer from the next snapshot, `passed_ms` milliseconds later.
     fn after(mut self, seen: &Value, passed_ms: u64) -> Self {
-        let number = |value: &Value| value.as_u64().unwrap_or_default();
         let (received, sent) = (number(&seen["received"]["records"]), number(&seen["sent"]["records"]));
         let capped: u64 = seen["capped"].as_array().into_iter().flatten().map(number).sum();
         let is_same = received >= self.received && sent >= self.sent && !self.state.is_empty();
@@ -174,7 +200,7 @@ impl Peer {
         let trip = &seen["round_trip"];
         let answered = trip["last_us"]
             .as_u64()
-            .map(|last| (last, number(&trip["smoothed_us"]), number(&trip["worst_us"])));
+            .map(|_| (number(&trip["last_us"]), number(&trip["smoothed_us"]), number(&trip["worst_us"])));
         // Snapshots repeat the last round trip until the next answer, usually for five seconds.
         if let Some((last, ..)) = answered.filter(|_| answered != self.answered) {
             if self.trips.len() == TRIPS {
@@ -192,10 +218,13 @@ impl Peer {
     }
 }
 
-fn text(value: &Value) -> String {
-    // Control characters could move the cursor of the terminal.
-    let clean = |text: &str| text.chars().map(|each| if each.is_control() { '·' } else { each }).collect();
-    value.as_str().map(clean).unwrap_or_default()
+pub fn text(value: &Value) -> String {
+    value.as_str().map(printable).unwrap_or_default()
+}
+
+/// Reads a number. The bound keeps the arithmetic on a damaged line from overflowing.
+pub fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default().min(1 << 44)
 }
 
 #[cfg(test)]
@@ -257,7 +286,7 @@ mod tests {
         // The first line has wrong types. The second comes from an unknown source.
         model.take(0, News::Line(r#"{"event":"snapshot","connections":7,"stalls":"many"}"#.to_owned()));
         model.take(7, News::Line("{}".to_owned()));
-        assert_eq!(model.nodes[0].broken_lines, 7);
+        assert_eq!(model.nodes[0].broken_lines, 6);
         model.take(0, News::Ended("source ended".to_owned()));
         assert_eq!(model.nodes[0].ended.as_deref(), Some("source ended"));
     }

@@ -70,9 +70,12 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model, view: &mut View) {
     let node_rows = u16::try_from(model.nodes.len()).unwrap_or(NODES_MAX).min(NODES_MAX);
     let loss_rows =
         u16::try_from(losses.len()).unwrap_or(LOSSES_MAX).clamp(1, LOSSES_MAX.min(area.height / 5));
-    let [title, nodes, peers, lost, keys] = Layout::vertical([
+    let spare_rows = area.height.saturating_sub(node_rows + loss_rows + 7);
+    let remarks = remarks(model, view, usize::from(spare_rows.min(area.height / 3)));
+    let [title, nodes, remarked, peers, lost, keys] = Layout::vertical([
         Constraint::Length(1),
         Constraint::Length(node_rows + 1),
+        Constraint::Length(remarks.len() as u16),
         Constraint::Min(3),
         Constraint::Length(loss_rows + 1),
         Constraint::Length(1),
@@ -80,6 +83,7 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model, view: &mut View) {
     .areas(area);
     draw_title(frame, title, model, view);
     draw_nodes(frame, nodes, model);
+    frame.render_widget(Paragraph::new(remarks), remarked);
     draw_peers(frame, peers, model, view);
     draw_losses(frame, lost, losses);
     draw_keys(frame, keys, view);
@@ -100,6 +104,11 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, view: &View) {
         format!("  {} nodes  {ready} peers ready  ", model.nodes.len()).into(),
         if late > 0 { format!("{late} late").yellow().bold() } else { "none late".green() },
     ];
+    let current = model.nodes.iter().filter(|node| node.is_current(model.now));
+    let troubles: usize = current.map(|node| node.remarks.troubles.len()).sum();
+    if troubles > 0 {
+        words.push(format!("  {troubles} unreached or blocked").red().bold());
+    }
     if view.is_paused {
         words.push("   PAUSED".magenta().bold());
     }
@@ -116,10 +125,12 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
     let rows = nodes.into_iter().take(usize::from(NODES_MAX)).map(|node| {
         let (ready, late) = node.counts(model.now);
         let host = match (&node.ended, &node.host) {
+            _ if node.has_stopped => "stopped".yellow(),
             (Some(why), _) => why.clone().red(),
             (None, Some(_)) if node.silent_ms(model.now).is_some() => {
                 format!("silent {}", seconds(node.silent_ms(model.now).unwrap_or_default())).red()
             }
+            _ if node.lacks_report() => "no snapshot yet".yellow(),
             (None, None) => "no line yet".dark_gray(),
             (None, Some(host)) if node.is_paused => format!("{host}, paused").yellow(),
             (None, Some(host)) if host == "serving" => host.clone().green(),
@@ -163,12 +174,39 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
 
 fn is_in_trouble(node: &Node, now: Option<Instant>) -> bool {
     let has_stalled = node.ledger.first().is_some_and(|(ago, _)| *ago < 60_000);
-    node.ended.is_some() || node.silent_ms(now).is_some() || has_stalled || node.counts(now).1 > 0
+    !node.is_current(now)
+        || node.has_stopped
+        || !node.remarks.troubles.is_empty()
+        || has_stalled
+        || node.counts(now).1 > 0
+}
+
+/// Returns the remarks on all nodes under their heading, the troubles first.
+fn remarks(model: &Model, view: &View, rows_max: usize) -> Vec<Line<'static>> {
+    let (mut lines, mut calm) = (Vec::new(), Vec::new());
+    for node in &model.nodes {
+        let line = |words: Span<'static>| Line::from(vec![format!("{:<14} ", node.name).bold(), words]);
+        if node.lacks_report() {
+            lines.push(line("has printed no snapshot: start it with --report MS".yellow()));
+        } else if node.is_current(model.now) {
+            lines.extend(node.remarks.troubles.iter().map(|words| line(words.clone().red())));
+            calm.extend(node.remarks.sessions.iter().map(|words| line(words.clone().into())));
+        }
+    }
+    lines.append(&mut calm);
+    lines.retain(|line| line.to_string().contains(&view.filter));
+    if !lines.is_empty() {
+        let hidden = (lines.len() + 1).saturating_sub(rows_max);
+        let words = if hidden > 0 { format!("REMARKS  ({hidden} more)") } else { "REMARKS".to_owned() };
+        lines.insert(0, Line::styled(words, heading()));
+    }
+    lines.truncate(rows_max);
+    lines
 }
 
 fn draw_peers(frame: &mut Frame<'_>, area: Rect, model: &Model, view: &mut View) {
     let mut peers: Vec<(&str, &str, &Peer)> = Vec::new();
-    for node in &model.nodes {
+    for node in model.nodes.iter().filter(|node| node.is_current(model.now)) {
         let all = node.peers.iter().map(|(key, peer)| (node.name.as_str(), key.as_str(), peer));
         peers.extend(all.filter(|(node, key, _)| node.contains(&view.filter) || key.contains(&view.filter)));
     }
@@ -336,102 +374,4 @@ fn millis(micros: u64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use ratatui::Terminal;
-    use ratatui::backend::TestBackend;
-    use serde_json::json;
-
-    use super::*;
-    use crate::watch::feed::News;
-
-    fn scene() -> Model {
-        let mut model = Model::new(["gateway".to_owned(), "gone".to_owned()]);
-        for at_ms in [1_000, 2_000] {
-            let connection = |rid: &str, left_ms: u64, records: u64, capped: u64| {
-                json!({
-                    "rid": rid, "name": "orders", "state": "Ready", "left_ms": left_ms, "asks": 2, "asked_ms": 7_100,
-                    "capped": [capped, 0, 0], "received": { "records": records * at_ms }, "sent": { "records": at_ms },
-                    "round_trip": { "last_us": at_ms, "smoothed_us": 1, "worst_us": 1 },
-                })
-            };
-            let line = json!({
-                "event": "snapshot", "at_ms": at_ms, "host": "Serving", "pressure": "Running", "stalls": 2,
-                "last_stalls": [{ "ago_ms": 3_000, "unwatched_ms": 4_100 }],
-                "connections": [connection("calm", 14_200, 1, 0), connection("frozen", 3_100, 0, 0), connection("flooder", 12_000, 99, at_ms)],
-                "losses": [{ "who": "trader-7 of ClientServer orders", "reason": "NoAnswer", "ago_ms": 12_300 }],
-            });
-            model.take(0, News::Line(line.to_string()));
-        }
-        model.take(1, News::Line("half a li".to_owned()));
-        model.take(1, News::Ended("source ended".to_owned()));
-        model
-    }
-
-    fn drawn(width: u16, height: u16, view: &mut View) -> Vec<String> {
-        let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        terminal.draw(|frame| draw(frame, &scene(), view)).unwrap();
-        let buffer = terminal.backend().buffer();
-        (0..height).map(|y| (0..width).map(|x| buffer[(x, y)].symbol()).collect()).collect()
-    }
-
-    #[test]
-    fn at_80_by_24_all_important_facts_are_visible() {
-        let lines = drawn(80, 24, &mut View::default());
-        let at = |words: &str| {
-            lines
-                .iter()
-                .position(|line| line.contains(words))
-                .unwrap_or_else(|| panic!("{words}: {lines:#?}"))
-        };
-        assert!(lines[0].contains("2 nodes  3 peers ready  1 late"));
-        at("2, 4.1 s unwatched 3.0 s ago");
-        at("source ended");
-        at("12.3 s ago  gateway lost trader-7 of ClientServer orders: NoAnswer");
-        let (frozen, flooder, calm) = (at("frozen of orders"), at("flooder of orders"), at("calm of orders"));
-        assert!(frozen < flooder && flooder < calm, "the next verdict comes first");
-        assert!(lines[frozen].contains("████···········  3.1"), "{}", lines[frozen]);
-        assert!(
-            lines[frozen].contains("▄█ 2.0 ms") || lines[frozen].contains("█ 2.0 ms"),
-            "{}",
-            lines[frozen]
-        );
-        assert!(lines[flooder].contains("99 %"), "{}", lines[flooder]);
-    }
-
-    #[test]
-    fn if_space_is_short_nodes_in_trouble_are_shown_and_the_others_are_counted() {
-        let mut model = Model::new((1..=12).map(|number| format!("node-{number}")));
-        model.take(11, News::Ended("it has ended".to_owned()));
-        let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
-        terminal.draw(|frame| draw(frame, &model, &mut View::default())).unwrap();
-        let text: String =
-            terminal.backend().buffer().content().iter().map(ratatui::buffer::Cell::symbol).collect();
-        assert!(text.contains("(4 more nodes)") && text.contains("node-12") && !text.contains("node-8"));
-    }
-
-    #[test]
-    fn a_wide_terminal_shows_more_and_a_small_one_shows_the_size_it_needs() {
-        let wide = drawn(160, 50, &mut View::default()).join("\n");
-        assert!(wide.contains("OUT/s") && wide.contains("1 broken lines"), "{wide}");
-        for (width, height) in [(1, 1), (20, 3), (59, 24), (80, 11)] {
-            let small = drawn(width, height, &mut View::default()).join("");
-            let words = format!("watch needs 60x12, this is {width}x{height}");
-            assert!(words.starts_with(small.trim()) || small.contains(&words), "{small}");
-        }
-        for size in [(60, 12), (61, 13), (300, 100)] {
-            drawn(size.0, size.1, &mut View::default());
-        }
-    }
-
-    #[test]
-    fn peers_can_be_filtered_sorted_and_scrolled_to_the_last_one() {
-        let mut view = View { filter: "fl".to_owned(), ..View::default() };
-        let lines = drawn(80, 24, &mut view).join("\n");
-        assert!(lines.contains("flooder of") && !lines.contains("calm of"));
-        let mut view = View { order: Order::Traffic, scroll: 1_000, ..View::default() };
-        let lines = drawn(80, 24, &mut view);
-        let at = |words: &str| lines.iter().position(|line| line.contains(words)).unwrap();
-        assert!(at("flooder of") < at("calm of"));
-        assert_eq!(view.scroll, 0, "all peers fit on the screen");
-    }
-}
+mod tests;

@@ -1,0 +1,58 @@
+//! Keys and secrets on the command line: their flags, their files, and new keys.
+
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use clap::Args;
+use wakeful::{AllowedKey, KeyPair, PublicKey, Secret};
+
+use crate::input::{self, Fault};
+
+#[derive(Args)]
+pub struct Credentials {
+    /// A file with this node's keys, from `keys` or in ZeroMQ's .key_secret form. All traffic is encrypted then.
+    /// Each endpoint to dial needs the public key of the other side, after a #.
+    #[arg(long, value_name = "FILE", value_parser = |file: &str| input::read(file, input::key_pair))]
+    keys: Option<KeyPair>,
+    /// A file with the password that all ends share. It keeps strangers out, and encrypts nothing.
+    #[arg(long, value_name = "FILE", conflicts_with = "keys", value_parser = |file: &str| input::read(file, input::secret))]
+    secret_file: Option<Secret>,
+}
+
+impl Credentials {
+    pub fn public(&self) -> Option<PublicKey> {
+        self.keys.as_ref().map(|keys| keys.public)
+    }
+
+    /// Gives the keys or the secret to a registration, by its two methods.
+    pub fn protect<T>(&self, end: T, keys: fn(T, KeyPair) -> T, secret: fn(T, Secret) -> T) -> T {
+        match (&self.keys, &self.secret_file) {
+            (Some(own), _) => keys(end, own.clone()),
+            (_, Some(own)) => secret(end, own.clone()),
+            _ => end,
+        }
+    }
+}
+
+/// Reads an allow list, and prints its warnings.
+pub fn read_allowed(file: impl AsRef<Path>) -> Result<Box<[AllowedKey]>, Fault> {
+    let list = input::read(&file, input::allow_list)?;
+    for warning in list.warnings {
+        eprintln!("warning: {}", warning.in_file(&file));
+    }
+    Ok(list.keys.into())
+}
+
+/// Prints a new pair of keys, or writes it to a file that does not exist yet.
+pub fn generate(output: Option<&Path>) -> Result<(), Box<dyn Error>> {
+    let pair = KeyPair::generate()?;
+    let text = format!("public {}\nsecret {}", pair.public, pair.secret.expose_z85());
+    let Some(path) = output else { return Ok(writeln!(io::stdout(), "{text}")?) };
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| writeln!(file, "{text}"))
+        .map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(writeln!(io::stdout(), "public {}", pair.public)?)
+}

@@ -1,0 +1,100 @@
+//! Takes commands from standard input, and executes them.
+
+use std::error::Error;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use wakeful::{Engine, Pressure};
+
+use crate::credentials::read_allowed;
+use crate::input::{self, Command, printable};
+use crate::node::host::Node;
+use crate::node::roles::{FANOUT, STREAM};
+
+const LINE_BYTES_MAX: u64 = 8 << 10;
+/// The most commands that wait, and the most between two turns.
+pub const WAITING_MAX: usize = 64;
+const BACKGROUND_PAUSE: Duration = Duration::from_millis(200);
+
+/// Standard input. A terminal is read only in the foreground, because a read stops a job in the background.
+struct Foreground;
+
+impl Read for Foreground {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let input = io::stdin();
+        while input.is_terminal() {
+            // The thread waits here and not in the read, because Ctrl-Z and `bg` may come at any time.
+            poll(&mut [PollFd::new(&input, PollFlags::IN)], None)?;
+            match rustix::termios::tcgetpgrp(&input) {
+                Ok(group) if group != rustix::process::getpgrp() => thread::sleep(BACKGROUND_PAUSE),
+                _ => break,
+            }
+        }
+        Ok(rustix::io::read(input, buffer)?)
+    }
+}
+
+/// Reads lines on a separate thread, because reading can block. The end of the input does not stop the node.
+pub fn read() -> Receiver<Vec<u8>> {
+    let (sender, lines) = mpsc::sync_channel(WAITING_MAX);
+    thread::spawn(move || -> io::Result<()> {
+        let mut input = BufReader::new(Foreground);
+        loop {
+            let mut line = Vec::new();
+            let count = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+            if count as u64 == LINE_BYTES_MAX && !line.ends_with(b"\n") {
+                eprintln!("a line of more than {LINE_BYTES_MAX} bytes is no command");
+                input.skip_until(b'\n')?;
+            } else if count == 0 || sender.send(line).is_err() {
+                return Ok(());
+            }
+        }
+    });
+    lines
+}
+
+/// Executes a line, or says on standard error why not.
+pub fn obey(line: &[u8], engine: &mut Engine, node: &mut Node) {
+    if let Err(error) = execute(line, engine, node) {
+        eprintln!("{}", printable(&format!("{}: {error}", String::from_utf8_lossy(line).trim())));
+    }
+}
+
+fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<dyn Error>> {
+    const NOT_FOR_SESSIONS: &str = "not for a listener of sessions";
+    let Some(command) = input::command(line)? else { return Ok(()) };
+    let deadline = |time: Option<Duration>| time.map(|time| Instant::now() + time);
+    let end = |engine: &Engine| {
+        engine.snapshot().topologies.pop().map(|it| it.registration).ok_or(NOT_FOR_SESSIONS)
+    };
+    match command {
+        Command::Pause | Command::Run | Command::Prepare | Command::Weight(..)
+            if node.lines.topology == FANOUT =>
+        {
+            return Err("not for a publisher or subscriber; there are relocate, drain, resume, allow FILE, keys FILE, \
+                        secret FILE, snapshot and stop"
+                .into());
+        }
+        Command::Pause | Command::Run if node.lines.topology == STREAM => return Err(NOT_FOR_SESSIONS.into()),
+        Command::Prepare => engine.prepare()?,
+        Command::Resume => engine.resume()?,
+        Command::Relocate(time) => engine.relocate(deadline(time))?,
+        Command::Drain(time) => engine.drain(deadline(time))?,
+        Command::Pause => engine.set_pressure(Pressure::Paused),
+        Command::Run => engine.set_pressure(Pressure::Running),
+        Command::Weight(channel, weight) => {
+            if !engine.set_weight(&channel, weight) {
+                return Err(format!("channel {channel} is not served here").into());
+            }
+        }
+        Command::Allow(file) => engine.set_allowed_keys(&end(engine)?, Some(&read_allowed(file)?))?,
+        Command::Keys(file) => engine.set_keys(&end(engine)?, input::read(file, input::key_pair)?)?,
+        Command::Secret(file) => engine.set_secret(&end(engine)?, input::read(file, input::secret)?)?,
+        Command::Snapshot => node.lines.snapshot(&engine.snapshot()),
+        Command::Stop => node.is_done = true,
+    }
+    Ok(())
+}
