@@ -169,11 +169,13 @@ impl Drop for Caller {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
-        Failure::NotZeroMq => "it may want --keys or --secret-file",
-        Failure::Refused(RejectReason::IdentityMismatch) => {
-            "check the name of the channel or mesh, and --rid"
+        Failure::NotZeroMq => "both ends must agree on --keys or --secret-file",
+        Failure::Refused(RejectReason::ChannelMismatch) => "it serves another channel",
+        Failure::Refused(RejectReason::TopologyMismatch) => "it is another kind of node, or in another mesh",
+        Failure::Refused(RejectReason::RuntimeNotServing) => "its host is draining, relocating or in error",
+        Failure::Refused(RejectReason::IdentityMismatch | RejectReason::DuplicateConnection) => {
+            "it wants another --rid"
         }
-        Failure::Refused(_) => "check the kind of the node, and the name of its channel or mesh",
         _ => return failure.to_string(),
     };
     format!("{failure} ({hint})")

@@ -128,6 +128,11 @@ fn a_rid_that_begins_with_a_hash_still_binds_its_key_and_gives_a_warning() {
 }
 
 #[test]
+fn an_empty_list_gives_a_warning() {
+    assert!(allow_list(b"# traders").unwrap().warnings[0].to_string().contains("nobody may connect"));
+}
+
+#[test]
 fn commands_take_fractions_of_seconds_and_paths_with_blanks() {
     let read = |line: &str| command(line.as_bytes()).unwrap();
     assert_eq!(read(" Drain\t0.5\r\n"), Some(Command::Drain(Some(Duration::from_millis(500)))));

@@ -114,7 +114,7 @@ fn commands_are_obeyed_after_bad_bytes_and_an_endless_line() {
     assert!(server.complaint().contains("UTF-8"));
     server.command(&"x".repeat(20_000));
     assert!(server.complaint().contains("no command"));
-    server.command("drain 7.5");
+    server.command("run\rdrain 7.5");
     assert!(server.end().success());
 }
 

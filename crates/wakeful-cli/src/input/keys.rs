@@ -15,7 +15,7 @@ use super::{Cause, Fault, decode, first_word, legible, unquoted};
 pub struct AllowList {
     /// The keys, in the order of the file.
     pub keys: Vec<AllowedKey>,
-    /// Valid lines that may not mean what their author thought.
+    /// What is valid, but may not mean what its author thought.
     pub warnings: Vec<Fault>,
 }
 
@@ -106,6 +106,9 @@ pub fn allow_list(bytes: &[u8]) -> Result<AllowList, Fault> {
         if names.iter().any(|name| name.starts_with('#')) {
             list.warnings.push(Fault::at(number, Cause::HashInName));
         }
+    }
+    if list.keys.is_empty() {
+        list.warnings.push(Fault::at(None, Cause::EmptyList));
     }
     Ok(list)
 }

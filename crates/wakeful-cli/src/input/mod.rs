@@ -56,6 +56,8 @@ pub enum Cause {
     TooManyWords,
     #[error("a word that begins with # is read as a name; for a comment, put a blank after the #")]
     HashInName,
+    #[error("the list has no key, so nobody may connect")]
+    EmptyList,
     #[error("put a secret in quotes if it has a blank or begins with #; a comment begins with # and a blank")]
     SecretUnclear,
     #[error("the file must have one secret, or two during a change")]
@@ -148,7 +150,7 @@ fn decode(bytes: &[u8]) -> String {
 }
 
 fn legible(text: &str) -> Result<&str, Cause> {
-    if text.contains(['\u{fffd}', '\u{200b}', '\0']) { Err(Cause::Encoding) } else { Ok(text) }
+    if text.contains(['\u{fffd}', '\u{200b}', '\u{1b}', '\0']) { Err(Cause::Encoding) } else { Ok(text) }
 }
 
 /// Splits off the first word. Neither part has blanks around it.

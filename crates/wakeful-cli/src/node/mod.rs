@@ -48,7 +48,9 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
 
     while !stop.load(Ordering::Relaxed) && !node.lines.closed && !node.is_done {
         for line in commands.try_iter().take(commands::WAITING_MAX) {
-            commands::obey(&line, &mut engine, &mut node);
+            for line in line.split(|byte| *byte == b'\r') {
+                commands::obey(line, &mut engine, &mut node);
+            }
         }
         let now = Instant::now();
         if end.is_some_and(|end| now >= end) {

@@ -4,7 +4,7 @@
 //! It reads the lines that nodes print with `--report MS`. This command draws the picture in the README:
 //!
 //! ```text
-//! wakeful watch --demo --for 23 --size 110x26 --picture docs/watch.svg
+//! wakeful watch --demo --for 23 --size 110x22 --picture docs/watch.svg
 //! ```
 #![allow(clippy::cast_precision_loss, reason = "the screen shows rounded values")]
 
