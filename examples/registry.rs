@@ -62,7 +62,7 @@ impl Watcher {
             Event::Ready { peer } => println!("  {} of run {} is ready", peer.rid(), peer.generation().get()),
             Event::Lost { peer, reason } => println!("  {} is gone: {reason}", peer.rid()),
             Event::Failed { endpoint, failure, .. } => {
-                println!("  {}: the entry for {endpoint} fails: {failure}", file.display())
+                println!("  {}: the entry for {endpoint} fails: {failure}", file.display());
             }
             _ => {}
         });
