@@ -1,0 +1,231 @@
+//! Turns the flags of each role into a registration.
+
+use std::error::Error;
+use std::time::Duration;
+
+use serde_json::json;
+use wakeful::{
+    BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NameError, NodeDescriptor,
+    PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
+    SessionListener, Subscriber,
+};
+
+use crate::node::flags::{
+    Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
+    SessionsFlags, SubscriberFlags,
+};
+use crate::node::host::{Node, Sends, Sent};
+use crate::node::lines::rid_text;
+use crate::node::names::{Dialler, Names, known, with_key};
+use crate::node::pace::Pace;
+use crate::node::random_generation;
+use crate::node::registry::{Part, Registry};
+
+pub const CLIENT_SERVER: &str = "ClientServer";
+pub const FANOUT: &str = "Fanout";
+pub const STREAM: &str = "Stream";
+const ROUTE_MESH: &str = "RouteMesh";
+
+/// The time that a mesh node waits for a reply.
+const REPLY_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Registers the role. Returns its host and the common flags.
+pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    match role {
+        Role::Server(flags) => serve(engine, flags),
+        Role::Client(flags) => connect(engine, flags),
+        Role::Mesh(flags) => join(engine, flags),
+        Role::Publisher(flags) => broadcast(engine, flags),
+        Role::Subscriber(flags) => subscribe(engine, flags),
+        Role::Sessions(flags) => accept(engine, flags),
+    }
+}
+
+fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(CLIENT_SERVER, &flags.common);
+    node.echo = flags.echo;
+    let rid = flags.rid.map_or_else(
+        || if flags.registry.is_given() { unique_rid("server") } else { own_rid("server") },
+        Ok,
+    )?;
+    let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind);
+    let generation = flags.generation.unwrap_or_else(random_generation);
+    server = server.generation(generation);
+    server = flags.credentials.protect(server, Server::keys, Server::secret);
+    if let Some(allowed) = flags.door.allow {
+        server = server.allowed_keys(allowed);
+    }
+    if let Some(endpoint) = flags.door.advertise.clone() {
+        server = server.advertised(endpoint);
+    }
+    let (bound, key) = (engine.serve(server)?, flags.credentials.public());
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint = dialable(&bound, flags.door.advertise, key)?;
+        let own =
+            ServerDescriptor { endpoint, rid: rid.clone(), generation, security: SecurityId::default() };
+        Ok(Part::Server(flags.channel.clone(), own))
+    })?;
+    listening(&mut node, flags.channel.as_str(), Some((&rid, generation)), &bound, None, key);
+    Ok((node, flags.common))
+}
+
+fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(CLIENT_SERVER, &flags.common);
+    let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
+    let mut client = Client::new(flags.channel.clone(), rid);
+    client = flags.credentials.protect(client, Client::keys, Client::secret);
+    if flags.registry.is_given() {
+        client = client.described([]);
+    }
+    let targets = known(flags.connect)?;
+    engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
+    node.registry =
+        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Client(flags.channel.clone())))?;
+    node.names = Names::follow(Dialler::Client(flags.channel.clone()), targets);
+    let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
+    let timeout = Duration::from_millis(flags.timeout);
+    let send = |text| Sends::new(flags.channel, Sent::Request { text, timeout }, pace);
+    node.sends.extend(flags.request.map(send));
+    Ok((node, flags.common))
+}
+
+fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(ROUTE_MESH, &flags.common);
+    node.echo = flags.echo;
+    let role = match flags.role {
+        ObjectRole::None => wakeful::ObjectRole::None,
+        ObjectRole::Client => wakeful::ObjectRole::Client,
+        ObjectRole::Server => wakeful::ObjectRole::Server,
+    };
+    let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(role);
+    let generation = flags.generation.unwrap_or_else(random_generation);
+    options = options.generation(generation);
+    if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
+        options = options.listen(Lanes { application, completion });
+    }
+    options = flags.credentials.protect(options, MeshNode::keys, MeshNode::secret);
+    if let Some(allowed) = flags.door.allow {
+        options = options.allowed_keys(allowed);
+    }
+    if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
+    {
+        options = options.advertised(Lanes { application, completion });
+    }
+    let serves: Vec<_> = flags.serve.into_iter().map(|each| (each.channel, each.weight)).collect();
+    options =
+        serves.iter().fold(options, |options, (channel, weight)| options.serve(channel.clone(), *weight));
+    let targets = known(flags.connect)?;
+    let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
+    node.names = Names::follow(Dialler::Node(flags.mesh.clone()), targets);
+    let key = flags.credentials.public();
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint =
+            bound.as_ref().map(|at| dialable(&at.application, flags.door.advertise, key)).transpose()?;
+        let (rid, security) = (flags.rid.clone(), SecurityId::default());
+        Ok(Part::Node(
+            flags.mesh.clone(),
+            NodeDescriptor { rid, generation, security, role, serves, endpoint },
+        ))
+    })?;
+    if let Some(Lanes { application, completion }) = &bound {
+        let identity = Some((&flags.rid, generation));
+        listening(&mut node, flags.mesh.as_str(), identity, application, Some(completion), key);
+    }
+    let message = flags.send.map(|Addressed { channel, text }| (channel, Sent::Message(text)));
+    let request = flags
+        .request
+        .map(|Addressed { channel, text }| (channel, Sent::Request { text, timeout: REPLY_PATIENCE }));
+    for (channel, what) in message.into_iter().chain(request) {
+        let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
+        node.sends.push(Sends::new(channel, what, pace).across(flags.mesh.clone()));
+    }
+    Ok((node, flags.common))
+}
+
+fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(FANOUT, &flags.common);
+    let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
+    publisher = flags.credentials.protect(publisher, Publisher::keys, Publisher::secret);
+    if flags.numbered {
+        publisher = publisher.numbered();
+    }
+    if let Some(allowed) = flags.door.allow {
+        publisher = publisher.allowed_keys(allowed);
+    }
+    let (bound, key) = (engine.broadcast(publisher)?, flags.credentials.public());
+    let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
+    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+        let endpoint = dialable(&bound, flags.door.advertise, key)?;
+        Ok(Part::Publisher(
+            flags.channel.clone(),
+            PublisherDescriptor { endpoint, rid: rid.clone(), generation },
+        ))
+    })?;
+    let identity = flags.registry.is_given().then_some((&rid, generation));
+    listening(&mut node, flags.channel.as_str(), identity, &bound, None, key);
+    let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
+    node.sends.extend(flags.publish.map(|record| Sends::new(flags.channel, Sent::Record(record), pace)));
+    Ok((node, flags.common))
+}
+
+fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(FANOUT, &flags.common);
+    let targets = known(flags.connect)?;
+    let mut subscriber = Subscriber::new(flags.channel.clone());
+    subscriber = flags.credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    if flags.numbered {
+        subscriber = subscriber.numbered();
+    }
+    let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
+    node.registry =
+        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Subscriber(flags.channel.clone())))?;
+    node.names = Names::follow(Dialler::Subscriber(flags.channel), targets);
+    let wanted = flags.subscribe.iter();
+    engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
+    Ok((node, flags.common))
+}
+
+fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+    let mut node = Node::new(STREAM, &flags.common);
+    node.echo = flags.echo;
+    let endpoint = engine.listen_sessions(SessionListener::new(flags.channel.clone(), flags.bind))?;
+    listening(&mut node, flags.channel.as_str(), None, &endpoint, None, None);
+    Ok((node, flags.common))
+}
+
+/// Reports where the node listens. Only a mesh node has an endpoint for completion lanes.
+fn listening(
+    node: &mut Node,
+    name: &str,
+    identity: Option<(&Rid, Generation)>,
+    endpoint: &BindEndpoint,
+    completion: Option<&BindEndpoint>,
+    key: Option<PublicKey>,
+) {
+    let (rid, generation) = identity.unzip();
+    let line = json!({
+        "topology": node.lines.topology, "name": name, "rid": rid.map(rid_text),
+        "generation": generation.map(Generation::get), "endpoint": endpoint.as_str(),
+        "completion": completion.map(BindEndpoint::as_str), "key": key.map(|key| key.to_string()),
+    });
+    node.lines.print("listening", line);
+}
+
+fn own_rid(role: &str) -> Result<Rid, NameError> {
+    Rid::new(format!("{role}-{}", std::process::id()))
+}
+
+/// Makes a RID for a registry. Process ids would not do, because they repeat among containers.
+fn unique_rid(role: &str) -> Result<Rid, NameError> {
+    Rid::new(format!("{role}-{:x}", random_generation().get()))
+}
+
+/// Returns the endpoint to register.
+fn dialable(
+    bound: &BindEndpoint,
+    advertised: Option<Endpoint>,
+    key: Option<PublicKey>,
+) -> Result<Endpoint, RegisterError> {
+    let endpoint = advertised.or_else(|| Endpoint::try_from(bound).ok());
+    Ok(with_key(endpoint.ok_or_else(|| RegisterError::NotDialable { endpoint: bound.clone() })?, key))
+}
