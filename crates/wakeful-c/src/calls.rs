@@ -1,0 +1,259 @@
+//! Targets, and the calls that go to them. A target holds checked names, so that a call need not check them again.
+
+use std::ffi::c_void;
+use std::mem::MaybeUninit;
+use std::time::Duration;
+
+use wakeful::{ChannelName, ConnectionId, MeshName, NoRoute, Rid, SendError, Target};
+
+use crate::abi::{self, Growing, array, need, offer, wakeful_bytes, wakeful_text, with_slices};
+use crate::handle::{enter, wakeful_engine};
+use crate::status::{Result, gone, guard, invalid, wakeful_status};
+
+/// Where calls go. Make it once and use it for many calls, with any engine.
+pub struct wakeful_target(To);
+
+enum To {
+    Channel(ChannelName),
+    MeshChannel(MeshName, ChannelName),
+    Keyed(Option<MeshName>, ChannelName, Vec<u8>),
+    Node(MeshName, Rid),
+    Peer(u64),
+}
+
+/// What is known of sent messages. If both numbers are 0, the peers have handled all.
+#[repr(C)]
+pub struct wakeful_delivery {
+    pub size: u32,
+    pub reserved: u32,
+    /// The last messages, of which the peer has said nothing yet.
+    pub pending: u64,
+    /// Earlier messages that the peer has discarded, because its host was not serving.
+    pub discarded: u64,
+}
+
+// SAFETY: Numbers after the size, without padding.
+unsafe impl Growing for wakeful_delivery {}
+
+/// Makes the calls of a batch. It must return: no exception or `longjmp` may leave it.
+pub type wakeful_on_batch = Option<extern "C" fn(context: *mut c_void, engine: &wakeful_engine)>;
+
+#[inline(never)]
+fn connection(handle: &wakeful_engine, peer: u64) -> Option<ConnectionId> {
+    handle.ids.borrow().connections.id(peer)
+}
+
+#[inline(always)]
+fn resolve<'a>(handle: &wakeful_engine, target: Option<&'a wakeful_target>) -> Result<Target<'a>> {
+    Ok(match &need(target, "target")?.0 {
+        To::Channel(channel) => Target::Channel(channel),
+        To::MeshChannel(mesh, channel) => Target::MeshChannel(mesh, channel),
+        To::Keyed(None, channel, key) => Target::Keyed(channel, key),
+        To::Keyed(Some(mesh), channel, key) => Target::MeshKeyed(mesh, channel, key),
+        To::Node(mesh, rid) => Target::Node(mesh, rid),
+        To::Peer(peer) => {
+            Target::Peer(connection(handle, *peer).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?)
+        }
+    })
+}
+
+fn make(
+    target: Option<&mut MaybeUninit<*mut wakeful_target>>,
+    to: impl FnOnce() -> Result<To>,
+) -> wakeful_status {
+    guard(|| {
+        need(target, "target")?.write(Box::into_raw(Box::new(wakeful_target(to()?))));
+        Ok(())
+    })
+}
+
+/// Makes a target for a channel. `mesh` is null for the channel of a client or a publisher.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_channel(
+    mesh: wakeful_text,
+    channel: wakeful_text,
+    target: Option<&mut MaybeUninit<*mut wakeful_target>>,
+) -> wakeful_status {
+    make(target, || match mesh.optional("mesh")? {
+        Some(mesh) => Ok(To::MeshChannel(mesh, channel.parse("channel")?)),
+        None => Ok(To::Channel(channel.parse("channel")?)),
+    })
+}
+
+/// Makes a target for one node of a mesh.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_node(
+    mesh: wakeful_text,
+    rid: wakeful_bytes,
+    target: Option<&mut MaybeUninit<*mut wakeful_target>>,
+) -> wakeful_status {
+    make(target, || Ok(To::Node(mesh.parse("mesh")?, rid.rid()?)))
+}
+
+/// Makes a target for the connection with the id of a `wakeful_peer`. A client takes only messages.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_peer(
+    peer: u64,
+    target: Option<&mut MaybeUninit<*mut wakeful_target>>,
+) -> wakeful_status {
+    make(target, || Ok(To::Peer(peer)))
+}
+
+/// Points a target to another connection, without an allocation.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_set_peer(target: Option<&mut wakeful_target>, peer: u64) -> wakeful_status {
+    guard(|| need(target, "target").map(|target| target.0 = To::Peer(peer)))
+}
+
+/// Lets the target of a channel pick the member that owns `key`. It allocates only for its longest key so far.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_set_key(
+    target: Option<&mut wakeful_target>,
+    key: wakeful_bytes,
+) -> wakeful_status {
+    guard(|| {
+        let (wakeful_target(to), key) = (need(target, "target")?, key.read("key")?);
+        match to {
+            To::Keyed(_, _, kept) => key.clone_into(kept),
+            To::Channel(channel) => *to = To::Keyed(None, channel.clone(), key.into()),
+            To::MeshChannel(mesh, channel) => {
+                *to = To::Keyed(Some(mesh.clone()), channel.clone(), key.into())
+            }
+            To::Node(..) | To::Peer(_) => return Err(invalid("target", "only a channel takes a key")),
+        }
+        Ok(())
+    })
+}
+
+/// Frees a target, which may be null.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_free(target: Option<Box<wakeful_target>>) {
+    drop(target);
+}
+
+/// Calls `on_batch` once. Small records that it sends leave together when it returns, which costs far less than
+/// single calls between turns. Calls inside a turn need no batch.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_batch(
+    engine: Option<&wakeful_engine>,
+    on_batch: wakeful_on_batch,
+    context: *mut c_void,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let on_batch = need(on_batch, "on_batch")?;
+        if handle.is_lent() {
+            on_batch(context, handle);
+            return Ok(());
+        }
+        handle.engine(|engine| {
+            handle.lend(&mut engine.outbox(), || on_batch(context, handle));
+            Ok(())
+        })
+    })
+}
+
+/// Sends a message of 1 to 255 parts to one peer, at most once.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_send(
+    engine: Option<&wakeful_engine>,
+    target: Option<&wakeful_target>,
+    parts: *const wakeful_bytes,
+    part_count: usize,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let parts = unsafe { array(parts, part_count, "parts") }?;
+        let to = resolve(handle, target)?;
+        with_slices(parts, move |parts| handle.outbox(move |outbox| Ok(outbox.send(to, parts)?)))
+    })
+}
+
+/// Sends a request of 1 to 255 parts, and gives its id if `request` is not null. The request ends with exactly
+/// one event, at the latest after `timeout`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_request(
+    engine: Option<&wakeful_engine>,
+    target: Option<&wakeful_target>,
+    parts: *const wakeful_bytes,
+    part_count: usize,
+    timeout: u64,
+    request: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let parts = unsafe { array(parts, part_count, "parts") }?;
+        let (to, timeout) = (resolve(handle, target)?, Duration::from_nanos(timeout));
+        with_slices(parts, |parts| {
+            let id = handle.outbox(|outbox| Ok(outbox.request(to, parts, timeout)?))?;
+            offer(request, handle.ids.borrow_mut().request(id));
+            Ok(())
+        })
+    })
+}
+
+/// Cancels a request, also one of a session. It ends with `WAKEFUL_EVENT_UNANSWERED`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_cancel(engine: Option<&wakeful_engine>, request: u64) -> wakeful_status {
+    enter(engine, |handle| {
+        let id = handle.ids.borrow().requests.id(request);
+        handle.outbox(
+            |outbox| if id.is_some_and(|id| outbox.cancel(id)) { Ok(()) } else { Err(gone("request")) },
+        )
+    })
+}
+
+/// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_publish(
+    engine: Option<&wakeful_engine>,
+    target: Option<&wakeful_target>,
+    topic: wakeful_bytes,
+    parts: *const wakeful_bytes,
+    part_count: usize,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let (parts, topic) = (unsafe { array(parts, part_count, "parts") }?, topic.read("topic")?);
+        let To::Channel(channel) = &need(target, "target")?.0 else {
+            return Err(invalid("target", "a publisher needs a channel without a mesh or a key"));
+        };
+        with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.publish(channel, topic, parts)?)))
+    })
+}
+
+/// Gives what is known of the messages on the connection `peer`, or on all present connections if `peer` is 0.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_delivery_to(
+    engine: Option<&wakeful_engine>,
+    peer: u64,
+    delivery: *mut wakeful_delivery,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let write = unsafe { abi::writer(delivery, "delivery") }?;
+        let id =
+            (peer != 0).then(|| connection(handle, peer).ok_or_else(|| gone("connection"))).transpose()?;
+        // A new outbox would make a turn due, so a host that asks before each wait would never sleep.
+        let known = if handle.is_lent() {
+            handle
+                .outbox(|outbox| Ok(id.map_or_else(|| Some(outbox.delivery()), |id| outbox.delivery_to(id))))
+        } else {
+            handle
+                .engine(|engine| Ok(id.map_or_else(|| Some(engine.delivery()), |id| engine.delivery_to(id))))
+        };
+        let known = known?.ok_or_else(|| gone("connection"))?;
+        write(wakeful_delivery { pending: known.pending, discarded: known.discarded, ..Growing::zeroed() });
+        Ok(())
+    })
+}
+
+/// Closes the connection `peer`. The side that has dialled it dials again after a back-off.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_close(engine: Option<&wakeful_engine>, peer: u64) -> wakeful_status {
+    enter(engine, |handle| {
+        let id = connection(handle, peer);
+        handle.outbox(
+            |outbox| if id.is_some_and(|id| outbox.close(id)) { Ok(()) } else { Err(gone("connection")) },
+        )
+    })
+}

@@ -1,0 +1,263 @@
+//! The life of an engine: its start, its loop, what it shows, and its end.
+
+use std::ffi::{c_char, c_int, c_void};
+use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+use wakeful::{Config, Engine, Report};
+
+use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit};
+use crate::event::wakeful_on_event;
+use crate::handle::{enter, wakeful_engine};
+use crate::host::Foreign;
+use crate::status::{Result, guard, wakeful_status};
+
+/// The settings of an engine. `Config` and `EngineBuilder` of the Rust crate give their defaults and bounds.
+#[repr(C)]
+pub struct wakeful_config {
+    pub size: u32,
+    /// The length of ZeroMQ's queue to and from each peer.
+    pub queue_frames_max: u16,
+    /// The length of the queue between a publisher and a subscriber.
+    pub published_records_max: u16,
+    /// What one connection may bring in one turn.
+    pub share_bytes_max: u64,
+    pub share_time_max: u64,
+    /// How long one turn receives.
+    pub receiving_time_max: u64,
+    /// What one socket holds while the host is paused.
+    pub pause_bytes_max: u64,
+    pub pause_records_max: u32,
+    pub snapshot_entries_max: u32,
+    pub connections_max: u32,
+    /// How many sent requests may wait for their replies.
+    pub requests_max: u32,
+    /// How many received requests may wait for this host.
+    pub replies_max: u32,
+    /// The ceiling of each receive window, and of their growth together.
+    pub window_bytes_max: u32,
+    pub window_budget_bytes: u64,
+    /// The longest wait between two attempts to connect.
+    pub retry_wait_max: u64,
+    /// How long `wakeful_wait` polls before it sleeps.
+    pub spin_time_max: u64,
+    /// Makes the engine's random choices repeatable, for tests.
+    pub seed: u64,
+}
+
+/// What a turn has done.
+#[repr(C)]
+pub struct wakeful_report {
+    pub size: u32,
+    /// 1 if the next turn is due at once.
+    pub work_left: u32,
+    /// The records that were received.
+    pub records: u32,
+    /// The records that were read and held for a later turn.
+    pub held: u32,
+    pub bytes: u64,
+    /// While the host relocates or drains: the replies that it owes, and the requests for which it waits.
+    pub unfinished_replies: u64,
+    pub unfinished_requests: u64,
+}
+
+// SAFETY: Numbers after the size, without padding.
+unsafe impl Growing for wakeful_config {}
+// SAFETY: The same.
+unsafe impl Growing for wakeful_report {}
+
+impl wakeful_config {
+    fn start(&self) -> Result<Engine> {
+        let mut config = Config::default();
+        macro_rules! copy {
+            ($convert:path: $($field:ident),*) => {$(
+                if self.$field != 0 {
+                    config.$field = $convert(self.$field);
+                }
+            )*};
+        }
+        copy!(From::from: queue_frames_max, published_records_max, share_bytes_max, pause_bytes_max, seed);
+        copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
+        copy!(Duration::from_nanos: share_time_max, receiving_time_max, retry_wait_max);
+        let mut builder = Engine::builder(config).spin_time_max(Duration::from_nanos(self.spin_time_max));
+        if self.window_bytes_max != 0 {
+            builder = builder.window_bytes_max(self.window_bytes_max);
+        }
+        if self.window_budget_bytes != 0 {
+            builder = builder.window_budget_bytes(self.window_budget_bytes);
+        }
+        Ok(builder.build()?)
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "this crate is a host, and C cannot name an `Instant`")]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// Returns the version of the library, as a static text.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_version() -> *const c_char {
+    concat!(env!("CARGO_PKG_VERSION"), "\0").as_ptr().cast()
+}
+
+/// Makes an engine with nothing registered. `config` may be null.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_engine_new(
+    config: *const wakeful_config,
+    engine: Option<&mut MaybeUninit<*mut wakeful_engine>>,
+) -> wakeful_status {
+    guard(|| {
+        let engine = need(engine, "engine")?;
+        // SAFETY: The caller's promise.
+        let config =
+            if config.is_null() { Growing::zeroed() } else { unsafe { abi::read(config, "config") }? };
+        engine.write(Box::into_raw(Box::new(wakeful_engine::new(config.start()?))));
+        Ok(())
+    })
+}
+
+/// Stops and frees an engine, which may be null. Waits up to 1 s for its last records. Not inside a callback.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_engine_free(engine: *mut wakeful_engine) -> wakeful_status {
+    guard(|| {
+        // SAFETY: The caller's promise.
+        if let Some(handle) = unsafe { engine.as_ref() } {
+            handle.check_idle()?;
+            // SAFETY: `wakeful_engine_new` has made the box, and no call further up the stack uses it.
+            drop(unsafe { Box::from_raw(engine) });
+        }
+        Ok(())
+    })
+}
+
+/// Does the work that is due, and calls `on_event` for each event. It never sleeps. `report` may be null.
+/// After `WAKEFUL_ERROR_SYSTEM` the turn has run, but the poller has failed. Not inside a callback.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_turn(
+    engine: Option<&wakeful_engine>,
+    on_event: wakeful_on_event,
+    context: *mut c_void,
+    report: *mut wakeful_report,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe { run(engine, on_event, context, report, |engine, host| engine.turn(host)) }
+}
+
+/// Runs turns until no work is left or the time `budget` is spent, and at least one. Not inside a callback.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_turn_for(
+    engine: Option<&wakeful_engine>,
+    budget: u64,
+    on_event: wakeful_on_event,
+    context: *mut c_void,
+    report: *mut wakeful_report,
+) -> wakeful_status {
+    let budget = Duration::from_nanos(budget);
+    // SAFETY: The caller's promise.
+    unsafe { run(engine, on_event, context, report, |engine, host| engine.turn_for(budget, host)) }
+}
+
+unsafe fn run(
+    engine: Option<&wakeful_engine>,
+    on_event: wakeful_on_event,
+    context: *mut c_void,
+    report: *mut wakeful_report,
+    turn: impl FnOnce(&mut Engine, &mut Foreign<'_>) -> Report,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let mut host = Foreign::new(handle, on_event, context)?;
+        // SAFETY: The caller's promise.
+        let write = if report.is_null() { None } else { Some(unsafe { abi::writer(report, "report") }?) };
+        let done = handle.engine(|engine| Ok(turn(engine, &mut host)))?;
+        if let Some(write) = write {
+            let unfinished = done.unfinished.unwrap_or_default();
+            write(wakeful_report {
+                size: wakeful_report::SIZE,
+                work_left: done.work_left.into(),
+                records: done.records,
+                held: done.held,
+                bytes: done.bytes,
+                unfinished_replies: unfinished.replies as u64,
+                unfinished_requests: unfinished.requests as u64,
+            });
+        }
+        Ok(done.polled()?)
+    })
+}
+
+/// Sleeps until a turn is due, a signal arrives or `timeout` is over. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_wait(engine: Option<&wakeful_engine>, timeout: u64) -> wakeful_status {
+    enter(engine, |handle| handle.engine(|engine| Ok(engine.wait(time_limit(timeout))?)))
+}
+
+/// Gives the file descriptor for the host's own poller: turn when it is readable. It stays the same, and belongs
+/// to the engine. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_descriptor(
+    engine: Option<&wakeful_engine>,
+    descriptor: Option<&mut MaybeUninit<c_int>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        need(descriptor, "descriptor")?.write(handle.engine(|engine| Ok(engine.as_raw_fd()))?);
+        Ok(())
+    })
+}
+
+/// Gives the time until the next turn is due, or `WAKEFUL_FOREVER`. Ask before each sleep. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_next_due(
+    engine: Option<&wakeful_engine>,
+    time: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let (time, due) = (need(time, "time")?, handle.engine(|engine| Ok(engine.next_due()))?);
+        time.write(due.map_or(WAKEFUL_FOREVER, |due| nanos(due.at.saturating_duration_since(now()))));
+        Ok(())
+    })
+}
+
+/// Stops in order, within 200 ms. `on_event` gets the end of every request and connection. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_stop(
+    engine: Option<&wakeful_engine>,
+    on_event: wakeful_on_event,
+    context: *mut c_void,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        handle.engine(|engine| Foreign::new(handle, on_event, context).map(|mut host| engine.stop(&mut host)))
+    })
+}
+
+/// Gives the metrics as OpenMetrics text. The engine owns the text until the next `wakeful_metrics`,
+/// `wakeful_snapshot` or `wakeful_register`. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_metrics(
+    engine: Option<&wakeful_engine>,
+    text: Option<&mut MaybeUninit<*const c_char>>,
+) -> wakeful_status {
+    show(engine, text, |engine| engine.metrics().to_string())
+}
+
+/// Gives the present state as a text for people, in the same way as `wakeful_metrics`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_snapshot(
+    engine: Option<&wakeful_engine>,
+    text: Option<&mut MaybeUninit<*const c_char>>,
+) -> wakeful_status {
+    show(engine, text, |engine| engine.snapshot().to_string())
+}
+
+fn show(
+    engine: Option<&wakeful_engine>,
+    text: Option<&mut MaybeUninit<*const c_char>>,
+    print: fn(&Engine) -> String,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let (text, printed) = (need(text, "text")?, handle.engine(|engine| Ok(print(engine)))?);
+        text.write(handle.keep([Some(printed), None])[0]);
+        Ok(())
+    })
+}

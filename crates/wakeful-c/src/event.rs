@@ -1,0 +1,169 @@
+//! The events as a foreign host sees them.
+
+use std::ffi::c_void;
+use std::ptr;
+
+use crate::abi::{Growing, wakeful_bytes};
+use crate::handle::wakeful_engine;
+use crate::sessions::wakeful_packet;
+
+/// What has happened, and which fields of `wakeful_event` say more. Ignore a kind that you do not know.
+#[repr(u32)]
+#[derive(Clone, Copy)]
+pub enum wakeful_event_kind {
+    /// The identity of `peer` is verified. It is not ready yet.
+    WAKEFUL_EVENT_ADMITTED = 1,
+    /// `peer` is ready, and its deadline runs.
+    WAKEFUL_EVENT_READY = 2,
+    /// The host of `peer` has entered the `wakeful_state` in `value`, which `reason` names.
+    WAKEFUL_EVENT_STATE_CHANGED = 3,
+    /// An early warning: `peer` has left `value` probes unanswered.
+    WAKEFUL_EVENT_MISSED = 4,
+    /// `peer` is gone for `reason`, with `text`. It has not confirmed the last `value` messages, and has
+    /// discarded `other_value` earlier ones.
+    WAKEFUL_EVENT_LOST = 5,
+    /// Attempt number `value` to connect to `peer` has failed for `reason`, with `text`.
+    WAKEFUL_EVENT_FAILED = 6,
+    /// `peer` has sent `parts` to the channel `name`. The name is empty for a call to a mesh node itself.
+    WAKEFUL_EVENT_MESSAGE = 7,
+    /// Like a message, with the token `id`. Answer or claim it in the callback, or the engine declines the request.
+    WAKEFUL_EVENT_REQUEST = 8,
+    /// The request `id` has ended with the reply `parts`, or `packet` in a session. Each request ends exactly
+    /// once, with this event or one of the next two.
+    WAKEFUL_EVENT_REPLIED = 9,
+    /// The request `id` was declined for the `wakeful_decline_reason` in `value`, which `reason` names. In a
+    /// session, `packet` has JSON with `code` and `message` instead.
+    WAKEFUL_EVENT_DECLINED = 10,
+    /// The request `id` has ended without an answer, for `reason`.
+    WAKEFUL_EVENT_UNANSWERED = 11,
+    /// This turn is late. The time `value` has passed unwatched, and counts against no peer.
+    WAKEFUL_EVENT_STALLED = 12,
+    /// The process has no file descriptors for new connections.
+    WAKEFUL_EVENT_DESCRIPTORS_EXHAUSTED = 13,
+    /// It has them again, after the time `value`.
+    WAKEFUL_EVENT_DESCRIPTORS_FREE = 14,
+    /// The last event. The host has left `value` replies and `other_value` requests unfinished.
+    WAKEFUL_EVENT_STOPPED = 15,
+    /// A call that would block is worth trying again: to the channel `name`, or else to `peer`.
+    WAKEFUL_EVENT_WRITABLE = 16,
+    /// The first record of the publisher `peer` has arrived.
+    WAKEFUL_EVENT_PUBLISHER_READY = 17,
+    /// The publisher `peer` is gone for `reason`, with `text`.
+    WAKEFUL_EVENT_PUBLISHER_LOST = 18,
+    /// `peer` has published `parts` under the topic `name`.
+    WAKEFUL_EVENT_PUBLISHED = 19,
+    /// `value` numbered records of `peer` with the topic `name` never arrived.
+    WAKEFUL_EVENT_GAP = 20,
+    /// The channel `name` now has `value` subscribers.
+    WAKEFUL_EVENT_SUBSCRIBERS = 21,
+    /// The session `peer` has opened.
+    WAKEFUL_EVENT_SESSION_OPENED = 22,
+    /// The session `peer` has brought the one-way `packet`.
+    WAKEFUL_EVENT_SESSION_MESSAGE = 23,
+    /// The session `peer` has brought the request `packet`, with the token `id`.
+    WAKEFUL_EVENT_SESSION_REQUEST = 24,
+    /// The server of the session `peer` reports the error `packet`, which belongs to no request.
+    WAKEFUL_EVENT_SESSION_ERROR = 25,
+    /// The queue of the session `peer` has room again.
+    WAKEFUL_EVENT_SESSION_WRITABLE = 26,
+    /// The session `peer` has ended for `reason`. A closing notice has the `wakeful_close_reason` in `value`, and a
+    /// `text` that may come from the other end.
+    WAKEFUL_EVENT_SESSION_CLOSED = 27,
+    /// The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
+    WAKEFUL_EVENT_SESSION_FAILED = 28,
+}
+
+/// The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
+#[repr(C)]
+pub struct wakeful_peer {
+    pub size: u32,
+    pub reserved: u32,
+    /// The id of the connection or session. It is never given again.
+    pub id: u64,
+    /// The name of this engine's registration.
+    pub topology: wakeful_bytes,
+    pub rid: wakeful_bytes,
+    pub generation: u64,
+    /// The endpoint that this engine has dialled.
+    pub endpoint: wakeful_bytes,
+    /// The IP address of a connection or session, as text.
+    pub address: wakeful_bytes,
+    /// The public key of a connection, in Z85.
+    pub key: wakeful_bytes,
+}
+
+// SAFETY: Numbers and raw pointers after the size, without padding.
+unsafe impl Growing for wakeful_peer {}
+
+/// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name
+/// are zero.
+#[repr(C)]
+pub struct wakeful_event {
+    pub size: u32,
+    pub kind: wakeful_event_kind,
+    pub id: u64,
+    pub parts: *const wakeful_bytes,
+    pub part_count: usize,
+    /// A fixed word for programs, such as `noAnswer`, `transport` or `timedOut`.
+    pub reason: wakeful_bytes,
+    pub value: u64,
+    pub other_value: u64,
+    pub peer: *const wakeful_peer,
+    pub name: wakeful_bytes,
+    /// An explanation for people.
+    pub text: wakeful_bytes,
+    pub packet: *const wakeful_packet,
+}
+
+/// Handles one event, on the thread of the turn. It must return: no exception or `longjmp` may leave it.
+pub type wakeful_on_event =
+    Option<extern "C" fn(context: *mut c_void, engine: &wakeful_engine, event: &wakeful_event)>;
+
+impl wakeful_event_kind {
+    pub(crate) const fn event(self) -> wakeful_event {
+        self.about(ptr::null())
+    }
+
+    pub(crate) const fn about(self, peer: *const wakeful_peer) -> wakeful_event {
+        wakeful_event {
+            size: size_of::<wakeful_event>() as u32,
+            kind: self,
+            id: 0,
+            parts: ptr::null(),
+            part_count: 0,
+            reason: wakeful_bytes::NONE,
+            value: 0,
+            other_value: 0,
+            peer,
+            name: wakeful_bytes::NONE,
+            text: wakeful_bytes::NONE,
+            packet: ptr::null(),
+        }
+    }
+}
+
+impl wakeful_event {
+    pub(crate) const fn id(self, id: u64) -> Self {
+        Self { id, ..self }
+    }
+
+    pub(crate) const fn value(self, value: u64) -> Self {
+        Self { value, ..self }
+    }
+
+    pub(crate) const fn values(self, value: u64, other_value: u64) -> Self {
+        Self { value, other_value, ..self }
+    }
+
+    pub(crate) fn name(self, name: &(impl AsRef<[u8]> + ?Sized)) -> Self {
+        Self { name: wakeful_bytes::lend(name), ..self }
+    }
+
+    pub(crate) fn reason(self, reason: &(impl AsRef<[u8]> + ?Sized)) -> Self {
+        Self { reason: wakeful_bytes::lend(reason), ..self }
+    }
+
+    pub(crate) fn text(self, text: &str) -> Self {
+        Self { text: wakeful_bytes::lend(text), ..self }
+    }
+}

@@ -1,0 +1,263 @@
+//! Turns the fields of a registration into the engine's builders.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use wakeful::{
+    AllowedKey, Balancing, BindEndpoint, Client, Engine, Generation, KeyPair, Lanes, MeshNode, Publisher,
+    Secret, Server, SessionDialler, SessionListener, Subscriber,
+};
+
+use super::{read_role, wakeful_flag, wakeful_registration, wakeful_role};
+#[allow(clippy::enum_glob_use, reason = "the variants carry the prefix of C")]
+use super::{wakeful_flag::*, wakeful_role::*};
+use crate::abi::{array, lookup, read_all, wakeful_text};
+use crate::remotes::{each, read_serves, wakeful_remote};
+use crate::state::{read_keys, read_secret, read_weight};
+use crate::status::{Result, invalid};
+use crate::values::OBJECT_ROLES;
+
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_ALLOW_LIST as u64 - 1;
+
+/// Calls a builder's method only for what the host has given.
+trait Builder: Sized {
+    fn with<T>(self, values: impl IntoIterator<Item = T>, set: impl FnMut(Self, T) -> Self) -> Self {
+        values.into_iter().fold(self, set)
+    }
+
+    fn when(self, is_set: bool, set: impl FnOnce(Self) -> Self) -> Self {
+        if is_set { set(self) } else { self }
+    }
+}
+
+impl<B> Builder for B {}
+
+fn given<T: Default + PartialEq>(number: T) -> Option<T> {
+    (number != T::default()).then_some(number)
+}
+
+fn time(nanos: u64) -> Option<Duration> {
+    given(nanos).map(Duration::from_nanos)
+}
+
+fn lanes<T: FromStr<Err: Display>>(
+    first: wakeful_text,
+    second: wakeful_text,
+    what: &str,
+) -> Result<Option<Lanes<T>>> {
+    if !first.is_given() && !second.is_given() {
+        return Ok(None);
+    }
+    Ok(Some(Lanes {
+        application: first.parse(what)?,
+        completion: second.parse(&format!("{what}_completion"))?,
+    }))
+}
+
+/// Sets what the listener and the dialler of sessions have in common.
+macro_rules! session_limits {
+    ($from:ident, $end:ident, $place:expr) => {{
+        let (apart, silence) =
+            (Duration::from_nanos($from.ping_time_apart), Duration::from_nanos($from.silence_time_max));
+        let queue = u32::try_from($from.queue_bytes_max)
+            .map_err(|_| invalid("queue_bytes_max", "it is too large"))?;
+        $end::new($from.name.parse("name")?, $place)
+            .with(given($from.message_bytes_max), $end::payload_bytes_max)
+            .with(given(queue), $end::queue_bytes_max)
+            .when(!apart.max(silence).is_zero(), |end| end.heartbeat(apart, silence))
+            .with(time($from.frame_time_max), $end::frame_time_max)
+            .with(time($from.write_time_max), $end::write_time_max)
+    }};
+}
+
+impl wakeful_registration {
+    /// Returns where the new end listens.
+    pub(super) fn register(&self, engine: &mut Engine) -> Result<[Option<BindEndpoint>; 2]> {
+        let role = read_role(self.role)?;
+        self.check_fields(role)?;
+        // SAFETY: Only the caller makes this struct, and its arrays are valid for the call.
+        let remotes = unsafe { read_all(self.remotes, self.remote_count, "remotes") }?;
+        let (one, none) = (|bound| [Some(bound), None], |()| [None, None]);
+        let two = |lanes: Lanes<_>| [Some(lanes.application), Some(lanes.completion)];
+        Ok(match role {
+            WAKEFUL_SERVER => engine.serve(self.server()?).map(one),
+            WAKEFUL_CLIENT => engine.connect(self.client(&remotes)?).map(none),
+            WAKEFUL_MESH_NODE => {
+                engine.join(self.node(&remotes)?).map(|bound| bound.map_or([None, None], two))
+            }
+            WAKEFUL_PUBLISHER => engine.broadcast(self.publisher()?).map(one),
+            WAKEFUL_SUBSCRIBER => engine.subscribe(self.subscriber(&remotes)?).map(none),
+            WAKEFUL_SESSION_LISTENER => {
+                let listener = session_limits!(self, SessionListener, self.bind.parse("bind")?);
+                let listener = listener.with(given(self.sessions_max), SessionListener::sessions_max);
+                engine.listen_sessions(listener).map(one)
+            }
+            WAKEFUL_SESSION_DIALLER => {
+                let [remote] = &*remotes else {
+                    return Err(invalid("remotes", "a dialler needs exactly one"));
+                };
+                engine.dial_session(session_limits!(self, SessionDialler, remote.plain()?)).map(none)
+            }
+        }?)
+    }
+
+    /// Refuses what the role would ignore. A host must not believe in a secret or a limit that has no effect.
+    fn check_fields(&self, role: wakeful_role) -> Result {
+        let [server, client, node] = [WAKEFUL_SERVER, WAKEFUL_CLIENT, WAKEFUL_MESH_NODE].map(|it| it == role);
+        let [publisher, subscriber] = [WAKEFUL_PUBLISHER, WAKEFUL_SUBSCRIBER].map(|it| it == role);
+        let [listener, dialler] = [WAKEFUL_SESSION_LISTENER, WAKEFUL_SESSION_DIALLER].map(|it| it == role);
+        let (serves, fanout, session) = (server || node, publisher || subscriber, listener || dialler);
+        let has_limit = !node && (!publisher || self.queue_bytes_max != 0);
+        let fields = [
+            ("rid", self.rid.is_given(), serves || client),
+            ("remotes", self.remote_count != 0, client || node || subscriber || dialler),
+            ("bind", self.bind.is_given(), serves || publisher || listener),
+            ("bind_completion", self.bind_completion.is_given(), node),
+            ("advertised", self.advertised.is_given(), serves),
+            ("advertised_completion", self.advertised_completion.is_given(), node),
+            ("serves", self.serve_count != 0, node),
+            ("filters", self.filter_count != 0, subscriber),
+            ("secret", self.shared_secret()?.is_some(), !session),
+            ("public_key", self.keys()?.is_some(), !session),
+            ("allowed", self.allowed_keys()?.is_some(), serves || publisher),
+            ("security", self.security.is_given(), serves || client),
+            ("generation", self.generation != 0, serves || client),
+            ("request_wait_max", self.request_wait_max != 0, serves),
+            ("weight", self.weight != 0, server),
+            ("object_role", self.object_role != 0, node),
+            ("message_bytes_max", self.message_bytes_max != 0, has_limit),
+            ("queue_records_max", self.queue_records_max != 0, fanout),
+            ("queue_bytes_max", self.queue_bytes_max != 0, fanout || session),
+            ("filters_queued_max", self.filters_queued_max != 0, publisher),
+            ("sessions_max", self.sessions_max != 0, listener),
+            ("ping_time_apart", self.ping_time_apart != 0, session),
+            ("silence_time_max", self.silence_time_max != 0, session),
+            ("frame_time_max", self.frame_time_max != 0, session),
+            ("write_time_max", self.write_time_max != 0, session),
+            ("WAKEFUL_FLAG_DESCRIBED", self.has(WAKEFUL_FLAG_DESCRIBED), client || subscriber),
+            ("WAKEFUL_FLAG_FEWEST_PENDING", self.has(WAKEFUL_FLAG_FEWEST_PENDING), client || node),
+            ("WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL", self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), serves),
+            ("WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS", self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), serves),
+            ("WAKEFUL_FLAG_NUMBERED", self.has(WAKEFUL_FLAG_NUMBERED), fanout),
+            ("WAKEFUL_FLAG_REPORT_SUBSCRIBERS", self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), publisher),
+            ("an unknown flag", self.flags > FLAGS_KNOWN, false),
+        ];
+        match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
+            Some((field, ..)) => Err(invalid(field, "this role does not take it")),
+            None => Ok(()),
+        }
+    }
+
+    fn has(&self, flag: wakeful_flag) -> bool {
+        self.flags & flag as u64 != 0
+    }
+
+    fn balancing(&self) -> Option<Balancing> {
+        self.has(WAKEFUL_FLAG_FEWEST_PENDING).then_some(Balancing::FewestPending)
+    }
+
+    fn keys(&self) -> Result<Option<KeyPair>> {
+        let is_given = self.public_key.is_given() || self.secret_key.is_given();
+        is_given.then(|| read_keys(self.public_key, self.secret_key)).transpose()
+    }
+
+    fn shared_secret(&self) -> Result<Option<Secret>> {
+        let is_given = self.secret.is_given() || self.other_secret.is_given();
+        is_given.then(|| read_secret(self.secret, self.other_secret)).transpose()
+    }
+
+    fn allowed_keys(&self) -> Result<Option<Vec<AllowedKey>>> {
+        // SAFETY: As in `register`.
+        let all = unsafe { read_all(self.allowed, self.allowed_count, "allowed") }?;
+        let is_given = !all.is_empty() || self.has(WAKEFUL_FLAG_ALLOW_LIST);
+        is_given.then(|| each(&all, wakeful_remote::allowed)).transpose()
+    }
+
+    fn server(&self) -> Result<Server> {
+        Ok(Server::new(self.name.parse("name")?, self.rid.rid()?, self.bind.parse("bind")?)
+            .with(Generation::new(self.generation), Server::generation)
+            .with(self.security.optional("security")?, Server::security)
+            .with(self.keys()?, Server::keys)
+            .with(self.shared_secret()?, Server::secret)
+            .with(self.allowed_keys()?, Server::allowed_keys)
+            .with(self.advertised.optional("advertised")?, Server::advertised)
+            .with(given(self.weight).map(read_weight).transpose()?, Server::weight)
+            .with(given(self.message_bytes_max), Server::message_bytes_max)
+            .with(time(self.request_wait_max), Server::request_wait_max)
+            .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), Server::require_flow_control)
+            .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), Server::skip_expired_requests))
+    }
+
+    fn client(&self, remotes: &[wakeful_remote]) -> Result<Client> {
+        let client = Client::new(self.name.parse("name")?, self.rid.rid()?)
+            .with(Generation::new(self.generation), Client::generation)
+            .with(self.security.optional("security")?, Client::security)
+            .with(self.keys()?, Client::keys)
+            .with(self.shared_secret()?, Client::secret)
+            .with(given(self.message_bytes_max), Client::message_bytes_max)
+            .with(self.balancing(), Client::balancing);
+        if self.has(WAKEFUL_FLAG_DESCRIBED) {
+            return Ok(client.described(each(remotes, wakeful_remote::server)?));
+        }
+        remotes.iter().try_fold(client, |client, remote| remote.add_to(client))
+    }
+
+    fn node(&self, remotes: &[wakeful_remote]) -> Result<MeshNode> {
+        // SAFETY: As in `register`.
+        let serves = read_serves(unsafe { array(self.serves, self.serve_count, "serves") }?)?;
+        Ok(MeshNode::new(self.name.parse("name")?, self.rid.rid()?)
+            .role(lookup(&OBJECT_ROLES, self.object_role, "object_role")?)
+            .with(Generation::new(self.generation), MeshNode::generation)
+            .with(self.security.optional("security")?, MeshNode::security)
+            .with(self.keys()?, MeshNode::keys)
+            .with(self.shared_secret()?, MeshNode::secret)
+            .with(self.allowed_keys()?, MeshNode::allowed_keys)
+            .with(lanes(self.bind, self.bind_completion, "bind")?, MeshNode::listen)
+            .with(lanes(self.advertised, self.advertised_completion, "advertised")?, MeshNode::advertised)
+            .with(serves, |node, (channel, weight)| node.serve(channel, weight))
+            .with(self.balancing(), MeshNode::balancing)
+            .with(time(self.request_wait_max), MeshNode::request_wait_max)
+            .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), MeshNode::require_flow_control)
+            .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), MeshNode::skip_expired_requests)
+            .with(each(remotes, wakeful_remote::node_endpoint)?, |node, peer| match peer.rid {
+                Some(rid) => node.expected_peer(peer.endpoint, rid),
+                None => node.peer(peer.endpoint),
+            }))
+    }
+
+    fn publisher(&self) -> Result<Publisher> {
+        Ok(Publisher::new(self.name.parse("name")?, self.bind.parse("bind")?)
+            .with(self.keys()?, Publisher::keys)
+            .with(self.shared_secret()?, Publisher::secret)
+            .with(self.allowed_keys()?, Publisher::allowed_keys)
+            .with(given(self.filters_queued_max), Publisher::filters_queued_max)
+            .with(given(self.queue_records_max), Publisher::queue_records_max)
+            .with(given(self.queue_bytes_max), |end, bytes| {
+                end.queue_bytes_max(bytes, self.message_bytes_max)
+            })
+            .when(self.has(WAKEFUL_FLAG_NUMBERED), Publisher::numbered)
+            .when(self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), Publisher::report_subscribers))
+    }
+
+    fn subscriber(&self, remotes: &[wakeful_remote]) -> Result<Subscriber> {
+        let mut subscriber = Subscriber::new(self.name.parse("name")?)
+            .with(self.keys()?, Subscriber::keys)
+            .with(self.shared_secret()?, Subscriber::secret)
+            .with(given(self.message_bytes_max), Subscriber::message_bytes_max)
+            .with(given(self.queue_records_max), Subscriber::queue_records_max)
+            .with(given(self.queue_bytes_max), |end, bytes| {
+                end.queue_bytes_max(bytes, self.message_bytes_max)
+            })
+            .when(self.has(WAKEFUL_FLAG_NUMBERED), Subscriber::numbered);
+        // SAFETY: As in `register`.
+        for filter in unsafe { array(self.filters, self.filter_count, "filters") }? {
+            subscriber = subscriber.filter(filter.read("a filter")?);
+        }
+        Ok(if self.has(WAKEFUL_FLAG_DESCRIBED) {
+            subscriber.with(each(remotes, wakeful_remote::publisher)?, Subscriber::described_publisher)
+        } else {
+            subscriber.with(each(remotes, wakeful_remote::plain)?, Subscriber::publisher)
+        })
+    }
+}

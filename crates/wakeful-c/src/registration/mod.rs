@@ -1,0 +1,196 @@
+//! Registrations as a foreign host describes them.
+
+mod build;
+
+use std::ffi::c_char;
+use std::mem::MaybeUninit;
+
+use wakeful::{Registration, TopologyName};
+
+use crate::abi::{self, Growing, lookup, offer, wakeful_bytes, wakeful_text};
+use crate::handle::{enter, wakeful_engine};
+use crate::remotes::{wakeful_remote, wakeful_served};
+use crate::status::{Result, invalid, wakeful_status};
+
+/// What a registration is, and which fields it needs besides `name`. Role and name identify it in later calls.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum wakeful_role {
+    /// `rid` and `bind`.
+    WAKEFUL_SERVER = 1,
+    /// `rid` and `remotes`.
+    WAKEFUL_CLIENT = 2,
+    /// `rid`. To listen, `bind` and `bind_completion`. To dial, `remotes` or later descriptors.
+    WAKEFUL_MESH_NODE = 3,
+    /// `bind`.
+    WAKEFUL_PUBLISHER = 4,
+    /// `remotes` and `filters`.
+    WAKEFUL_SUBSCRIBER = 5,
+    /// `bind`.
+    WAKEFUL_SESSION_LISTENER = 6,
+    /// Exactly one of `remotes`.
+    WAKEFUL_SESSION_DIALLER = 7,
+}
+
+pub(crate) use wakeful_role::*;
+
+/// The bits of a registration's `flags`.
+#[repr(u32)]
+#[derive(Clone, Copy)]
+pub enum wakeful_flag {
+    /// Client, subscriber: `remotes` are descriptors of a service registry.
+    WAKEFUL_FLAG_DESCRIBED = 1,
+    /// Client, mesh node: a call goes to the member with the fewest pending requests.
+    WAKEFUL_FLAG_FEWEST_PENDING = 2,
+    /// Server, mesh node: peers without flow control are refused.
+    WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
+    /// Server, mesh node: the host gets no request whose caller has given up.
+    WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS = 8,
+    /// Publisher, subscriber: records are numbered, so that a loss causes `WAKEFUL_EVENT_GAP`.
+    WAKEFUL_FLAG_NUMBERED = 16,
+    /// Publisher: the host gets `WAKEFUL_EVENT_SUBSCRIBERS`.
+    WAKEFUL_FLAG_REPORT_SUBSCRIBERS = 32,
+    /// Listener with keys: `allowed` counts even if it is empty, and then allows nobody.
+    WAKEFUL_FLAG_ALLOW_LIST = 64,
+}
+
+/// A registration. A field or flag that its role does not take is an error. The methods of the same names in the
+/// Rust crate give the defaults and bounds.
+#[repr(C)]
+pub struct wakeful_registration {
+    pub size: u32,
+    /// A `wakeful_role`.
+    pub role: u32,
+    /// The channel or mesh, 1 to 255 bytes.
+    pub name: wakeful_text,
+    /// The name of this node, 1 to 255 bytes.
+    pub rid: wakeful_bytes,
+    /// The ends to dial.
+    pub remotes: *const wakeful_remote,
+    pub remote_count: usize,
+    /// Where to listen. Port 0 takes a free port.
+    pub bind: wakeful_text,
+    /// Where the second lane of a mesh node listens.
+    pub bind_completion: wakeful_text,
+    /// Server, mesh node: where peers dial, if that differs from where it listens.
+    pub advertised: wakeful_text,
+    pub advertised_completion: wakeful_text,
+    /// Mesh node: its channels.
+    pub serves: *const wakeful_served,
+    pub serve_count: usize,
+    /// Subscriber: the prefixes of its topics. An empty prefix matches all.
+    pub filters: *const wakeful_bytes,
+    pub filter_count: usize,
+    /// A secret that both ends share. It does not encrypt. Not for sessions.
+    pub secret: wakeful_text,
+    /// A second secret that a listener accepts.
+    pub other_secret: wakeful_text,
+    /// This end's CURVE keys, in Z85. Not for sessions.
+    pub public_key: wakeful_text,
+    pub secret_key: wakeful_text,
+    /// The keys that may connect. With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set.
+    pub allowed: *const wakeful_remote,
+    pub allowed_count: usize,
+    /// Server, client, mesh node: its security identity, and the number of this run of its process.
+    pub security: wakeful_text,
+    pub generation: u64,
+    /// Bits of `wakeful_flag`.
+    pub flags: u64,
+    /// Server, mesh node: a request that has waited longer for the host is declined.
+    pub request_wait_max: u64,
+    /// Server: its share of the calls. For a weight of 0, call `wakeful_set_weight`.
+    pub weight: u32,
+    /// Mesh node: a `wakeful_object_role`.
+    pub object_role: u32,
+    /// The largest record, or the largest payload of a session. Not for a mesh node. A publisher takes it only
+    /// with `queue_bytes_max`.
+    pub message_bytes_max: u32,
+    /// Publisher, subscriber: the length of each queue.
+    pub queue_records_max: u32,
+    /// Publisher, subscriber, sessions: the bytes in each queue. The first two then need `message_bytes_max`.
+    pub queue_bytes_max: u64,
+    /// Publisher: how many filters of a subscriber may wait.
+    pub filters_queued_max: u32,
+    /// Session listener: the most open sessions.
+    pub sessions_max: u32,
+    /// Sessions: the time between pings, and the silence that ends a session. Set both or neither.
+    pub ping_time_apart: u64,
+    pub silence_time_max: u64,
+    /// Sessions: how long a frame may stay unfinished, and how long the other end may read nothing.
+    pub frame_time_max: u64,
+    pub write_time_max: u64,
+}
+
+// SAFETY: Numbers and raw pointers after the size, without padding.
+unsafe impl Growing for wakeful_registration {}
+
+fn read_role(number: u32) -> Result<wakeful_role> {
+    let all = [
+        WAKEFUL_SERVER,
+        WAKEFUL_CLIENT,
+        WAKEFUL_MESH_NODE,
+        WAKEFUL_PUBLISHER,
+        WAKEFUL_SUBSCRIBER,
+        WAKEFUL_SESSION_LISTENER,
+        WAKEFUL_SESSION_DIALLER,
+    ];
+    lookup(&all.map(|role| (role as u32, role)), number, "role")
+}
+
+pub(crate) fn named(role: u32, name: wakeful_text) -> Result<Registration> {
+    match read_role(role)? {
+        WAKEFUL_SERVER => name.parse("name").map(Registration::Server),
+        WAKEFUL_CLIENT => name.parse("name").map(Registration::Client),
+        WAKEFUL_MESH_NODE => name.parse("name").map(Registration::MeshNode),
+        WAKEFUL_PUBLISHER => name.parse("name").map(Registration::Publisher),
+        WAKEFUL_SUBSCRIBER => name.parse("name").map(Registration::Subscriber),
+        WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER => {
+            Err(invalid("role", "sessions do not take this call"))
+        }
+    }
+}
+
+/// Registers an end. It listens at once, and dials in the next turn. Not inside a callback.
+///
+/// `bound` and `bound_completion` may be null. They get the endpoints with their actual ports, or null. The engine
+/// owns these texts until the next `wakeful_register`, `wakeful_metrics` or `wakeful_snapshot` returns.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_register(
+    engine: Option<&wakeful_engine>,
+    registration: *const wakeful_registration,
+    bound: Option<&mut MaybeUninit<*const c_char>>,
+    bound_completion: Option<&mut MaybeUninit<*const c_char>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let given = unsafe { abi::read(registration, "registration") }?;
+        let endpoints = handle.engine(|engine| given.register(engine))?;
+        let [first, second] = handle.keep(endpoints.map(|endpoint| Some(endpoint?.as_str().to_owned())));
+        offer(bound, first);
+        offer(bound_completion, second);
+        Ok(())
+    })
+}
+
+/// Removes a registration, and ends its connections in order. Either role of sessions removes both the listener and
+/// the dialler of that name. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_unregister(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        handle.engine(|engine| {
+            if matches!(read_role(role)?, WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER) {
+                return Ok(engine.unregister_sessions(&name.parse("name")?)?);
+            }
+            let end = named(role, name)?;
+            engine.unregister(&end)?;
+            if let Registration::MeshNode(mesh) = end {
+                handle.ids.borrow_mut().forget_own_node(&TopologyName::RouteMesh(mesh));
+            }
+            Ok(())
+        })
+    })
+}

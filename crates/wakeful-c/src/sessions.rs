@@ -1,0 +1,187 @@
+//! Packets, and the calls on STREAM sessions.
+
+use std::mem::MaybeUninit;
+use std::time::Duration;
+
+use wakeful::{NoRoute, Packet, SendError, SessionId};
+
+use crate::abi::{self, Growing, List, array, lookup, offer, wakeful_bytes, wakeful_text};
+use crate::answers::Answer;
+use crate::handle::{enter, wakeful_engine};
+use crate::status::{Result, gone, wakeful_status};
+use crate::values::{CLOSE_REASONS, CODECS};
+
+/// One entry of a packet's metadata. The key is UTF-8.
+#[repr(C)]
+pub struct wakeful_entry {
+    pub key: wakeful_bytes,
+    pub value: wakeful_bytes,
+}
+
+/// What a session carries.
+#[repr(C)]
+pub struct wakeful_packet {
+    pub size: u32,
+    /// A `wakeful_codec`.
+    pub codec: u16,
+    /// 1 if the sender has compressed the payload. The engine only passes it on.
+    pub is_compressed: u16,
+    /// 1 to 255 bytes of UTF-8. A reply has no name.
+    pub name: wakeful_bytes,
+    pub payload: wakeful_bytes,
+    pub metadata: *const wakeful_entry,
+    pub metadata_count: usize,
+    /// These two are only received, and never sent.
+    pub correlation: wakeful_bytes,
+    pub flow_id: wakeful_bytes,
+}
+
+// SAFETY: Numbers and raw pointers after the size, without padding.
+unsafe impl Growing for wakeful_packet {}
+
+impl wakeful_entry {
+    pub(crate) fn lend((key, value): (&str, &[u8])) -> Self {
+        Self { key: wakeful_bytes::lend(key), value: wakeful_bytes::lend(value) }
+    }
+}
+
+impl wakeful_packet {
+    pub(crate) fn lend(packet: &Packet<'_>, metadata: &[wakeful_entry]) -> Self {
+        Self {
+            size: Self::SIZE,
+            codec: packet.codec() as u16,
+            is_compressed: packet.is_compressed().into(),
+            name: wakeful_bytes::lend(packet.name()),
+            payload: wakeful_bytes::lend(packet.payload()),
+            metadata: metadata.as_ptr(),
+            metadata_count: metadata.len(),
+            correlation: wakeful_bytes::lend_if(packet.correlation()),
+            flow_id: wakeful_bytes::lend_if(packet.flow_id()),
+        }
+    }
+}
+
+/// Runs the body of an exported function that takes a packet.
+unsafe fn with_packet(
+    engine: Option<&wakeful_engine>,
+    packet: *const wakeful_packet,
+    body: impl FnOnce(&wakeful_engine, Packet<'_>) -> Result,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let given = unsafe { abi::read(packet, "packet") }?;
+        let mut metadata = List::new();
+        // SAFETY: The caller's promise.
+        for entry in unsafe { array(given.metadata, given.metadata_count, "metadata") }? {
+            metadata.push((
+                entry.key.text("a key of the metadata")?,
+                entry.value.read("a value of the metadata")?,
+            ));
+        }
+        let packet = Packet::new(given.name.text("name")?, given.payload.read("payload")?)
+            .with_codec(lookup(&CODECS, given.codec.into(), "codec")?)
+            .with_compressed(given.is_compressed != 0);
+        body(handle, packet.with_metadata(&metadata))
+    })
+}
+
+fn find(handle: &wakeful_engine, session: u64) -> std::result::Result<SessionId, SendError> {
+    handle.ids.borrow().sessions.id(session).ok_or(SendError::RouteNotConnected(NoRoute::Lost))
+}
+
+/// Sends a one-way packet on a session.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_push(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    packet: *const wakeful_packet,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            handle.outbox(|outbox| Ok(outbox.push(find(handle, session)?, packet)?))
+        })
+    }
+}
+
+/// Pushes one packet to many sessions, and passes over those that are full or have ended. Gives how many have
+/// accepted it, if `accepted` is not null.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_push_many(
+    engine: Option<&wakeful_engine>,
+    sessions: *const u64,
+    session_count: usize,
+    packet: *const wakeful_packet,
+    accepted: Option<&mut MaybeUninit<usize>>,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            let open = array(sessions, session_count, "sessions")?.iter().flat_map(|id| find(handle, *id));
+            offer(accepted, handle.outbox(|outbox| Ok(outbox.push_many(open, packet)?))?);
+            Ok(())
+        })
+    }
+}
+
+/// Sends a request on a dialled session, like `wakeful_request`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_session_request(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    packet: *const wakeful_packet,
+    timeout: u64,
+    request: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    let timeout = Duration::from_nanos(timeout);
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            let id = handle
+                .outbox(|outbox| Ok(outbox.session_request(find(handle, session)?, packet, timeout)?))?;
+            offer(request, handle.ids.borrow_mut().request(id));
+            Ok(())
+        })
+    }
+}
+
+/// Answers the request of a session. Only success spends the token.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_session_reply(
+    engine: Option<&wakeful_engine>,
+    token: u64,
+    packet: *const wakeful_packet,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe { with_packet(engine, packet, |handle, packet| Answer::Packet(packet).give(handle, token)) }
+}
+
+/// Fails the request of a session, with the first 512 bytes of each text. Only success spends the token.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_session_fail(
+    engine: Option<&wakeful_engine>,
+    token: u64,
+    code: wakeful_text,
+    message: wakeful_text,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        Answer::Fail { code: code.read("code")?, message: message.read("message")? }.give(handle, token)
+    })
+}
+
+/// Closes a session after its queued packets, with a `wakeful_close_reason` and the first 512 bytes of `text`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_session_close(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    reason: u32,
+    text: wakeful_text,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let (reason, text) = (lookup(&CLOSE_REASONS, reason, "reason")?, text.read("text")?);
+        handle.outbox(|outbox| {
+            let was_open = find(handle, session).is_ok_and(|id| outbox.close_session(id, reason, text));
+            if was_open { Ok(()) } else { Err(gone("session")) }
+        })
+    })
+}

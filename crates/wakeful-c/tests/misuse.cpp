@@ -1,0 +1,190 @@
+// Wrong calls fail with a status and a text, and change nothing.
+#include "kit.hpp"
+
+static_assert(!std::is_copy_constructible_v<Token> && !std::is_copy_assignable_v<Token>);
+static_assert(std::is_nothrow_move_constructible_v<Token> && !std::is_copy_constructible_v<Engine>);
+
+static void ignore(void*, wakeful_engine*, const Event*) {}
+
+template <class... Arguments>
+static void call_with_zeros(Status (*call)(wakeful_engine*, Arguments...)) {
+    FAILS(call(nullptr, Arguments{}...), NULL, "engine is null");
+    Engine engine;
+    const Status status = call(engine.get(), Arguments{}...);
+    assert(status != WAKEFUL_ERROR_PANIC);
+    // Zero is a valid time, state and pressure.
+    if ((std::is_pointer_v<Arguments> || ...)) assert(status != WAKEFUL_OK);
+}
+
+template <class... Arguments>
+static void call_with_zeros(Status (*call)(Arguments...)) {
+    FAILS(call(Arguments{}...), NULL, "is null");
+}
+
+TEST(every_function_refuses_null_pointers) {
+    // The build takes this list from the header, so it misses no function.
+    [](auto... calls) { (call_with_zeros(calls), ...); }(FUNCTIONS);
+    OK(wakeful_engine_free(nullptr));
+    wakeful_target_free(nullptr);
+}
+
+TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
+    Engine engine;
+    const auto add = [&](void (*change)(wakeful_registration&)) {
+        auto end = Pair::server();
+        end.bind = any_port;
+        change(end);
+        return wakeful_register(engine.get(), &end, nullptr, nullptr);
+    };
+    FAILS(add([](auto& end) { end.name = ""; }), INVALID, "name: ");
+    FAILS(add([](auto& end) { end.name = "\xff"; }), INVALID, "utf-8");
+    FAILS(add([](auto& end) { end.name = nullptr; }), NULL, "name");
+    FAILS(add([](auto& end) { end.rid = {}; }), INVALID, "rid: ");
+    FAILS(add([](auto& end) { end.rid.data = nullptr; }), NULL, "rid");
+    FAILS(add([](auto& end) { end.bind = "5555"; }), INVALID, "bind: ");
+    FAILS(add([](auto& end) { end.role = 99; }), INVALID, "role: 99");
+    FAILS(add([](auto& end) { end.size = 0; }), INVALID, "size is 0");
+    FAILS(add([](auto& end) { end.size = 12; }), INVALID, "size is 12");
+    FAILS(add([](auto& end) { end.weight = 10001; }), INVALID, "weight");
+    FAILS(add([](auto& end) { end.secret = ""; }), INVALID, "secret: ");
+    FAILS(add([](auto& end) { end.public_key = "short"; }), INVALID, "public_key: ");
+    FAILS(add([](auto& end) { end.allowed_count = 1; }), NULL, "allowed");
+    FAILS(add([](auto& end) { end.flags = 1 << 20; }), INVALID, "unknown flag");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_NUMBERED; }), INVALID, "does not take");
+    FAILS(add([](auto& end) { end.role = WAKEFUL_SESSION_LISTENER, end.rid = {}, end.secret = "s"; }), INVALID,
+          "secret: this role");
+    OK(add([](auto&) {}));
+    FAILS(add([](auto&) {}), INVALID, "already has a server");
+}
+
+TEST(structs_of_an_older_or_newer_header_work) {
+    struct {
+        wakeful_config known;
+        uint64_t later;
+    } newer{};
+    newer.known.size = sizeof newer, newer.later = 1;
+    wakeful_engine* made = nullptr;
+    FAILS(wakeful_engine_new(&newer.known, &made), INVALID, "does not know");
+    newer.later = 0;
+    Engine engine(newer.known);
+
+    newer.known.share_bytes_max = 1;
+    FAILS(wakeful_engine_new(&newer.known, &made), INVALID, "share_bytes_max is 1");
+    assert(!made);
+    newer.known.size = offsetof(wakeful_config, share_bytes_max);
+    Engine older(newer.known);
+
+    wakeful_report report{offsetof(wakeful_report, bytes), 7, 7, 7, 7, 7, 7};
+    OK(wakeful_turn(engine.get(), ignore, nullptr, &report));
+    assert(report.size == offsetof(wakeful_report, bytes) && report.held == 0 && report.bytes == 7);
+
+    const struct {
+        uint32_t size, object_role;
+        const char* endpoint;
+    } two[] = {{sizeof *two, 0, "ipc://first"}, {sizeof *two, 0, "ipc://second"}};
+    auto client = Pair::client();
+    client.remotes = reinterpret_cast<const wakeful_remote*>(two), client.remote_count = 2;
+    older.add(client);
+    assert(older.snapshot().find("ipc://second") != std::string::npos);
+}
+
+TEST(bad_parts_send_nothing) {
+    Pair p;
+    const wakeful_bytes null{nullptr, 1}, negative{"x", SIZE_MAX}, many[300]{};
+    FAILS(p.near.send(p.orders, {nullptr, 1}), NULL, "parts");
+    FAILS(p.near.send(p.orders, {nullptr, 0}), INVALID, "at least one part");
+    FAILS(p.near.send(p.orders, {&null, 1}), NULL, "a part");
+    FAILS(p.near.send(p.orders, {&negative, 1}), INVALID, "negative");
+    FAILS(p.near.send(p.orders, {many, 256}), TOO_LARGE, "256 parts");
+    FAILS(p.near.send(p.orders, {many, 300}), TOO_LARGE, "300 parts");
+    FAILS(p.near.send(Target::channel("other"), "x"), NOT_REGISTERED, "no client");
+    OK(p.near.send(p.orders, {many, 255}));
+    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == std::string(254, '|'));
+}
+
+TEST(a_callback_cannot_turn_or_free_its_engine) {
+    Pair p;
+    wakeful_engine* engine = p.far.get();
+    const auto try_all = [&] {
+        const char* text = nullptr;
+        FAILS(wakeful_turn(engine, ignore, nullptr, nullptr), IN_CALLBACK, "inside a callback");
+        FAILS(wakeful_turn_for(engine, 1, ignore, nullptr, nullptr), IN_CALLBACK, "");
+        FAILS(wakeful_wait(engine, WAKEFUL_FOREVER), IN_CALLBACK, "");
+        FAILS(wakeful_stop(engine, ignore, nullptr), IN_CALLBACK, "");
+        FAILS(wakeful_unregister(engine, WAKEFUL_SERVER, "orders"), IN_CALLBACK, "");
+        FAILS(wakeful_metrics(engine, &text), IN_CALLBACK, "");
+        FAILS(wakeful_engine_free(engine), IN_CALLBACK, "");
+    };
+    p.far.batch(try_all);
+    p.far.on_request = [&](const Event& event) {
+        p.far.batch(try_all);
+        try_all();
+        OK(p.far.reply(event, "still here"));
+    };
+    p.ask();
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "still here");
+}
+
+TEST(a_token_works_once_and_only_on_its_engine) {
+    Pair p;
+    uint64_t token = 0;
+    p.far.on_request = [&](const Event& event) { token = event.id; };
+    p.ask();
+    FAILS(wakeful_claim(p.far.get(), token), GONE, "token");
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).reason == "NotConfigured");
+
+    const wakeful_bytes many[256]{};
+    p.far.on_request = [&](const Event& event) {
+        FAILS(wakeful_reply(p.far.get(), token, nullptr, 0), GONE, "token");
+        FAILS(p.far.reply(event, {many, 256}), TOO_LARGE, "");
+        OK(wakeful_claim(p.far.get(), token = event.id));
+        FAILS(wakeful_claim(p.far.get(), token), GONE, "token");
+    };
+    const uint64_t request = p.ask();
+    FAILS(wakeful_reply(p.near.get(), token, nullptr, 0), GONE, "token");
+    FAILS(wakeful_cancel(p.near.get(), token), GONE, "request");
+    FAILS(wakeful_reply(p.far.get(), token, many, 256), TOO_LARGE, "");
+    FAILS(wakeful_decline(p.far.get(), token, 13), INVALID, "reason: 13");
+    OK(wakeful_reply(p.far.get(), token, nullptr, 0));
+    FAILS(wakeful_reply(p.far.get(), token, nullptr, 0), GONE, "token");
+    FAILS(wakeful_forget(p.far.get(), token), GONE, "token");
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).id == request && !p.near.cancel(request));
+}
+
+TEST(a_token_declines_when_it_is_dropped_and_may_outlive_its_engine) {
+    Token kept;
+    {
+        Pair p;
+        p.ask();
+        p.far.token = {};
+        assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_INTERNAL_FAILURE);
+        p.ask();
+        kept = std::move(p.far.token);
+        assert(kept && !p.far.token);
+    }
+    assert(!kept && !kept.status());
+    FAILS(kept.reply("late"), NULL, "engine");
+}
+
+TEST(an_exception_of_a_handler_comes_out_of_the_turn_and_the_engine_goes_on) {
+    Pair p;
+    p.far.on_request = [](const Event&) { Target::channel(""); };
+    try {
+        p.ask();
+        assert(false);
+    } catch (const Error& error) {
+        assert(error.status() == WAKEFUL_ERROR_INVALID && std::strstr(error.what(), "empty"));
+    }
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_NOT_CONFIGURED);
+}
+
+TEST(the_longest_times_do_not_overflow) {
+    Pair p;
+    OK(p.near.request(p.orders, "x", forever));
+    p.near.turn_for(forever, p.near);
+    p.next(p.far, WAKEFUL_EVENT_REQUEST);
+    OK(wakeful_relocate(p.far.get(), WAKEFUL_FOREVER - 1));
+    OK(p.far.token.reply("y"));
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "y");
+    p.next(p.far, WAKEFUL_EVENT_STOPPED);
+}

@@ -1,0 +1,258 @@
+// Each topology and each kind of call, between two engines.
+#include "kit.hpp"
+
+TEST(a_request_is_answered_later_or_cancelled) {
+    Pair p;
+    const uint64_t first = p.ask();
+    const uint64_t left = p.far.token.status().value().time_left;
+    assert(left > 30'000'000'000 && left <= 60'000'000'000);
+    const wakeful_bytes parts[] = {bytes("a"), {}, {"\0b", 2}};
+    OK(p.far.token.reply({parts, 3}));
+    const Seen reply = p.next(p.near, WAKEFUL_EVENT_REPLIED);
+    assert(!p.far.token && reply.id == first && reply.payload == std::string("a||\0b", 5));
+
+    const uint64_t second = p.ask();
+    assert(p.near.cancel(second));
+    const Seen end = p.next(p.near, WAKEFUL_EVENT_UNANSWERED);
+    assert(end.id == second && end.reason == "cancelled");
+    p.until([&] { return p.far.token.status().value().is_cancelled; });
+    p.far.token.forget();
+    assert(!p.far.token);
+}
+
+TEST(a_server_sends_to_one_client_until_it_closes_the_connection) {
+    Pair p;
+    const Seen client = p.next(p.far, WAKEFUL_EVENT_READY);
+    assert(client.rid == "near" && client.topology == "orders" && client.address == "127.0.0.1");
+    auto to = Target::peer(0);
+    to.set_peer(client.peer);
+    FAILS(p.far.request(to, "x", 1s), UNSUPPORTED, "");
+    OK(p.far.send(to, "news"));
+    assert(p.far.delivery(client.peer).pending == 1);
+    const Seen news = p.next(p.near, WAKEFUL_EVENT_MESSAGE);
+    assert(news.payload == "news" && news.name == "orders" && news.endpoint == p.bound.endpoint);
+    p.until([&] { return p.far.delivery(client.peer).pending == 0; });
+
+    OK(p.far.send(to, "unconfirmed"));
+    OK(wakeful_close(p.far.get(), client.peer));
+    const Seen lost = p.next(p.far, WAKEFUL_EVENT_LOST);
+    assert(lost.peer == client.peer && lost.reason == "closed" && lost.text == "closed by this host");
+    assert(lost.value == 1 && p.next(p.far, WAKEFUL_EVENT_READY).peer != client.peer);
+    FAILS(p.far.send(to, "x"), NOT_CONNECTED, "");
+}
+
+TEST(a_paused_server_blocks_its_client_until_it_runs_again) {
+    Pair p;
+    p.far.set_paused(true);
+    uint64_t sent = 0;
+    const std::string record(4000, 'x');
+    p.near.batch([&] {
+        while (p.near.send(p.orders, record) == WAKEFUL_OK) assert(++sent < 100'000);
+        FAILS(p.near.send(p.orders, record), WOULD_BLOCK, "full");
+        assert(p.near.delivery().pending == sent);
+    });
+    for (int turns = 0; p.far.turn(p.far).held == 0; p.far.wait(10ms)) assert(++turns < 2000);
+    for (const Seen& seen : p.far.seen) assert(seen.kind != WAKEFUL_EVENT_MESSAGE);
+    p.far.set_paused(false);
+    assert(p.next(p.near, WAKEFUL_EVENT_WRITABLE).name == "orders");
+    for (; sent > 0; sent--) assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == record);
+    p.until([&] { return p.near.delivery().pending == 0; });
+}
+
+TEST(a_draining_server_answers_before_it_stops) {
+    Pair p;
+    for (const auto state : {WAKEFUL_STATE_PREPARING, WAKEFUL_STATE_ERROR, WAKEFUL_STATE_SERVING}) {
+        p.far.set_state(state);
+        assert(p.next(p.near, WAKEFUL_EVENT_STATE_CHANGED).value == state);
+    }
+    FAILS(wakeful_set_state(p.far.get(), WAKEFUL_STATE_SERVING), STATE, "already");
+    p.ask();
+    p.far.drain(60s);
+    assert(p.far.turn(p.far).unfinished_replies == 1);
+    assert(p.next(p.near, WAKEFUL_EVENT_STATE_CHANGED).reason == "draining");
+    OK(p.far.token.reply("last"));
+    assert(p.next(p.far, WAKEFUL_EVENT_STOPPED).value == 0);
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "last");
+    const std::string metrics = p.far.metrics();
+    assert(metrics.find("# TYPE ") != std::string::npos && metrics.substr(metrics.size() - 6) == "# EOF\n");
+}
+
+TEST(a_client_gets_in_only_with_an_accepted_secret) {
+    auto server = Pair::server(), client = Pair::client();
+    server.secret = "new", server.other_secret = "old", client.secret = "wrong";
+    Pair p(server, client);
+    const Seen failed = p.next(p.near, WAKEFUL_EVENT_FAILED);
+    assert(failed.endpoint == p.bound.endpoint && failed.value == 1 && failed.reason == "secretRefused");
+    OK(wakeful_set_secret(p.near.get(), WAKEFUL_CLIENT, "orders", "old", nullptr));
+    assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
+}
+
+TEST(a_client_follows_the_descriptors_of_a_registry) {
+    auto server = Pair::server(), client = Pair::client();
+    auto entry = remote(nullptr);
+    server.generation = 7, client.flags = WAKEFUL_FLAG_DESCRIBED, entry.rid = server.rid, entry.generation = 8;
+    Pair p(server, client, entry);
+    assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "unexpected");
+    entry.endpoint = p.bound.endpoint.c_str(), entry.generation = 7;
+    OK(wakeful_set_descriptors(p.near.get(), WAKEFUL_CLIENT, "orders", &entry, 1, 2));
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    p.orders.set_key("customer");
+    p.ask();
+    OK(wakeful_store_unavailable(p.near.get(), WAKEFUL_CLIENT, "orders"));
+    FAILS(wakeful_set_descriptors(p.near.get(), WAKEFUL_CLIENT, "orders", nullptr, 0, 1), INVALID, "revision");
+    OK(wakeful_set_descriptors(p.near.get(), WAKEFUL_CLIENT, "orders", nullptr, 0, 3));
+    assert(p.next(p.near, WAKEFUL_EVENT_LOST).reason == "retired");
+}
+
+TEST(mesh_nodes_are_called_by_rid_by_key_and_by_channel) {
+    const wakeful_served matches{"matches", 100};
+    auto far = registration(WAKEFUL_MESH_NODE, "lobby", "far"), near = registration(WAKEFUL_MESH_NODE, "lobby", "near");
+    far.bind_completion = any_port, far.serves = near.serves = &matches, far.serve_count = near.serve_count = 1;
+    Pair p(far, near);
+    assert(!p.bound.completion.empty() && p.bound.completion != p.bound.endpoint);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    p.far.on_request = [&](const Event& event) { OK(p.far.reply(event, "far")); };
+    p.near.on_request = [&](const Event& event) { OK(p.near.reply(event, "near")); };
+    const auto who = [&](const Target& to) {
+        OK(p.near.request(to, "who?", 60s));
+        return p.next(p.near, WAKEFUL_EVENT_REPLIED).payload;
+    };
+    assert(who(Target::node("lobby", "far")) == "far" && who(Target::node("lobby", "near")) == "near");
+    FAILS(p.near.send(Target::node("lobby", "nobody"), "x"), NOT_FOUND, "");
+
+    auto keyed = Target::channel("lobby", "matches");
+    int owned = 0;
+    for (int key = 0; key < 16; key++) {
+        keyed.set_key(std::to_string(key));
+        assert(who(keyed) == who(keyed));
+        owned += who(keyed) == "far";
+    }
+    assert(owned > 0 && owned < 16);
+
+    OK(wakeful_set_weight(p.near.get(), "matches", 0));
+    for (int call = 0; call < 2; call++) assert(who(Target::channel("lobby", "matches")) == "far");
+    OK(wakeful_set_endpoints(p.near.get(), WAKEFUL_MESH_NODE, "lobby", nullptr, 0, 0));
+    assert(p.next(p.near, WAKEFUL_EVENT_LOST).reason == "retired");
+    p.near.remove(WAKEFUL_MESH_NODE, "lobby");
+    FAILS(p.near.send(keyed, "x"), NOT_REGISTERED, "");
+}
+
+TEST(a_numbered_subscriber_learns_how_many_records_it_has_missed) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    const wakeful_bytes filter = bytes("EUR");
+    publisher.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_SUBSCRIBERS, subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    publisher.queue_records_max = subscriber.queue_records_max = 16;
+    subscriber.filters = &filter, subscriber.filter_count = 1;
+    Pair p(publisher, subscriber);
+    assert(p.next(p.far, WAKEFUL_EVENT_SUBSCRIBERS).value == 1);
+    assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY).endpoint == p.bound.endpoint);
+    OK(wakeful_add_filter(p.near.get(), "orders", bytes("USD")));
+    OK(wakeful_remove_filter(p.near.get(), "orders", bytes("USD")));
+    OK(p.far.publish(p.orders, "USD", "0.9"));
+    OK(p.far.publish(p.orders, "EUR", "1.1"));
+    const Seen first = p.next(p.near, WAKEFUL_EVENT_PUBLISHED);
+    assert(first.name == "EUR" && first.payload == "1.1");
+
+    const std::string record(100'000, 'x');
+    for (int sent = 0; sent < 1000; sent++) OK(p.far.publish(p.orders, "EUR", record));
+    p.until([&] {
+        uint64_t known = 0;
+        for (const Seen& seen : p.near.seen)
+            known += seen.kind == WAKEFUL_EVENT_GAP ? seen.value : seen.kind == WAKEFUL_EVENT_PUBLISHED;
+        return known == 1000;
+    });
+    assert(p.next(p.near, WAKEFUL_EVENT_GAP).name == "EUR");
+    p.near.remove(WAKEFUL_SUBSCRIBER, "orders");
+    assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_LOST).reason == "unregistered");
+}
+
+struct Sessions : Pair {
+    Sessions() : Pair(end(WAKEFUL_SESSION_LISTENER), end(WAKEFUL_SESSION_DIALLER)) {}
+    static wakeful_registration end(wakeful_role role) {
+        auto quiet = registration(role, "players");
+        quiet.ping_time_apart = 60'000'000'000, quiet.silence_time_max = 120'000'000'000;
+        return quiet;
+    }
+    uint64_t accepted = next(far, WAKEFUL_EVENT_SESSION_OPENED).peer;
+    uint64_t dialled = next(near, WAKEFUL_EVENT_SESSION_OPENED).peer;
+};
+
+TEST(a_session_carries_requests_pushes_and_a_closing_notice) {
+    Sessions p;
+    const wakeful_entry entry{bytes("trace"), bytes("17")};
+    auto login = packet("login", "{}");
+    login.codec = WAKEFUL_CODEC_JSON, login.is_compressed = 1, login.metadata = &entry, login.metadata_count = 1;
+    p.far.on_request = [&](const Event& event) {
+        const wakeful_packet& got = *event.packet;
+        assert(got.codec == WAKEFUL_CODEC_JSON && got.is_compressed && got.metadata_count == 1);
+        assert(view(got.metadata->key) == "trace" && view(got.metadata->value) == "17");
+        OK(p.far.claim(event).reply(packet("", "welcome")));
+    };
+    uint64_t id = 0;
+    OK(p.near.request(p.dialled, login, 60s, &id));
+    const Seen reply = p.next(p.near, WAKEFUL_EVENT_REPLIED);
+    assert(reply.id == id && reply.payload == "welcome");
+    p.far.on_request = [&](const Event& event) { OK(p.far.claim(event).fail("twice", "logged in already")); };
+    OK(p.near.request(p.dialled, login, 60s));
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).payload.find("\"twice\"") != std::string::npos);
+
+    FAILS(p.far.push(p.accepted, packet("", "x")), INVALID, "name");
+    const std::string state(60'000, 'x');
+    const auto tick = packet("tick", state);
+    const uint64_t all[] = {p.dialled, p.accepted};
+    size_t count = 0;
+    OK(wakeful_push_many(p.far.get(), all, 2, &tick, &count));
+    assert(count == 1 && p.next(p.near, WAKEFUL_EVENT_SESSION_MESSAGE).name == "tick");
+    while (p.far.push(p.accepted, tick) == WAKEFUL_OK) assert(++count < 10'000);
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSION_WRITABLE).peer == p.accepted);
+    while (--count > 0) assert(p.next(p.near, WAKEFUL_EVENT_SESSION_MESSAGE).payload == state);
+
+    OK(wakeful_session_close(p.far.get(), p.accepted, WAKEFUL_CLOSE_IDLE, "good night"));
+    const Seen closed = p.next(p.near, WAKEFUL_EVENT_SESSION_CLOSED);
+    assert(closed.reason == "peerClosed" && closed.value == WAKEFUL_CLOSE_IDLE && closed.text == "good night");
+    FAILS(p.near.push(p.dialled, tick), NOT_CONNECTED, "");
+    p.far.remove(WAKEFUL_SESSION_LISTENER, "players");
+    assert(p.next(p.near, WAKEFUL_EVENT_SESSION_FAILED).name == "players");
+}
+
+extern "C" int __sanitizer_install_malloc_and_free_hooks(void (*)(const volatile void*, size_t),
+                                                         void (*)(const volatile void*));
+static thread_local size_t allocations;
+
+// Sessions, and records that are small enough for libzmq to keep inline. So any allocation is the library's own.
+TEST(a_record_needs_no_allocation) {
+    __sanitizer_install_malloc_and_free_hooks([](auto, size_t) { allocations++; }, [](auto) {});
+    Sessions sessions;
+    Pair calls;
+    assert(allocations > 0);
+    const auto pass = [](Node& to, wakeful_event_kind kind) {
+        for (int turns = 0, seen = 0; !seen; turns++) {
+            assert(turns < 2000);
+            to.wait(10ms);
+            to.turn([&](const Event& event) {
+                if (event.kind != kind) return;
+                seen++;
+                if (kind == WAKEFUL_EVENT_REQUEST || kind == WAKEFUL_EVENT_SESSION_REQUEST) to.token = to.claim(event);
+            });
+        }
+    };
+    const wakeful_bytes parts[2]{};
+    int clean = 0;
+    for (int round = 0; round < 200; round++) {
+        allocations = 0;
+        calls.orders.set_key(round % 2 ? "odd" : "even");
+        OK(calls.near.send(calls.orders, {parts, 2}));
+        pass(calls.far, WAKEFUL_EVENT_MESSAGE);
+        OK(calls.near.request(calls.orders, "x", 60s));
+        pass(calls.far, WAKEFUL_EVENT_REQUEST);
+        OK(calls.far.token.reply("y"));
+        pass(calls.near, WAKEFUL_EVENT_REPLIED);
+        OK(sessions.near.request(sessions.dialled, packet("move", "x"), 60s));
+        pass(sessions.far, WAKEFUL_EVENT_SESSION_REQUEST);
+        OK(sessions.far.token.reply(packet("", "y")));
+        pass(sessions.near, WAKEFUL_EVENT_REPLIED);
+        clean += allocations == 0;
+    }
+    // The other rounds grow a buffer, or carry a probe or a confirmation.
+    assert(clean > 50);
+}
