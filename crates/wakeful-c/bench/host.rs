@@ -26,7 +26,7 @@ impl Host for Seen {
         match event {
             Event::Message { parts, .. } => self.bytes += parts.get(0).map_or(0, <[u8]>::len),
             Event::Request { parts, token, .. } => {
-                outbox.reply(token, &parts.slices()).expect("a reply has room")
+                outbox.reply(token, &parts.slices()).expect("a reply has room");
             }
             Event::Completed { outcome: Completion::Reply(_), .. } => self.replied = true,
             Event::Ready { .. } => self.ready = true,

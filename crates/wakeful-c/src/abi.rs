@@ -78,6 +78,12 @@ impl wakeful_bytes {
         unsafe { array(self.data.cast(), self.length, what) }
     }
 
+    /// Returns bytes that are plainly valid, without the cost of explaining others.
+    #[inline(always)]
+    pub(crate) fn get(&self) -> Option<&[u8]> {
+        (!self.data.is_null() && isize::try_from(self.length).is_ok()).then(|| self.read("").ok())?
+    }
+
     pub(crate) fn text(&self, what: &str) -> Result<&str> {
         std::str::from_utf8(self.read(what)?).map_err(|error| invalid(what, error))
     }

@@ -33,9 +33,10 @@ pub(crate) enum Answer<'a> {
 impl Answer<'_> {
     /// Spends the token, or puts it back if the answer is refused.
     pub(crate) fn give(self, handle: &wakeful_engine, number: u64) -> Result {
-        with_tokens(handle, |outbox, ids| match ids.unclaimed.take_if(|(id, _)| *id == number) {
-            Some((_, token)) => self.send(outbox, token, |token| ids.unclaimed = Some((number, token))),
-            None => {
+        with_tokens(handle, |outbox, ids| {
+            if let Some((_, token)) = ids.unclaimed.take_if(|(id, _)| *id == number) {
+                self.send(outbox, token, |token| ids.unclaimed = Some((number, token)))
+            } else {
                 let token = ids.claimed.remove(&number).ok_or_else(|| gone("token"))?;
                 self.send(outbox, token, |token| ids.claimed.extend([(number, token)]))
             }

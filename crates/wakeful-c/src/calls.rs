@@ -117,7 +117,7 @@ pub extern "C" fn wakeful_target_set_key(
             To::Keyed(_, _, kept) => key.clone_into(kept),
             To::Channel(channel) => *to = To::Keyed(None, channel.clone(), key.into()),
             To::MeshChannel(mesh, channel) => {
-                *to = To::Keyed(Some(mesh.clone()), channel.clone(), key.into())
+                *to = To::Keyed(Some(mesh.clone()), channel.clone(), key.into());
             }
             To::Node(..) | To::Peer(_) => return Err(invalid("target", "only a channel takes a key")),
         }
@@ -141,7 +141,7 @@ pub extern "C" fn wakeful_batch(
 ) -> wakeful_status {
     enter(engine, |handle| {
         let on_batch = need(on_batch, "on_batch")?;
-        if handle.is_lent() {
+        if handle.lent().is_some() {
             on_batch(context, handle);
             return Ok(());
         }
@@ -155,6 +155,26 @@ pub extern "C" fn wakeful_batch(
 /// Sends a message of 1 to 255 parts to one peer, at most once.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_send(
+    engine: Option<&wakeful_engine>,
+    target: Option<&wakeful_target>,
+    parts: *const wakeful_bytes,
+    part_count: usize,
+) -> wakeful_status {
+    // One part to a channel within a batch or turn is the call that must be cheapest.
+    if let (Some(handle), Some(wakeful_target(To::Channel(channel))), 1) = (engine, target, part_count) {
+        // SAFETY: The caller's promise.
+        let part = unsafe { parts.as_ref() }.and_then(wakeful_bytes::get);
+        if let (Some(part), Some(mut outbox)) = (part, handle.lent()) {
+            // SAFETY: As in `wakeful_engine::outbox`.
+            return enter(engine, |_| Ok(unsafe { outbox.as_mut() }.send(channel, &[part])?));
+        }
+    }
+    // SAFETY: The caller's promise.
+    unsafe { send(engine, target, parts, part_count) }
+}
+
+#[inline(never)]
+unsafe fn send(
     engine: Option<&wakeful_engine>,
     target: Option<&wakeful_target>,
     parts: *const wakeful_bytes,
@@ -234,7 +254,7 @@ pub unsafe extern "C" fn wakeful_delivery_to(
         let id =
             (peer != 0).then(|| connection(handle, peer).ok_or_else(|| gone("connection"))).transpose()?;
         // A new outbox would make a turn due, so a host that asks before each wait would never sleep.
-        let known = if handle.is_lent() {
+        let known = if handle.lent().is_some() {
             handle
                 .outbox(|outbox| Ok(id.map_or_else(|| Some(outbox.delivery()), |id| outbox.delivery_to(id))))
         } else {

@@ -110,10 +110,12 @@ pub unsafe extern "C" fn wakeful_engine_new(
 ) -> wakeful_status {
     guard(|| {
         let engine = need(engine, "engine")?;
-        // SAFETY: The caller's promise.
-        let config =
-            if config.is_null() { Growing::zeroed() } else { unsafe { abi::read(config, "config") }? };
-        engine.write(Box::into_raw(Box::new(wakeful_engine::new(config.start()?))));
+        let mut settings = wakeful_config::zeroed();
+        if !config.is_null() {
+            // SAFETY: The caller's promise.
+            settings = unsafe { abi::read(config, "config") }?;
+        }
+        engine.write(Box::into_raw(Box::new(wakeful_engine::new(settings.start()?))));
         Ok(())
     })
 }

@@ -89,8 +89,8 @@ impl wakeful_engine {
         }
     }
 
-    pub(crate) fn is_lent(&self) -> bool {
-        self.lent.get().is_some()
+    pub(crate) fn lent(&self) -> Option<NonNull<Outbox<'static>>> {
+        self.lent.get()
     }
 
     /// Runs foreign code, which cannot unwind, and leads its calls to `outbox`. After a panic none runs.

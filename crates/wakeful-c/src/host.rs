@@ -200,7 +200,7 @@ impl<'a> Foreign<'a> {
         };
         match event {
             SessionEvent::Opened { session, .. } => {
-                self.tell(outbox, &WAKEFUL_EVENT_SESSION_OPENED.about(view(session)))
+                self.tell(outbox, &WAKEFUL_EVENT_SESSION_OPENED.about(view(session)));
             }
             SessionEvent::Message { session, packet, .. } => {
                 self.tell_packet(outbox, WAKEFUL_EVENT_SESSION_MESSAGE.about(view(session)), &packet);
@@ -212,13 +212,13 @@ impl<'a> Foreign<'a> {
                 let end = |kind: wakeful_event_kind| kind.event().id(self.end_request(request));
                 match outcome {
                     SessionOutcome::Response(packet) => {
-                        self.tell_packet(outbox, end(WAKEFUL_EVENT_REPLIED), &packet)
+                        self.tell_packet(outbox, end(WAKEFUL_EVENT_REPLIED), &packet);
                     }
                     SessionOutcome::Error(packet) => {
-                        self.tell_packet(outbox, end(WAKEFUL_EVENT_DECLINED), &packet)
+                        self.tell_packet(outbox, end(WAKEFUL_EVENT_DECLINED), &packet);
                     }
                     SessionOutcome::Unanswered(why) => {
-                        self.tell(outbox, &end(WAKEFUL_EVENT_UNANSWERED).reason(why.name()))
+                        self.tell(outbox, &end(WAKEFUL_EVENT_UNANSWERED).reason(why.name()));
                     }
                     _ => self.tell(outbox, &end(WAKEFUL_EVENT_UNANSWERED)),
                 }
@@ -227,7 +227,7 @@ impl<'a> Foreign<'a> {
                 self.tell_packet(outbox, WAKEFUL_EVENT_SESSION_ERROR.about(view(session)), &packet);
             }
             SessionEvent::Writable { session, .. } => {
-                self.tell(outbox, &WAKEFUL_EVENT_SESSION_WRITABLE.about(view(session)))
+                self.tell(outbox, &WAKEFUL_EVENT_SESSION_WRITABLE.about(view(session)));
             }
             SessionEvent::Closed { session, end, text, .. } => {
                 let notice = match end {

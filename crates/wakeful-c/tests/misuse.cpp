@@ -91,13 +91,17 @@ TEST(structs_of_an_older_or_newer_header_work) {
 TEST(bad_parts_send_nothing) {
     Pair p;
     const wakeful_bytes null{nullptr, 1}, negative{"x", SIZE_MAX}, many[300]{};
-    FAILS(p.near.send(p.orders, {nullptr, 1}), NULL, "parts");
-    FAILS(p.near.send(p.orders, {nullptr, 0}), INVALID, "at least one part");
-    FAILS(p.near.send(p.orders, {&null, 1}), NULL, "a part");
-    FAILS(p.near.send(p.orders, {&negative, 1}), INVALID, "negative");
-    FAILS(p.near.send(p.orders, {many, 256}), TOO_LARGE, "256 parts");
-    FAILS(p.near.send(p.orders, {many, 300}), TOO_LARGE, "300 parts");
-    FAILS(p.near.send(Target::channel("other"), "x"), NOT_REGISTERED, "no client");
+    const auto try_all = [&] {
+        FAILS(p.near.send(p.orders, {nullptr, 1}), NULL, "parts");
+        FAILS(p.near.send(p.orders, {nullptr, 0}), INVALID, "at least one part");
+        FAILS(p.near.send(p.orders, {&null, 1}), NULL, "a part");
+        FAILS(p.near.send(p.orders, {&negative, 1}), INVALID, "negative");
+        FAILS(p.near.send(p.orders, {many, 256}), TOO_LARGE, "256 parts");
+        FAILS(p.near.send(p.orders, {many, 300}), TOO_LARGE, "300 parts");
+        FAILS(p.near.send(Target::channel("other"), "x"), NOT_REGISTERED, "no client");
+    };
+    try_all();
+    p.near.batch(try_all);
     OK(p.near.send(p.orders, {many, 255}));
     assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == std::string(254, '|'));
 }

@@ -219,11 +219,16 @@ extern "C" int __sanitizer_install_malloc_and_free_hooks(void (*)(const volatile
                                                          void (*)(const volatile void*));
 static thread_local size_t allocations;
 
-// Sessions, and records that are small enough for libzmq to keep inline. So any allocation is the library's own.
+// libzmq allocates for its own frames. Sessions, and calls of a mesh node to itself, do not pass through it.
 TEST(a_record_needs_no_allocation) {
     __sanitizer_install_malloc_and_free_hooks([](auto, size_t) { allocations++; }, [](auto) {});
     Sessions sessions;
-    Pair calls;
+    Node node;
+    const wakeful_served served{"matches", 100};
+    auto own = registration(WAKEFUL_MESH_NODE, "lobby", "own");
+    own.serves = &served, own.serve_count = 1;
+    node.add(own);
+    auto matches = Target::channel("lobby", "matches");
     assert(allocations > 0);
     const auto pass = [](Node& to, wakeful_event_kind kind) {
         for (int turns = 0, seen = 0; !seen; turns++) {
@@ -236,23 +241,21 @@ TEST(a_record_needs_no_allocation) {
             });
         }
     };
-    const wakeful_bytes parts[2]{};
-    int clean = 0;
+    const wakeful_bytes parts[40]{};
     for (int round = 0; round < 200; round++) {
-        allocations = 0;
-        calls.orders.set_key(round % 2 ? "odd" : "even");
-        OK(calls.near.send(calls.orders, {parts, 2}));
-        pass(calls.far, WAKEFUL_EVENT_MESSAGE);
-        OK(calls.near.request(calls.orders, "x", 60s));
-        pass(calls.far, WAKEFUL_EVENT_REQUEST);
-        OK(calls.far.token.reply("y"));
-        pass(calls.near, WAKEFUL_EVENT_REPLIED);
+        // The first rounds grow the buffers.
+        if (round == 100) allocations = 0;
+        matches.set_key(round % 2 ? "odd" : "even");
+        OK(node.send(matches, {parts, 40}));
+        pass(node, WAKEFUL_EVENT_MESSAGE);
+        OK(node.request(matches, "x", 60s));
+        pass(node, WAKEFUL_EVENT_REQUEST);
+        OK(node.token.reply("y"));
+        pass(node, WAKEFUL_EVENT_REPLIED);
         OK(sessions.near.request(sessions.dialled, packet("move", "x"), 60s));
         pass(sessions.far, WAKEFUL_EVENT_SESSION_REQUEST);
         OK(sessions.far.token.reply(packet("", "y")));
         pass(sessions.near, WAKEFUL_EVENT_REPLIED);
-        clean += allocations == 0;
     }
-    // The other rounds grow a buffer, or carry a probe or a confirmation.
-    assert(clean > 50);
+    assert(allocations == 0);
 }

@@ -53,10 +53,18 @@ const begun = performance.now();
 const print = (line) => console.log(`${Math.floor(performance.now() - begun)} ${line}`);
 const [made, orders] = [[null], [null]];
 let isLost = false;
+let thrown;
 
-// koffi throws an exception of the callback when the turn has returned.
+// No exception may pass through the library.
 function onEvent(_context, engine, lent) {
-  const event = koffi.decode(lent, Event);
+  try {
+    handle(engine, koffi.decode(lent, Event));
+  } catch (error) {
+    thrown ??= error;
+  }
+}
+
+function handle(engine, event) {
   switch (event.kind) {
     case Kind.ready:
       print("ready");
@@ -89,6 +97,7 @@ try {
   while (!isLost) {
     await sleep(5);
     wakeful.turnFor(engine, 2e6, onEvent, null, null);
+    if (thrown) throw thrown;
   }
   wakeful.stop(engine, onEvent, null);
 } catch (error) {

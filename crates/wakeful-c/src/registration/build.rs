@@ -107,23 +107,23 @@ impl wakeful_registration {
         let [server, client, node] = [WAKEFUL_SERVER, WAKEFUL_CLIENT, WAKEFUL_MESH_NODE].map(|it| it == role);
         let [publisher, subscriber] = [WAKEFUL_PUBLISHER, WAKEFUL_SUBSCRIBER].map(|it| it == role);
         let [listener, dialler] = [WAKEFUL_SESSION_LISTENER, WAKEFUL_SESSION_DIALLER].map(|it| it == role);
-        let (serves, fanout, session) = (server || node, publisher || subscriber, listener || dialler);
+        let (answers, fanout, session) = (server || node, publisher || subscriber, listener || dialler);
         let has_limit = !node && (!publisher || self.queue_bytes_max != 0);
         let fields = [
-            ("rid", self.rid.is_given(), serves || client),
+            ("rid", self.rid.is_given(), answers || client),
             ("remotes", self.remote_count != 0, client || node || subscriber || dialler),
-            ("bind", self.bind.is_given(), serves || publisher || listener),
+            ("bind", self.bind.is_given(), answers || publisher || listener),
             ("bind_completion", self.bind_completion.is_given(), node),
-            ("advertised", self.advertised.is_given(), serves),
+            ("advertised", self.advertised.is_given(), answers),
             ("advertised_completion", self.advertised_completion.is_given(), node),
             ("serves", self.serve_count != 0, node),
             ("filters", self.filter_count != 0, subscriber),
             ("secret", self.shared_secret()?.is_some(), !session),
             ("public_key", self.keys()?.is_some(), !session),
-            ("allowed", self.allowed_keys()?.is_some(), serves || publisher),
-            ("security", self.security.is_given(), serves || client),
-            ("generation", self.generation != 0, serves || client),
-            ("request_wait_max", self.request_wait_max != 0, serves),
+            ("allowed", self.allowed_keys()?.is_some(), answers || publisher),
+            ("security", self.security.is_given(), answers || client),
+            ("generation", self.generation != 0, answers || client),
+            ("request_wait_max", self.request_wait_max != 0, answers),
             ("weight", self.weight != 0, server),
             ("object_role", self.object_role != 0, node),
             ("message_bytes_max", self.message_bytes_max != 0, has_limit),
@@ -137,8 +137,8 @@ impl wakeful_registration {
             ("write_time_max", self.write_time_max != 0, session),
             ("WAKEFUL_FLAG_DESCRIBED", self.has(WAKEFUL_FLAG_DESCRIBED), client || subscriber),
             ("WAKEFUL_FLAG_FEWEST_PENDING", self.has(WAKEFUL_FLAG_FEWEST_PENDING), client || node),
-            ("WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL", self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), serves),
-            ("WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS", self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), serves),
+            ("WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL", self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), answers),
+            ("WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS", self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), answers),
             ("WAKEFUL_FLAG_NUMBERED", self.has(WAKEFUL_FLAG_NUMBERED), fanout),
             ("WAKEFUL_FLAG_REPORT_SUBSCRIBERS", self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), publisher),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
