@@ -1,6 +1,6 @@
 //! The transport protocol. Each file handles one step, from the first dial to the end of a connection.
 //!
-//! `tests/house.rs` keeps the files in an order: a file imports only from files before it.
+//! `tests/source_rules/main.rs` keeps the files in an order: a file imports only from files before it.
 
 pub(crate) mod authentication;
 pub(crate) mod calls;
