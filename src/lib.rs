@@ -228,12 +228,26 @@ pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 
 #[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
-
-#[cfg(doctest)]
-#[doc = include_str!("../docs/guide.md")]
-struct Guide;
+mod manual {
+    #[doc = include_str!("../README.md")]
+    struct Readme;
+    #[doc = include_str!("../docs/calls.md")]
+    struct Calls;
+    #[doc = include_str!("../docs/fanout.md")]
+    struct Fanout;
+    #[doc = include_str!("../docs/flow.md")]
+    struct Flow;
+    #[doc = include_str!("../docs/guide.md")]
+    struct Guide;
+    #[doc = include_str!("../docs/lifecycle.md")]
+    struct Lifecycle;
+    #[doc = include_str!("../docs/loop.md")]
+    struct Loop;
+    #[doc = include_str!("../docs/security.md")]
+    struct Security;
+    #[doc = include_str!("../docs/sessions.md")]
+    struct Sessions;
+}
 
 /// Code that must not compile.
 ///

@@ -12,7 +12,7 @@ use wakeful_testkit::raw::{
     reply,
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_request, node_send};
-use wakeful_testkit::steps::Neighbours;
+
 use wakeful_testkit::{Dice, Node, ms, rid, s};
 
 use super::strangers::ExposedNode;
