@@ -39,9 +39,8 @@ pub struct Config {
     /// limit is still received. Default 256 KiB, 4 KiB to 16 MiB.
     ///
     /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
-    /// memory for held records. Unless the host pauses, the engine holds at most this many bytes of records,
-    /// plus two records or packs, for each peer that connects to a listening socket of this host. After a
-    /// pause it can hold more, until the backlog is handled.
+    /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
+    /// it holds at most this many bytes plus two records or packs, except in and after a pause.
     pub share_bytes_max: u64,
     /// The longest time that one turn spends on the records of one connection. The time of the host's own
     /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
@@ -59,32 +58,27 @@ pub struct Config {
     /// The number of frames that each connection of a server, a client or a mesh node queues in each
     /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
     ///
-    /// A frame is one record, or a pack of up to 32 small records and at most 8 KiB (`WIRE.md`). If the queue
-    /// is full, a call returns `WouldBlock`. Both queues of a connection together can hold twice this number
-    /// of frames, each of the largest allowed size. ZeroMQ frees the slots of a full queue in batches of half
-    /// the queue. So a probe may have to wait until half the queue has left. The larger the queue, the faster
-    /// the peer must be for the probe to find a slot in time.
+    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
+    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
+    /// is full, a call returns `WouldBlock`.
     ///
-    /// A probe waits behind all data that was sent before it, including the data in the kernel's buffers. It
-    /// has 10 s to arrive: the deadline less one interval. The peer must handle all that data within this
-    /// time. Over loopback, with the default and Linux's own buffers, a host that kept its queue full had
-    /// some 42,000 records of 64 bytes ahead of a probe. A peer that handled 5,000 of them a second was never
-    /// judged. A peer that handled 4,500 a second was judged in one of two runs, and a peer that handled
-    /// 4,000 a second was judged.
+    /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
+    /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
     ///
     /// A peer that restarts is admitted again only after this host has handled the last records of its
     /// earlier run. So a long queue to a slow host delays the return of the peer.
     pub queue_frames_max: u16,
     /// The number of records that each connection of a fanout channel queues in each direction. Default
-    /// 1,000, 2 to 10,000. If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber
-    /// (contract §4).
+    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
+    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
     pub published_records_max: u16,
     /// The most records that the engine holds for each lane while the host is paused (contract §9). Default
     /// 10,000, 1 to 1,000,000.
     ///
-    /// When a lane reaches this number, the engine stops reading the lane. The engine then reads no ACKs
-    /// from the peers on this lane, and answers none of their probes. So the peers on this lane are lost
-    /// after 15 s of watched time, as `NoAnswerPaused` (contract §3).
+    /// Only records of peers without flow control count. When a lane reaches this number, the engine stops
+    /// reading the lane. The engine then reads no ACKs from the peers on this lane, and answers none of their
+    /// probes. So the peers on this lane are lost after 15 s of watched time, as `NoAnswerPaused` (contract
+    /// §3).
     pub pause_records_max: u32,
     /// The most bytes of record content that the engine holds for each lane while the host is paused. The
     /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
@@ -134,8 +128,8 @@ pub struct Config {
     /// period of this length, at a random point of the period. With the default, a fifth of the clients try
     /// in any one second. A smaller value finds peers sooner.
     pub retry_wait_max: Duration,
-    /// The seed for the jitter of retries. The same seed repeats a run. Default: none, and each engine draws
-    /// its own.
+    /// The seed for the jitter of retries and for the first pick of a member. The same seed repeats a run.
+    /// Default: none, and each engine draws its own.
     pub seed: Option<u64>,
 }
 

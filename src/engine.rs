@@ -176,13 +176,11 @@ impl Engine {
     /// Unregisters one server, client, mesh node, publisher or subscriber. The rest of the engine goes on.
     ///
     /// The engine notifies the peers and ends the requests. The connections are lost as
-    /// [`LostReason::Unregistered`](crate::LostReason), and the host gets the events in the next turn. The
-    /// name can be registered again at once. Small records that wait for room in a full queue are lost if the
-    /// queue is still full. The sockets close in the background. If some records are not sent yet, closing
-    /// takes up to 200 ms. If the host relocates or drains with a deadline, closing can take until that
-    /// deadline. Until the sockets have closed, the port is in use, and the file descriptors are open. To
-    /// listen at the same port again, turn the engine and try again while the registration fails as
-    /// [`IoError::AddressInUse`](crate::IoError).
+    /// [`LostReason::Unregistered`](crate::LostReason), each when its peer has taken all records. That needs
+    /// further turns, and takes at most 200 ms, or until the deadline of a host that relocates or drains. The
+    /// name can be registered again at once. The sockets close in the background. Until the sockets have
+    /// closed, the port is in use, and the file descriptors are open. To listen at the same port again, turn
+    /// the engine and try again while the registration fails as [`IoError::AddressInUse`](crate::IoError).
     ///
     /// # Errors
     ///
@@ -345,16 +343,16 @@ impl Engine {
 
     /// Stops the engine in an orderly way. To finish accepted work first, use [`Outbox::drain`].
     ///
-    /// The engine notifies the peers. A publisher cannot notify its subscribers, because the protocol has no
-    /// record for that. The subscribers see the connection break. The host gets the end of every pending
-    /// request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`), and last
-    /// [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be registered or
-    /// sent. The sockets close in the background. Connections under keys close only if the host goes on
-    /// turning the engine or drops it.
+    /// The engine notifies the peers. A classic publisher cannot notify its subscribers, because the protocol
+    /// has no record for that. The subscribers see the connection break. The host gets the end of every
+    /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`),
+    /// and last [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be
+    /// registered or sent. The sockets close in the background. Connections under keys close only if the host
+    /// goes on turning the engine or drops it.
     ///
-    /// This call waits up to 200 ms, and only for small records that found no room in a full queue. Dropping
-    /// the engine waits up to 200 ms for the last records to leave, or up to 1 s if the host was relocating
-    /// or draining with a deadline.
+    /// This call waits up to 200 ms, until the peers have taken all records. Dropping the engine waits up to
+    /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
+    /// deadline.
     pub fn stop<H: Host + ?Sized>(&mut self, host: &mut H) {
         self.stop_within(ORDERLY, host);
     }

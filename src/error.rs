@@ -265,11 +265,8 @@ pub enum SendError {
     /// No ready connection leads to the target (contract §6).
     #[error("route not connected: {0}")]
     RouteNotConnected(NoRoute),
-    /// The queue to the peer is full, or its next free slot is reserved for a control record. Try again after
-    /// a turn.
-    ///
-    /// A free slot usually makes the engine's descriptor readable, but this is not guaranteed. So a host that
-    /// waits for a slot must also call [`Engine::turn`](crate::Engine::turn) at regular intervals.
+    /// The queue to the peer is full; for a call by channel, the queue to each member. Nothing was sent. Try
+    /// again at [`Event::Writable`](crate::Event::Writable).
     #[error("the queue to the peer is full; try again later")]
     WouldBlock,
     /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.

@@ -39,7 +39,7 @@
 //! Call [`Engine::turn`] when the engine's file descriptor is readable, and at the time that
 //! [`Engine::next_due`] returns. Read `next_due` again after each turn, and after calls between turns.
 //! [`Engine::wait`] waits until the file descriptor is readable or the next turn is due. The engine needs
-//! nothing else from a host.
+//! nothing else from a host. A host with a fixed step calls [`Engine::turn_for`] once in each step.
 //!
 //! A turn never sleeps. It works in this order:
 //!
@@ -52,7 +52,8 @@
 //! 7. It handles time-outs, and starts the connection attempts that are due.
 //! 8. It frees ended connections.
 //!
-//! * **Late turns.** A late turn ends no healthy connection, because only watched time counts against a peer.
+//! * **Late turns.** A late host judges no healthy peer, because only watched time counts. But its peers
+//!   judge it, if it leaves their probe unanswered for 10 s.
 //! * **Calls.** Within [`Host::on_event`] a host may use everything that an [`Outbox`] offers, but not the
 //!   engine itself.
 //! * **Panics.** A panic in `on_event` unwinds through the turn. Drop the engine after that. The engine itself
@@ -81,7 +82,7 @@
 //! * **A flood from other peers keeps no dead peer alive.** A look reads at most four times from each
 //!   connection that has input, and at most 131,072 times in all. So each look delays a verdict at most by
 //!   the time that the host needs for four reads from each connection that has input. One read brings one
-//!   record or one pack. An engine sends up to 32 small records in a pack, and accepts up to 64.
+//!   record or one pack.
 //! * **Watched time shows that the host's thread ran, not that libzmq's I/O thread ran.** libzmq's I/O thread
 //!   carries the probes and answers. If that thread gets no processor time for 15 s while the host turns, the
 //!   engine can judge a healthy peer.

@@ -82,9 +82,8 @@ impl<'a> Outbox<'a> {
     /// The errors of [`Outbox::send`], and `TooManyRequests`. After an error no request exists, and no event
     /// follows.
     ///
-    /// After `WouldBlock` or `TooManyRequests`, a new attempt can succeed when room is free. The engine's
-    /// file descriptor may not become readable then. So try again on a timer of your own, after some
-    /// milliseconds.
+    /// After `WouldBlock`, try again at [`Event::Writable`](crate::Event::Writable). After `TooManyRequests`,
+    /// try again when a request has ended.
     pub fn request<'t>(
         &mut self,
         to: impl Into<Target<'t>>,
@@ -149,8 +148,7 @@ impl<'a> Outbox<'a> {
     }
 
     /// Cancels a request. The request ends now, and a late reply is dropped. The next turn tells the peer.
-    /// Returns whether the request was
-    /// still pending.
+    /// Returns whether the request was still pending.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         if self.core.sessions.requests.cancel(request).is_some() {
             self.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
@@ -206,17 +204,16 @@ impl<'a> Outbox<'a> {
     /// Enters the state `Draining`: the host finishes its accepted work and takes no new work.
     ///
     /// The engine notifies the peers at once, and they make no new calls to this host. New requests that
-    /// still arrive are declined as `ShuttingDown`, and new messages are dropped.
-    /// [`Counters::work_refused`](crate::Counters) counts both. New peers are refused, and so are the host's
-    /// own new calls. The host can still answer requests that it has accepted, and requests that it has sent
-    /// still get their replies. [`Report::unfinished`](crate::Report) says how many requests of both kinds
-    /// are left.
+    /// still arrive are declined as `ShuttingDown`. Messages that were sent before their sender learned of
+    /// the drain are delivered, and later ones are dropped. [`Counters::work_refused`](crate::Counters)
+    /// counts what was refused. New peers are refused, and so are the host's own new calls. The host can
+    /// still answer requests that it has accepted, and requests that it has sent still get their replies.
+    /// [`Report::unfinished`](crate::Report) says how many requests of both kinds are left.
     ///
     /// With a deadline, the engine stops by itself, in the same way as [`Engine::stop`](crate::Engine::stop).
-    /// It stops during the first turn in which nothing is left and no new work has arrived for 200 ms. It
-    /// stops at the deadline in any case. The host then gets [`Event::Stopped`](crate::Event). After the
-    /// stop, ZeroMQ still sends the last records until the deadline, published records included. Keep the
-    /// engine until then, because dropping it waits 1 s at most.
+    /// It stops when nothing is left, no new work has arrived for 200 ms, and the peers have taken all
+    /// records. It stops at the deadline in any case. The host then gets [`Event::Stopped`](crate::Event).
+    /// ZeroMQ still sends published records until the deadline, but dropping the engine waits 1 s at most.
     ///
     /// Without a deadline, the host stays in this state until [`Outbox::resume`]. To set, change or remove
     /// the deadline later, call this method again.
@@ -275,9 +272,10 @@ impl<'a> Outbox<'a> {
     /// this connection, and one event for its end. A client dials its server again after a back-off. Returns
     /// whether there was a connection to close.
     ///
-    /// Earlier records of this host still leave if the peer reads them within 200 ms. Small records that wait
-    /// for room in a full queue are lost if the queue is still full. In a mesh, the peer may also drop the
-    /// last replies, because the notice of the end takes another lane.
+    /// Earlier records of this host still leave if the peer reads them within 200 ms. Records that find no
+    /// room in the transport are lost, and [`Peer::delivery`](crate::Peer::delivery) counts the unconfirmed
+    /// messages. In a mesh, the peer may also drop the last replies, because the notice of the end takes
+    /// another lane.
     pub fn close(&mut self, connection: ConnectionId) -> bool {
         let is_open = self.core.table.find(connection).is_some_and(|found| {
             !matches!(found.side, Side::Loopback) && (found.stands() || found.may_deliver())
@@ -371,8 +369,8 @@ impl<'a> Outbox<'a> {
     }
 
     /// Replaces the servers of a client by a new list of endpoints: at least one, and each once. Servers in
-    /// both lists are left alone. Servers that are no longer named are lost as `Retired`. New servers are
-    /// dialled.
+    /// both lists are left alone. A server that is no longer named gets no new call. It is lost as `Retired`
+    /// when its pending requests and queued records have finished, or after 15 s. New servers are dialled.
     ///
     /// If the new list has the address of a server from
     /// [`Client::expected_server`](crate::Client::expected_server), that server must still show the expected
@@ -499,13 +497,12 @@ impl<'a> Outbox<'a> {
     /// and future connection of a server, a client or a mesh node. Published records are still delivered.
     /// Replies of mesh nodes are still delivered, too, because they have a lane of their own.
     ///
-    /// A pause changes no readiness and no deadline. If a peer's answers lie behind its own held records, the
-    /// peer is lost after 15 s without a readable answer, as `NoAnswerPaused`. Its held records are dropped
-    /// then. If a peer's connection ends during a pause, the peer's held records are dropped 15 s later.
+    /// A pause withholds credit. Between peers with flow control it costs no connection and no record.
     ///
-    /// All peers at one listening endpoint share the bounds `pause_records_max` and `pause_bytes_max` of
-    /// [`Config`](crate::Config). When one of these is reached, the engine reads from none of these peers. If
-    /// the pause goes on, all of them are lost.
+    /// A peer without flow control is lost as `NoAnswerPaused` if its answers lie behind its own held records
+    /// for 15 s. If it fills `pause_records_max` or `pause_bytes_max` of [`Config`](crate::Config), the
+    /// engine stops reading that listening endpoint, and loses all peers there.
+    /// [`Server::require_flow_control`](crate::Server::require_flow_control) refuses such peers.
     pub fn set_pressure(&mut self, pressure: Pressure) {
         self.core.set_pressure(pressure);
         if pressure == Pressure::Running {

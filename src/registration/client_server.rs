@@ -125,11 +125,8 @@ macro_rules! says_of_itself {
             /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
             /// connection.
             ///
-            /// A probe waits behind a large record, and has 10 s to arrive: the peer deadline less one
-            /// interval. At 10 MB/s, a record of 100 MB takes that long. With a larger record, the peer is
-            /// judged although bytes are flowing. So choose a limit well below the amount that the slowest
-            /// link carries in 10 s. Send larger data in pieces, and send each piece only after the answer to
-            /// the previous piece. A queue of pieces would delay a probe as much as one large record.
+            /// To a peer with flow control, a large record travels in pieces between which probes pass. To
+            /// any other peer, it must arrive within 10 s, or the connection ends.
             pub fn message_bytes_max(mut self, bytes: u32) -> Self {
                 self.node.bytes_max = bytes;
                 self

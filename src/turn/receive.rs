@@ -20,7 +20,7 @@ use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::wire::{Name, Outcome, Record, pack};
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
-const LONG_GAP: Duration = Duration::from_millis(20);
+const LONG_GAP: Duration = Duration::from_millis(10);
 /// Reading ahead may add this part of the time that the rotation took.
 const AHEAD_PARTS: u32 = 8;
 
