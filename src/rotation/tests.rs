@@ -584,50 +584,6 @@ fn a_peer_that_is_capped_in_every_rotation_reuses_its_storage() {
     }
 }
 
-/// Prints the rotation's own time per record. Run it alone, in release mode, with `--ignored --nocapture`.
-#[test]
-#[ignore = "a measurement"]
-fn the_callers_loop_costs_nanoseconds_per_record() {
-    for is_shared in [false, true] {
-        let clock = crate::clock::Clock::start();
-        let mut rotation = Rotation::<u64>::new(Caps::default());
-        let (lane, peer) = if is_shared {
-            let lane = rotation.add_shared(0);
-            (lane, rotation.add_peer(lane, 0).unwrap())
-        } else {
-            rotation.add_dedicated(0, 0)
-        };
-        rotation.mark(lane);
-        let mut handled = 0u64;
-        let began = clock.now();
-        while handled < 64_000_000 {
-            rotation.begin(clock.now());
-            while rotation.next_lane().is_some() {
-                while let Some(held) = rotation.next_held() {
-                    handled += std::hint::black_box(held.record);
-                    rotation.done(|| clock.now());
-                }
-                while rotation.may_read() {
-                    match rotation.offer(std::hint::black_box(peer), std::hint::black_box(100), true) {
-                        Offer::Deliver => handled += std::hint::black_box(1),
-                        Offer::Hold => rotation.hold(1).unwrap(),
-                        Offer::Gone => unreachable!(),
-                    }
-                    rotation.done(|| clock.now());
-                }
-            }
-        }
-        let picos = clock.now().since(began).as_nanos() as u64 * 1000 / handled;
-        let lane = if is_shared { "shared, every record held" } else { "dedicated" };
-        println!("{lane}: {picos} ps a record, readings of the clock included");
-    }
-    println!(
-        "bytes: lane {}, peer {}",
-        std::mem::size_of::<LaneAccount>(),
-        std::mem::size_of::<PeerAccount<[u8; 64]>>()
-    );
-}
-
 /// A pause delays only records for the host. A probe must be handled even after its peer's share is spent. In
 /// a hold it would wait until the pause ends.
 #[test]

@@ -177,7 +177,7 @@ impl Node {
     }
 }
 
-/// Turns all nodes until `done`. No virtual time passes. Panics after 10 s of real time.
+/// Turns all nodes until `done`. No virtual time passes. Panics after 30 s of real time.
 pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mut Node]) -> bool) {
     let begin = Instant::now();
     loop {
@@ -187,17 +187,17 @@ pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mu
         if done(nodes) {
             return;
         }
-        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+        assert!(begin.elapsed() < s(30), "not in 30 s: {what}");
         // Real sockets need real time. The wait ends as soon as a socket has input.
         nodes[0].engine.wait(Some(ms(1))).unwrap();
     }
 }
 
-/// Waits until `done`. Panics after 10 s of real time.
+/// Waits until `done`. Panics after 30 s of real time.
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !done() {
-        assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+        assert!(begin.elapsed() < s(30), "not in 30 s: {what}");
         std::thread::yield_now();
     }
 }

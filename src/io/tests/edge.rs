@@ -80,7 +80,10 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
     }
     let mut foreign = mio::Poll::new().unwrap();
     let mut wakeups = mio::Events::with_capacity(4);
-    foreign.registry().register(&mut SourceFd(&io.as_raw_fd()), Token(0), Interest::READABLE).unwrap();
+    foreign
+        .registry()
+        .register(&mut SourceFd(&io.watched().as_raw_fd()), Token(0), Interest::READABLE)
+        .unwrap();
     let mut woke = |timeout| {
         foreign.poll(&mut wakeups, Some(timeout)).unwrap();
         !wakeups.is_empty()

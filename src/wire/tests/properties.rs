@@ -182,8 +182,14 @@ proptest! {
     }
 
     #[test]
-    fn a_truncated_head_never_parses((head, parts) in any_head(), cut in any::<Index>()) {
-        prop_assert!(Record::parse(&head[..cut.index(head.len())], parts).is_err());
+    fn a_truncated_head_parses_only_at_the_end_of_an_optional_field((head, parts) in any_head(), cut in any::<Index>()) {
+        let length = cut.index(head.len());
+        let is_whole = match head[3] {
+            12 => length > 5 && length % 8 == 5,
+            52 => length == 17,
+            _ => false,
+        };
+        prop_assert_eq!(Record::parse(&head[..length], parts).is_ok(), is_whole);
     }
 
     #[test]

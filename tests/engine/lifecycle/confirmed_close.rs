@@ -222,3 +222,57 @@ fn a_discarded_message_returns_its_credit_and_is_not_confirmed() {
         assert_eq!((ends[1].engine.delivery().discarded, ends[0].host.messages), (5_000, 0));
     }
 }
+
+#[test]
+fn a_drain_waits_for_the_earlier_messages_of_a_sender_that_stands_still() {
+    for way in TCP {
+        let mut ends = way.pair();
+        ends[1].fill(5_000, 64);
+        ends[0].engine.drain(ends[0].now + s(100)).unwrap();
+        for _ in 0..60 {
+            pass(&mut ends, ms(100));
+            ends[0].turn();
+        }
+        run(&mut ends, |ends| {
+            pass(ends, ms(2));
+            ends[0].host.has_stopped
+        });
+        assert_eq!(ends[0].host.messages, 5_000, "{way:?}");
+    }
+}
+
+#[test]
+fn a_record_of_many_windows_arrives_although_its_sender_stops_at_once() {
+    for way in ALL {
+        let [receiver, mut sender] = way.pair();
+        let End { host, .. } = beside_a_fixed_step(receiver, move || sender.send(2 << 20).unwrap());
+        assert_eq!((host.bytes, host.lost[0].0), (2 << 20, LostReason::Orderly), "{way:?}");
+    }
+}
+
+#[test]
+fn a_peer_that_returns_to_the_list_keeps_its_connection() {
+    for way in TCP {
+        let ((receiver, at), (_port, elsewhere)) = (way.receiver(), mute());
+        let list = [at];
+        let mut ends = ready([receiver, way.sender(&list)]);
+        ends[1].ask(1);
+        ends[1].set_list(&[elsewhere]);
+        ends[1].set_list(&list);
+        ends[1].send(64).unwrap();
+        pass_seconds(&mut ends, 20);
+        assert_eq!((ends[0].host.messages, &ends[1].host.lost[..]), (1, &[][..]), "{way:?}");
+    }
+}
+
+#[test]
+fn a_blocked_sender_gets_its_writable_event_when_either_end_drains() {
+    for (way, leaving) in TCP.into_iter().flat_map(|way| [(way, 0), (way, 1)]) {
+        let mut ends = way.pair();
+        ends[0].engine.set_pressure(Pressure::Paused);
+        ends[1].fill(u64::MAX, 1_000);
+        ends[leaving].engine.drain(None).unwrap();
+        run(&mut ends, |[_, sender]| sender.host.writable == 1);
+        assert!(ends[1].send(1_000).is_err_and(|error| error != SendError::WouldBlock), "{way:?}");
+    }
+}

@@ -87,7 +87,9 @@ fn case_63_a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones(
     });
     assert_eq!(stopped(&a.events()), Some(Unfinished::default()));
     assert_eq!(a.engine.snapshot().host, HostState::Stopped);
-    until(&mut [&mut b, &mut client], "server a is lost", |nodes| nodes[1].ready_peers() == 1);
+    until(&mut [&mut b, &mut client], "server a is lost", |nodes| {
+        nodes[1].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
+    });
     let lost: Vec<OwnedEvent> =
         client.events().into_iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).collect();
     assert!(matches!(&lost[..], [OwnedEvent::Lost { reason: LostReason::Orderly, .. }]), "{lost:?}");

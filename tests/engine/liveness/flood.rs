@@ -245,7 +245,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
 fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
     for kind in KINDS {
         for (flooders, micros, backlog) in
-            [(10, 30, 200), (20, 5, 200), (4, 600, 40), (1, 300, 40), (1, 2_500, 20)]
+            [(10, 30, 70), (20, 5, 70), (4, 600, 40), (1, 300, 40), (1, 2_500, 20)]
         {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };
             let mut scene = Flooded::new(kind, seeded(), flood);

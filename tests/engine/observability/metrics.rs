@@ -33,6 +33,10 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
     let at = wakeful::Endpoint::try_from(&bound.unwrap()).unwrap();
     client.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
     settle(&mut [&mut server, &mut client]);
+    server
+        .engine
+        .listen_sessions(wakeful::SessionListener::new(channel(), "tcp://127.0.0.1:0".parse().unwrap()))
+        .unwrap();
     let mut seen: Vec<String> = Vec::new();
     for node in [&server, &client] {
         let exposed = exposed(node);

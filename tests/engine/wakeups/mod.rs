@@ -7,3 +7,4 @@ mod event_loop;
 mod follower;
 mod interleavings;
 mod readiness;
+mod spin;
