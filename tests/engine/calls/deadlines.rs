@@ -178,6 +178,8 @@ fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
 #[test]
 fn a_mesh_node_skips_its_own_expired_requests() {
     let (mut node, _) = Kind::Mesh.serve(Node::new(), "alone", 100, Policy::SkipExpired);
+    // A time-out counts from the real clock, unless virtual time is ahead of it.
+    let _ = node.pass(s(60));
     for round in 1..=3 {
         let [cancelled, ..] = [s(9), ms(50), s(1), Duration::MAX].map(|time| Kind::Mesh.ask(&mut node, time));
         assert!(node.engine.cancel(cancelled));
