@@ -130,7 +130,6 @@ impl<T> Slots<T> {
         self.slab.try_remove(index as usize).map(|(_, value)| value)
     }
 
-    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.slab.is_empty()
     }

@@ -118,7 +118,7 @@ impl Link {
                             Vec::new(),
                             &parts[0],
                             pack::read_preamble(&parts[0]).unwrap().2,
-                        ))
+                        ));
                     }
                 }
                 let Some(whole) = self.assembly.take_if(|it| it.is_complete()) else { continue };

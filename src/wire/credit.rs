@@ -1,9 +1,10 @@
-//! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, what a record
-//! costs, and the content of a grant.
+//! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, and what a
+//! record costs.
 
-use super::bytes::{DecodeError, Reader};
 use super::pack::{self, PACK_BYTES_MIN};
 use super::values::Command;
+
+pub(crate) use super::grant::Grant;
 
 /// The id of the admission extension that announces credit.
 pub(crate) const CREDIT_EXTENSION: u8 = 2;
@@ -48,37 +49,6 @@ impl Terms {
 
     pub(crate) fn to_bytes(self) -> [u8; 8] {
         (u64::from(self.limit) << 32 | u64::from(self.pack_bytes_max)).to_be_bytes()
-    }
-}
-
-/// A receiver's account of one lane. Every number counts from the start of the connection, so a grant replaces
-/// all earlier ones.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Grant {
-    /// The cost that the sender may reach.
-    pub(crate) limit: u64,
-    /// The cost of all that the receiver has handled or discarded.
-    pub(crate) consumed: u64,
-    /// One-way messages that reached the receiver's host.
-    pub(crate) handled: u64,
-    /// One-way messages that the receiver discarded.
-    pub(crate) discarded: u64,
-}
-
-impl Grant {
-    pub(super) fn read(body: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            limit: body.u64("limit")?,
-            consumed: body.u64("consumed")?,
-            handled: body.u64("handled")?,
-            discarded: body.u64("discarded")?,
-        })
-    }
-
-    pub(super) fn emit(&self, out: &mut Vec<u8>) {
-        for number in [self.limit, self.consumed, self.handled, self.discarded] {
-            out.extend_from_slice(&number.to_be_bytes());
-        }
     }
 }
 

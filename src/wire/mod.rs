@@ -12,6 +12,7 @@ mod body;
 mod bytes;
 pub(crate) mod calls;
 pub(crate) mod credit;
+mod grant;
 pub(crate) mod numbered;
 mod outcome;
 pub(crate) mod pack;

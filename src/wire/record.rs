@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::admission::Admission;
 use super::bytes::{DecodeError, Fault, Reader, put_bytes8};
 use super::calls::CANCELS_MAX;
-use super::credit::Grant;
+use super::grant::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
 use super::values::{Command, Correlation, HostState, Name, PairLane, ProbeId, Sender, TopologyKind};

@@ -3,8 +3,9 @@
 use std::ffi::c_void;
 use std::ptr;
 
-use crate::abi::{Growing, wakeful_bytes};
+use crate::abi::wakeful_bytes;
 use crate::handle::wakeful_engine;
+use crate::peer::wakeful_peer;
 use crate::sessions::wakeful_packet;
 
 /// What has happened, and which fields of `wakeful_event` say more. Ignore a kind that you do not know.
@@ -72,28 +73,6 @@ pub enum wakeful_event_kind {
     /// The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
     WAKEFUL_EVENT_SESSION_FAILED = 28,
 }
-
-/// The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
-#[repr(C)]
-pub struct wakeful_peer {
-    pub size: u32,
-    pub reserved: u32,
-    /// The id of the connection or session. It is never given again.
-    pub id: u64,
-    /// The name of this engine's registration.
-    pub topology: wakeful_bytes,
-    pub rid: wakeful_bytes,
-    pub generation: u64,
-    /// The endpoint that this engine has dialled.
-    pub endpoint: wakeful_bytes,
-    /// The IP address of a connection or session, as text.
-    pub address: wakeful_bytes,
-    /// The public key of a connection, in Z85.
-    pub key: wakeful_bytes,
-}
-
-// SAFETY: Numbers and raw pointers after the size, without padding.
-unsafe impl Growing for wakeful_peer {}
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name
 /// are zero.

@@ -14,9 +14,10 @@ use wakeful::{
 use crate::abi::{Growing, List, nanos, need, wakeful_bytes};
 #[allow(clippy::enum_glob_use, reason = "the variants carry the prefix of C")]
 use crate::event::wakeful_event_kind::*;
-use crate::event::{wakeful_event, wakeful_event_kind, wakeful_on_event, wakeful_peer};
+use crate::event::{wakeful_event, wakeful_event_kind, wakeful_on_event};
 use crate::handle::wakeful_engine;
 use crate::ids::{Known, next_number};
+use crate::peer::wakeful_peer;
 use crate::sessions::{wakeful_entry, wakeful_packet};
 use crate::status::Result;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use wakeful::{ConnectionId, Peer, ReplyToken, RequestId, Session, SessionId, TopologyName, Unclaimed};
 
 use crate::abi::{Growing, wakeful_bytes};
-use crate::event::wakeful_peer;
+use crate::peer::wakeful_peer;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<CounterHasher>>;
 

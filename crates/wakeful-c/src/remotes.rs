@@ -7,7 +7,7 @@ use wakeful::{
 
 use crate::abi::{Growing, array, lookup, read_all, wakeful_bytes, wakeful_text};
 use crate::handle::{wakeful_engine, with_outbox};
-use crate::registration::named;
+use crate::role::named;
 use crate::state::read_weight;
 use crate::status::{Result, invalid, wakeful_status};
 use crate::values::OBJECT_ROLES;

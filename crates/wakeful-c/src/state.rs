@@ -8,7 +8,7 @@ use wakeful::{HostState, KeyPair, Pressure, RegisterError, Secret, Weight};
 use crate::abi::{lookup, need, time_limit, wakeful_bytes, wakeful_text};
 use crate::engine::now;
 use crate::handle::{wakeful_engine, with_outbox};
-use crate::registration::named;
+use crate::role::named;
 use crate::status::{Result, guard, invalid, wakeful_status};
 use crate::values::STATES;
 

@@ -120,7 +120,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
     if sessions.is_unused() {
         return None;
     }
-    let watch = (sessions.links.len() > 0).then(|| now.plus(WATCH_AGAIN));
+    let watch = (!sessions.links.is_empty()).then(|| now.plus(WATCH_AGAIN));
     [sessions.timers.peek().map(|next| next.0.0.max(now)), sessions.requests.earliest(), watch]
         .into_iter()
         .flatten()

@@ -7,30 +7,11 @@ use std::mem::MaybeUninit;
 
 use wakeful::{Registration, TopologyName};
 
-use crate::abi::{self, Growing, lookup, offer, wakeful_bytes, wakeful_text};
+use crate::abi::{self, Growing, offer, wakeful_bytes, wakeful_text};
 use crate::handle::{enter, wakeful_engine};
 use crate::remotes::{wakeful_remote, wakeful_served};
-use crate::status::{Result, invalid, wakeful_status};
-
-/// What a registration is, and which fields it needs besides `name`. Role and name identify it in later calls.
-#[repr(u32)]
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum wakeful_role {
-    /// `rid` and `bind`.
-    WAKEFUL_SERVER = 1,
-    /// `rid` and `remotes`.
-    WAKEFUL_CLIENT = 2,
-    /// `rid`. To listen, `bind` and `bind_completion`. To dial, `remotes` or later descriptors.
-    WAKEFUL_MESH_NODE = 3,
-    /// `bind`.
-    WAKEFUL_PUBLISHER = 4,
-    /// `remotes` and `filters`.
-    WAKEFUL_SUBSCRIBER = 5,
-    /// `bind`.
-    WAKEFUL_SESSION_LISTENER = 6,
-    /// Exactly one of `remotes`.
-    WAKEFUL_SESSION_DIALLER = 7,
-}
+use crate::role::{named, read_role, wakeful_role};
+use crate::status::wakeful_status;
 
 pub(crate) use wakeful_role::*;
 
@@ -123,32 +104,6 @@ pub struct wakeful_registration {
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
 unsafe impl Growing for wakeful_registration {}
-
-fn read_role(number: u32) -> Result<wakeful_role> {
-    let all = [
-        WAKEFUL_SERVER,
-        WAKEFUL_CLIENT,
-        WAKEFUL_MESH_NODE,
-        WAKEFUL_PUBLISHER,
-        WAKEFUL_SUBSCRIBER,
-        WAKEFUL_SESSION_LISTENER,
-        WAKEFUL_SESSION_DIALLER,
-    ];
-    lookup(&all.map(|role| (role as u32, role)), number, "role")
-}
-
-pub(crate) fn named(role: u32, name: wakeful_text) -> Result<Registration> {
-    match read_role(role)? {
-        WAKEFUL_SERVER => name.parse("name").map(Registration::Server),
-        WAKEFUL_CLIENT => name.parse("name").map(Registration::Client),
-        WAKEFUL_MESH_NODE => name.parse("name").map(Registration::MeshNode),
-        WAKEFUL_PUBLISHER => name.parse("name").map(Registration::Publisher),
-        WAKEFUL_SUBSCRIBER => name.parse("name").map(Registration::Subscriber),
-        WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER => {
-            Err(invalid("role", "sessions do not take this call"))
-        }
-    }
-}
 
 /// Registers an end. It listens at once, and dials in the next turn. Not inside a callback.
 ///

@@ -10,6 +10,7 @@
 
 mod demo;
 mod feed;
+mod field;
 mod model;
 mod picture;
 mod remarks;

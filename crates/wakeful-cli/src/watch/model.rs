@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::input::{log_line, printable};
+use crate::input::log_line;
 use crate::watch::feed::News;
+use crate::watch::field::{number, text};
 use crate::watch::remarks::Remarks;
 
 /// The number of round trips that are kept for each peer.
@@ -216,15 +217,6 @@ impl Peer {
     pub fn is_late(&self) -> bool {
         self.left_ms.is_some_and(|left| left <= 9_000)
     }
-}
-
-pub fn text(value: &Value) -> String {
-    value.as_str().map(printable).unwrap_or_default()
-}
-
-/// Reads a number. The bound keeps the arithmetic on a damaged line from overflowing.
-pub fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default().min(1 << 44)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::watch::model::{number, text};
+use crate::watch::field::{number, text};
 
 #[derive(Clone, Default)]
 pub struct Remarks {

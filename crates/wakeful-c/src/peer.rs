@@ -1,0 +1,25 @@
+//! A peer as a foreign host sees it.
+
+use crate::abi::{Growing, wakeful_bytes};
+
+/// The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
+#[repr(C)]
+pub struct wakeful_peer {
+    pub size: u32,
+    pub reserved: u32,
+    /// The id of the connection or session. It is never given again.
+    pub id: u64,
+    /// The name of this engine's registration.
+    pub topology: wakeful_bytes,
+    pub rid: wakeful_bytes,
+    pub generation: u64,
+    /// The endpoint that this engine has dialled.
+    pub endpoint: wakeful_bytes,
+    /// The IP address of a connection or session, as text.
+    pub address: wakeful_bytes,
+    /// The public key of a connection, in Z85.
+    pub key: wakeful_bytes,
+}
+
+// SAFETY: Numbers and raw pointers after the size, without padding.
+unsafe impl Growing for wakeful_peer {}
