@@ -169,7 +169,7 @@ impl Drop for Caller {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
-        Failure::NotZeroMq => "both ends must agree on --keys or --secret-file",
+        Failure::NotZeroMq => "it is another kind of node, or the ends differ in --keys or --secret-file",
         Failure::Refused(RejectReason::ChannelMismatch) => "it serves another channel",
         Failure::Refused(RejectReason::TopologyMismatch) => "it is another kind of node, or in another mesh",
         Failure::Refused(RejectReason::RuntimeNotServing) => "its host is draining, relocating or in error",

@@ -1,7 +1,7 @@
 //! CASES 59: telnet, port scans, half-open connections and garbage at a server's port.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 

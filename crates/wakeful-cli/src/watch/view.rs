@@ -149,7 +149,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
             trouble.push(format!("  {} peers left out", node.left_out).red());
         }
         if node.broken_lines > 0 {
-            trouble.push(format!("  {} broken lines", node.broken_lines).red());
+            trouble.push(format!("  broken lines: {}", node.broken_lines).red());
         }
         Row::new([
             Cell::from(node.name.clone().bold()),

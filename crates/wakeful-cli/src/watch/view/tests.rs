@@ -68,7 +68,7 @@ fn if_space_is_short_nodes_in_trouble_are_shown_and_the_others_are_counted() {
 #[test]
 fn a_wide_terminal_shows_more_and_a_small_one_shows_the_size_it_needs() {
     let wide = drawn(160, 50, &mut View::default()).join("\n");
-    assert!(wide.contains("OUT/s") && wide.contains("1 broken lines"), "{wide}");
+    assert!(wide.contains("OUT/s") && wide.contains("broken lines: 1"), "{wide}");
     for (width, height) in [(1, 1), (20, 3), (59, 24), (80, 11)] {
         let small = drawn(width, height, &mut View::default()).join("");
         let words = format!("watch needs 60x12, this is {width}x{height}");
