@@ -3,10 +3,11 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, Snapshot, host_fn};
+use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, SessionEvent, Snapshot, host_fn};
 use wakeful_benchkit::engine::{await_events, await_ready, channel, engine, listen, rid, step};
 use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::Child;
+use wakeful_benchkit::session;
 use wakeful_benchkit::system::{processor_time, resident_kib};
 use wakeful_benchkit::table::median;
 
@@ -19,12 +20,17 @@ pub fn rest(count: usize, kind: &str) -> [f64; 5] {
         let endpoints = (0..count).map(|_| crowd.line("listening").parse().unwrap());
         engine.connect(endpoints.fold(Client::new(channel(), rid("host")), Client::server)).unwrap();
         crowd
+    } else if kind == "sessions" {
+        Child::start(&[kind, &count.to_string(), &session::listen(&mut engine)])
     } else {
         Child::start(&["clients", &count.to_string(), &listen(&mut engine)])
     };
-    await_ready(&mut engine, count);
+    await_events(&mut engine, count, |event| {
+        matches!(event, Event::Ready { .. } | Event::Session(SessionEvent::Opened { .. }))
+    });
 
-    let mut host = host_fn(|event, _| assert!(!matches!(event, Event::Lost { .. }), "{event:?}"));
+    let mut host =
+        host_fn(|event, _| assert!(!matches!(event, Event::Lost { .. } | Event::Session(_)), "{event:?}"));
     let (begin, ran) = (Instant::now(), processor_time());
     while let Some(left) = full_or(CHECK_INTERVAL, Duration::from_millis(10)).checked_sub(begin.elapsed()) {
         step(&mut engine, left, host);

@@ -11,6 +11,8 @@
 mod blocked;
 mod crowd;
 mod idle;
+mod pick;
+mod sessions;
 mod wire;
 
 use wakeful_benchkit::options::full_or;
@@ -29,17 +31,26 @@ fn main() {
             ("blocked", budget) => say_numbers("row", &blocked::receive(count, budget.parse().unwrap())),
             ("senders", endpoint) => blocked::send(count, endpoint),
             ("clients", endpoint) => crowd::dial(count, endpoint),
+            ("sessions", endpoint) => sessions::dial(count, endpoint),
             ("servers", _) => crowd::serve(count),
             _ => unreachable!(),
         }
     });
     let head = ["idle peers", "idle turn, ns", "% of a core", "KiB a peer", "snapshot, µs", "metrics, µs"];
     table("idle", &head, || {
-        let full = [(1, "client"), (1_000, "clients"), (10_000, "clients"), (1_000, "servers")];
-        for &(count, kind) in full_or(&full[..], &[(5, "clients"), (5, "servers")]) {
+        let full = [
+            (1, "client"),
+            (1_000, "clients"),
+            (10_000, "clients"),
+            (1_000, "servers"),
+            (10_000, "sessions"),
+        ];
+        for &(count, kind) in full_or(&full[..], &[(5, "clients"), (5, "servers"), (5, "sessions")]) {
             row(&format!("{} {kind}", whole(count)), measure::<5>("idle", count, kind));
         }
     });
+    sessions::print_push();
+    pick::print();
     let head = ["blocked senders; MiB", "stated ceiling", "windows", "unhandled", "growth of the process"];
     table("blocked", &head, || {
         for &(count, budget) in full_or(&[(100, 256), (1_000, 256), (100, 16), (1_000, 16)][..], &[(3, 1)]) {

@@ -4,9 +4,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Config, Engine, Event};
-use wakeful_benchkit::engine::{PATIENCE, channel, dial, listen, step};
+use wakeful::{ChannelName, Config, Engine, Event, Packet, SessionEvent};
+use wakeful_benchkit::engine::{PATIENCE, channel, dial, engine, listen, step};
 use wakeful_benchkit::options::{full_or, option};
+use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
 
 const RECORD: &[&[u8]] = &[&[7; 64]];
@@ -67,9 +68,15 @@ fn receive(engine: &mut Engine, settle: Duration, mut count: usize) {
     while count > 0 || work_left {
         work_left =
             step(engine, if work_left { Duration::ZERO } else { PATIENCE }, |event, outbox| match event {
-                Event::Message { .. } | Event::Completed { .. } => count -= 1,
+                Event::Message { .. }
+                | Event::Completed { .. }
+                | Event::Session(SessionEvent::Message { .. } | SessionEvent::Completed { .. }) => count -= 1,
                 Event::Request { token, .. } => {
                     outbox.reply(token, RECORD).unwrap();
+                    count -= 1;
+                }
+                Event::Session(SessionEvent::Request { packet, token, .. }) => {
+                    outbox.session_reply(token, packet).unwrap();
                     count -= 1;
                 }
                 _ => {}
@@ -91,11 +98,31 @@ pub fn print_allocations() {
         for (work, label) in
             [("burst", "messages in bursts"), ("single", "single messages"), ("trip", "round trips")]
         {
-            let (mut pair, mut count, steps) = (Pair::new(), 0, full_or(500, 5));
-            let mut run = || count = (0..steps).map(|_| pair.step(work)).sum::<usize>();
-            run();
-            let allocations = allocation_counter::measure(run).count_total;
-            row(label, [whole(count), whole(allocations)]);
+            let mut pair = Pair::new();
+            count_allocations(label, || pair.step(work));
         }
+        let (mut client, mut server, packet) = (engine(), engine(), Packet::new("echo", RECORD[0]));
+        let dialled = session::dial(&mut client, &session::listen(&mut server));
+        let accepted = session::await_opened(&mut server, 1)[0];
+        count_allocations("round trips of a session", || {
+            client.outbox().session_request(dialled, packet, PATIENCE).unwrap();
+            receive(&mut server, Duration::ZERO, 1);
+            receive(&mut client, Duration::ZERO, 1);
+            1
+        });
+        count_allocations("pushes to a session", || {
+            server.outbox().push(accepted, packet).unwrap();
+            server.outbox().push_many([accepted], packet).unwrap();
+            receive(&mut client, Duration::ZERO, 2);
+            2
+        });
     });
+}
+
+fn count_allocations(label: &str, mut step: impl FnMut() -> usize) {
+    let (mut count, steps) = (0, full_or(500, 5));
+    let mut run = || count = (0..steps).map(|_| step()).sum::<usize>();
+    run();
+    let allocations = allocation_counter::measure(run).count_total;
+    row(label, [whole(count), whole(allocations)]);
 }

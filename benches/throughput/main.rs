@@ -5,6 +5,7 @@
     reason = "a bench measures time and divides it"
 )]
 
+mod fanout;
 mod link;
 mod lockstep;
 
@@ -40,6 +41,7 @@ fn main() {
     play_role(|role| {
         TOPOLOGIES.play(role);
         CURVE.play(role);
+        fanout::play(role);
     });
     if let Some(work) = option::<String>("--lockstep") {
         return lockstep::run(&work, option("--steps").unwrap_or(1));
@@ -50,5 +52,6 @@ fn main() {
     }
     TOPOLOGIES.print();
     link::print();
+    fanout::print();
     lockstep::print_allocations();
 }

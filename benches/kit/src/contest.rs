@@ -7,7 +7,7 @@ use crate::job::{Job, Library, Sink, Source, Traffic, Trips};
 use crate::options::{is_chosen, rounds};
 use crate::process::{Child, end_with_parent};
 use crate::system::{give_way, pin};
-use crate::table::{figure, median, percentile, row, table};
+use crate::table::{figure, median, ratios, row, table};
 
 /// A key, a heading, and the settings of a library. A cell shows the setting with the best median.
 pub struct Column<'a>(pub &'a str, pub &'a str, pub &'a [&'a dyn Library]);
@@ -142,11 +142,4 @@ fn best(entrants: &[Entrant], column: usize, show: Show) -> Option<Vec<f64>> {
     let values =
         settings.map(|entrant| entrant.runs.iter().map(|run| run[show as usize]).collect::<Vec<_>>());
     values.min_by(|one, other| (sign * median(one)).total_cmp(&(sign * median(other))))
-}
-
-/// Formats the median and the range of the ratios within each round.
-fn ratios(ours: &[f64], theirs: &[f64]) -> String {
-    let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
-    let [low, middle, high] = [0, 50, 100].map(|percent| figure(percentile(&ratios, percent)));
-    format!("{middle} ({low} to {high})")
 }

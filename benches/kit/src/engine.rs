@@ -55,7 +55,7 @@ pub fn step(
 }
 
 /// Turns the engine until `count` events have matched.
-pub fn await_events(engine: &mut Engine, count: usize, matches: impl Fn(&Event<'_>) -> bool) {
+pub fn await_events(engine: &mut Engine, count: usize, mut matches: impl FnMut(&Event<'_>) -> bool) {
     let (begin, mut seen) = (Instant::now(), 0);
     while seen < count {
         step(engine, Duration::from_secs(1), |event, _| seen += usize::from(matches(&event)));

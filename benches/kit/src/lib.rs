@@ -15,5 +15,6 @@ pub mod job;
 pub mod options;
 pub mod process;
 pub mod raw;
+pub mod session;
 pub mod system;
 pub mod table;

@@ -42,3 +42,19 @@ pub fn percentile(values: &[f64], percent: usize) -> f64 {
 pub fn median(values: &[f64]) -> f64 {
     percentile(values, 50)
 }
+
+/// Formats the median and the range of the ratios within each round.
+pub fn ratios(ours: &[f64], theirs: &[f64]) -> String {
+    let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
+    let [low, middle, high] = [0, 50, 100].map(|percent| figure(percentile(&ratios, percent)));
+    format!("{middle} ({low} to {high})")
+}
+
+/// Measures every column once in each round. Each round starts with another one.
+pub fn alternate<const N: usize>(rounds: usize, mut measure: impl FnMut(usize) -> f64) -> [Vec<f64>; N] {
+    let mut values = [const { Vec::new() }; N];
+    for step in (0..rounds).flat_map(|round| round..round + N) {
+        values[step % N].push(measure(step % N));
+    }
+    values
+}

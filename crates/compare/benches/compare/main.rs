@@ -19,13 +19,15 @@ use wakeful_benchkit::job::Job;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
 use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
+use wakeful_benchkit::session::Session;
 
 const WAKEFUL: Column = Column("wakeful", "wakeful", &[&Wakeful::ClientServer]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
 const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh]);
-const TCP: Column = Column("tcp", "plain TCP", &[&tcp::Tcp]);
+const TCP: Column = Column("tcp", "plain TCP", &[&tcp::Tcp::Blocking]);
+const POLLED: Column = Column("polled", "TCP with a poller", &[&tcp::Tcp::Polled]);
 
 const TRIP: Job = Job::new(Closed(1), 64);
 
@@ -33,7 +35,7 @@ const fn flood(sockets: usize) -> Job {
     Job { cost: Duration::from_micros(1), ..Job::new(Flood { flooders: 1, sockets }, 64) }
 }
 
-const CONTESTS: [Contest; 2] = [
+const CONTESTS: [Contest; 3] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand records a second",
@@ -59,6 +61,17 @@ const CONTESTS: [Contest; 2] = [
             Row("trip", "round trip p99", TRIP, P99),
             Row("flood", "quiet peer p99, shared socket", flood(1), P99),
             Row("flood-apart", "quiet peer p99, own socket", flood(2), P99),
+        ],
+    },
+    Contest {
+        name: "session-latency",
+        unit: "µs",
+        rounds: 5,
+        columns: &[Column("session", "session", &[&Session]), TCP, POLLED, OMQ],
+        rows: &[
+            Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
+            Row("trip", "round trip p50", TRIP, P50),
+            Row("trip", "round trip p99", TRIP, P99),
         ],
     },
 ];

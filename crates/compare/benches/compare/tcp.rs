@@ -2,10 +2,37 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
 
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 
-pub struct Tcp;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Tcp {
+    Blocking,
+    /// Waits in a poller before each read, as a loop with several sockets must. Only for round trips.
+    Polled,
+}
+
+impl Tcp {
+    /// Returns what to call before each read.
+    fn waiter(self, stream: &TcpStream) -> impl FnMut() + use<> {
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
+        if self == Self::Polled {
+            poll.registry()
+                .register(&mut SourceFd(&stream.as_raw_fd()), Token(0), Interest::READABLE)
+                .unwrap();
+        }
+        move || {
+            if self == Self::Polled {
+                // A loop with timers has a time-out, which the kernel must set and cancel.
+                poll.poll(&mut events, Some(Duration::from_secs(1))).unwrap();
+            }
+        }
+    }
+}
 
 fn without_delay(stream: TcpStream) -> TcpStream {
     stream.set_nodelay(true).unwrap();
@@ -22,9 +49,11 @@ impl Library for Tcp {
         announce([listener.local_addr().unwrap().to_string()]);
         let mut stream = without_delay(listener.accept().unwrap().0);
         let mut buffer = vec![0; job.bytes * if job.has_requests() { 1 } else { job.batch() }];
+        let mut wait = self.waiter(&stream);
         while stream.read_exact(&mut buffer).is_ok() {
             if job.has_requests() {
                 stream.write_all(&buffer).unwrap();
+                wait();
             } else {
                 buffer.chunks(job.bytes).for_each(|record| sink.take(record));
             }
@@ -43,8 +72,10 @@ impl Library for Tcp {
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let (mut stream, mut record) = (without_delay(TcpStream::connect(endpoint).unwrap()), job.payload());
+        let mut wait = self.waiter(&stream);
         while trips.due().is_some() {
             stream.write_all(&record).unwrap();
+            wait();
             stream.read_exact(&mut record).unwrap();
             trips.replied();
         }

@@ -1,4 +1,7 @@
 //! How long does a request take under a steady load? `crates/compare` has the round trip without load.
+#![expect(clippy::disallowed_methods, reason = "a bench measures time")]
+
+mod trouble;
 
 use wakeful_benchkit::contest::Show::{P50, P99};
 use wakeful_benchkit::contest::{Column, Contest, Row};
@@ -29,6 +32,10 @@ const LOAD: Contest = Contest {
 };
 
 fn main() {
-    play_role(|role| LOAD.play(role));
+    play_role(|role| {
+        LOAD.play(role);
+        trouble::play(role);
+    });
     LOAD.print();
+    trouble::print();
 }

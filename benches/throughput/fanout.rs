@@ -1,0 +1,167 @@
+//! The highest rate at which no subscriber loses a record.
+//!
+//! Subscribers confirm each lap of records through their pipe, and the publisher stays a few laps ahead of the
+//! slowest. So no queue overflows. Each record has a number, and a subscriber fails if one is missing.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use wakeful::{Event, Publisher, Subscriber};
+use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine, step};
+use wakeful_benchkit::options::{full_or, is_chosen, option, rounds};
+use wakeful_benchkit::process::{Child, end_with_parent, say, say_numbers};
+use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table};
+
+const BURST: u64 = 1_000;
+const LAPS_AHEAD: u64 = 4;
+/// More than twice the records on their way, because libzmq frees slots in half queues.
+const QUEUE: u32 = 100_000;
+
+fn lap() -> u64 {
+    full_or(10, 1) * BURST
+}
+
+pub fn print() {
+    let head = [
+        "thousand a second to each",
+        "numbered",
+        "classic",
+        "raw PUB/SUB",
+        "numbered / raw",
+        "classic / raw",
+    ];
+    table("fanout", &head, || {
+        for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
+            for count in ["1", full_or("8", "2")] {
+                if !is_chosen("--rows", &format!("{topics}-to-{count}")) {
+                    continue;
+                }
+                let rates: [_; 3] = alternate(rounds(5), |column| {
+                    let kind = ["numbered", "classic", "raw"][column];
+                    Child::start(&["publisher", kind, topics, count]).numbers::<1>("rate")[0] / 1e3
+                });
+                let cells = rates.iter().map(|rates| figure(median(rates)));
+                let ratios = rates[..2].iter().map(|ours| ratios(ours, &rates[2]));
+                row(&format!("{label} to {count}"), cells.chain(ratios));
+            }
+        }
+    });
+}
+
+pub fn play(role: &[&str]) {
+    match *role {
+        ["publisher", kind, topics, count] => publish(kind, topics.parse().unwrap(), count.parse().unwrap()),
+        ["subscriber", kind, endpoint] => subscribe(kind, endpoint),
+        _ => {}
+    }
+}
+
+fn record(number: u64) -> [u8; 64] {
+    let mut record = [7; 64];
+    record[..8].copy_from_slice(&number.to_be_bytes());
+    record
+}
+
+fn publish(kind: &str, topics: u64, count: usize) {
+    end_with_parent();
+    let topics: Vec<_> = (0..BURST).map(|number| format!("topic{:03}", number % topics)).collect();
+    let burst =
+        |first: u64, length| topics.iter().map(String::as_bytes).zip((first..first + length).map(record));
+    let rate = if kind == "raw" {
+        let socket = zmq::Context::new().socket(zmq::PUB).unwrap();
+        socket.set_sndhwm(QUEUE.try_into().unwrap()).unwrap();
+        socket.set_linger(0).unwrap();
+        socket.bind("tcp://127.0.0.1:*").unwrap();
+        pace(kind, &socket.get_last_endpoint().unwrap().unwrap(), count, |first, length| {
+            for (topic, record) in burst(first, length) {
+                socket.send(topic, zmq::SNDMORE).unwrap();
+                socket.send(&record[..], 0).unwrap();
+            }
+        })
+    } else {
+        let (mut engine, channel) = (engine(), channel());
+        let publisher = Publisher::new(channel.clone(), any_port()).queue_records_max(QUEUE);
+        let bound =
+            engine.broadcast(if kind == "numbered" { publisher.numbered() } else { publisher }).unwrap();
+        pace(kind, &bound.to_string(), count, |first, length| {
+            let mut outbox = engine.outbox();
+            for (topic, record) in burst(first, length) {
+                outbox.publish(&channel, topic, &[&record]).unwrap();
+            }
+            drop(outbox);
+            step(&mut engine, Duration::ZERO, |_, _| {});
+        })
+    };
+    say_numbers("rate", &[rate]);
+}
+
+/// Starts the subscribers, and returns the records a second. `send` takes the first number and the length of a burst.
+fn pace(kind: &str, endpoint: &str, count: usize, mut send: impl FnMut(u64, u64)) -> f64 {
+    let mut subscribers: Vec<_> = (0..count).map(|_| Child::start(&["subscriber", kind, endpoint])).collect();
+    let begin = Instant::now();
+    while subscribers.iter_mut().any(|subscriber| subscriber.named("ready").is_empty()) {
+        send(0, 1);
+        thread::sleep(Duration::from_millis(2));
+        assert!(begin.elapsed() < PATIENCE, "a subscriber gets nothing");
+    }
+    let (lap, mut sent, mut confirmed) = (lap(), 0, 0);
+    let mut run = |span| {
+        let (begin, before) = (Instant::now(), sent);
+        loop {
+            while sent == before || sent < confirmed + LAPS_AHEAD * lap && begin.elapsed() < span {
+                (0..lap / BURST).for_each(|burst| send(1 + sent + burst * BURST, BURST));
+                sent += lap;
+            }
+            if confirmed == sent {
+                return (sent - before) as f64 / begin.elapsed().as_secs_f64();
+            }
+            for subscriber in &mut subscribers {
+                subscriber.line("lap");
+            }
+            confirmed += lap;
+        }
+    };
+    let span = Duration::from_millis(option("--millis").unwrap_or(full_or(300, 1)));
+    run(span / 3);
+    run(span)
+}
+
+fn subscribe(kind: &str, endpoint: &str) {
+    end_with_parent();
+    let lap = lap();
+    let (mut last, mut lap_end) = (0, lap);
+    let mut take = |record: &[u8]| {
+        let number = u64::from_be_bytes(*record.first_chunk().unwrap());
+        if number == 0 {
+            return say("ready");
+        }
+        last += 1;
+        assert_eq!(number, last, "a record is lost");
+        if last == lap_end {
+            lap_end += lap;
+            say("lap");
+        }
+    };
+    if kind == "raw" {
+        let (socket, mut frame) = (zmq::Context::new().socket(zmq::SUB).unwrap(), zmq::Message::new());
+        socket.set_rcvhwm(QUEUE.try_into().unwrap()).unwrap();
+        socket.set_subscribe(b"topic").unwrap();
+        socket.connect(endpoint).unwrap();
+        loop {
+            socket.recv(&mut frame, 0).unwrap();
+            socket.recv(&mut frame, 0).unwrap();
+            take(&frame);
+        }
+    }
+    let subscriber = Subscriber::new(channel()).filter(b"topic").queue_records_max(QUEUE);
+    let (mut engine, subscriber) = (engine(), subscriber.publisher(endpoint.parse().unwrap()));
+    engine.subscribe(if kind == "numbered" { subscriber.numbered() } else { subscriber }).unwrap();
+    let mut work_left = false;
+    loop {
+        work_left = step(&mut engine, if work_left { Duration::ZERO } else { PATIENCE }, |event, _| {
+            if let Event::Published { parts, .. } = event {
+                take(parts.get(0).unwrap());
+            }
+        });
+    }
+}
