@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::host::{Event, Host, Outbox};
-use crate::io::{Inbound, LaneId, Reading, Records, Rest};
+use crate::io::{Inbound, LaneId, Reading, Received, Records, Rest};
 use crate::protocol::fanout::{self, Published};
 use crate::protocol::intake::{load_of, pack_step_done, step_done};
 use crate::rotation::Offer;
@@ -12,6 +12,7 @@ use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::PublisherInfo;
 use crate::wire::numbered::RECORDS_AT;
+use crate::wire::pack;
 
 pub(super) fn serve<H: Host + ?Sized>(
     core: &mut Core,
@@ -43,9 +44,14 @@ pub(super) fn serve<H: Host + ?Sized>(
 
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
-    let received = records.inbound.look();
+    let mut received = records.inbound.look();
     let published = fanout::take(core, index, &received);
-    let Some(Published::Batch { records: count }) = published else {
+    // With many topics, most batches have one record. That needs no walk.
+    if let Some(Published::Batch { records: 1 }) = published {
+        let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else { return };
+        received = Received { head: received.head, ..Received::packed(only) };
+    }
+    let Some(Published::Batch { records: count @ 2.. }) = published else {
         let _ = core.rotation.offer(account, received.bytes as u64, true);
         // During the waiting events, the host may close this publisher or remove the filter.
         super::events::deliver(core, host);
