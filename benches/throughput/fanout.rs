@@ -95,12 +95,12 @@ fn publish(kind: &str, topics: u64, count: usize) {
     say_numbers("rate", &[rate]);
 }
 
-/// Starts the subscribers, and returns the records a second. `send` takes the first number and the length of a burst.
-fn pace(kind: &str, endpoint: &str, count: usize, mut send: impl FnMut(u64, u64)) -> f64 {
+/// Starts the subscribers, and returns the records a second. `emit` takes the first number and the length of a burst.
+fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)) -> f64 {
     let mut subscribers: Vec<_> = (0..count).map(|_| Child::start(&["subscriber", kind, endpoint])).collect();
     let begin = Instant::now();
     while subscribers.iter_mut().any(|subscriber| subscriber.named("ready").is_empty()) {
-        send(0, 1);
+        emit(0, 1);
         thread::sleep(Duration::from_millis(2));
         assert!(begin.elapsed() < PATIENCE, "a subscriber gets nothing");
     }
@@ -109,7 +109,7 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut send: impl FnMut(u64, u64)
         let (begin, before) = (Instant::now(), sent);
         loop {
             while sent == before || sent < confirmed + LAPS_AHEAD * lap && begin.elapsed() < span {
-                (0..lap / BURST).for_each(|burst| send(1 + sent + burst * BURST, BURST));
+                (0..lap / BURST).for_each(|burst| emit(1 + sent + burst * BURST, BURST));
                 sent += lap;
             }
             if confirmed == sent {
