@@ -194,7 +194,8 @@ pub fn request(flags: &RequestFlags) -> Outcome {
     let parts: Vec<&[u8]> = flags.parts.iter().map(String::as_bytes).collect();
     while let Err(error) = caller.engine.request(target, &parts, caller.time_left()) {
         let SendError::RouteNotConnected(why) = error else { return Err(error.into()) };
-        caller.check_time(&format!("the request was not sent: {why}"))?;
+        let hint = if why == wakeful::NoRoute::NotFound { " with a weight above 0" } else { "" };
+        caller.check_time(&format!("the request was not sent: {why}{hint}"))?;
         caller.turn()?;
         let notices = registry.apply(&mut caller.engine).into_iter();
         caller.troubles.extend(notices.map(|(_, text)| ("registry".to_owned(), text)));
