@@ -160,8 +160,10 @@ pub(crate) struct Selector<K> {
     members: Vec<Candidate<K>>,
     /// A random number that decides the first pick, until that is made.
     first_pick: Option<u64>,
-    /// The place of the member that wins a tie.
+    /// The place of the member that wins a tie. Under equal weights, that is the next in turn.
     start: usize,
+    /// Whether all weights above 0 are equal. The members then take turns, which needs no credit.
+    is_even: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -177,7 +179,7 @@ struct Candidate<K> {
 
 impl<K> Default for Selector<K> {
     fn default() -> Self {
-        Self { members: Vec::new(), first_pick: None, start: 0 }
+        Self { members: Vec::new(), first_pick: None, start: 0, is_even: true }
     }
 }
 
@@ -190,13 +192,26 @@ impl<K: Copy + Ord> Selector<K> {
     pub(crate) fn set(&mut self, number: K, weight: Weight) {
         match self.find(number) {
             Ok(at) => self.members[at].weight = weight,
-            Err(at) => self.members.insert(at, Candidate { number, weight, ready: false, credit: 0 }),
+            Err(at) => {
+                self.members.insert(at, Candidate { number, weight, ready: false, credit: 0 });
+                self.start += usize::from(at < self.start);
+            }
         }
+        self.compare_weights();
     }
 
     /// Removes a member. Returns false if there was none with this number.
     pub(crate) fn remove(&mut self, number: K) -> bool {
-        self.find(number).map(|at| self.members.remove(at)).is_ok()
+        let Ok(at) = self.find(number) else { return false };
+        self.members.remove(at);
+        self.start -= usize::from(at < self.start);
+        self.compare_weights();
+        true
+    }
+
+    fn compare_weights(&mut self) {
+        let mut weights = self.members.iter().map(Candidate::earns).filter(|weight| *weight > 0);
+        self.is_even = weights.next().is_none_or(|first| weights.all(|weight| weight == first));
     }
 
     pub(crate) fn contains(&self, number: K) -> bool {
@@ -220,18 +235,34 @@ impl<K: Copy + Ord> Selector<K> {
         self.members.is_empty()
     }
 
-    /// Picks the member for one call, in O(members). Calls `fitness` at most once for each member, and tells it whether
-    /// the member was ready at the last pick. `rank` orders the members for the first pick, so that a seed repeats it.
+    /// Picks the member for one call: in O(1) under equal weights, and in O(members) otherwise.
+    ///
+    /// Calls `fitness` at most once for each member, and tells it whether the member is known to have been
+    /// ready at the last pick. `rank` orders the members for the first pick, so that a seed repeats it.
     #[inline]
     pub(crate) fn pick_ranked<R: Ord>(
         &mut self,
         mut fitness: impl FnMut(K, bool) -> Fitness,
         rank: impl Fn(K) -> R,
     ) -> Selection<K> {
-        if let [only] = &mut self.members[..] {
-            return only.pick_alone(fitness(only.number, true));
+        if !self.is_even || self.first_pick.is_some() {
+            return self.pick_one(fitness, rank);
         }
-        self.pick_one(fitness, rank)
+        let (mut at, mut none) = (self.start, Selection::NotFound);
+        for _ in 0..self.members.len() {
+            at = if at < self.members.len() { at } else { 0 };
+            let Candidate { number, weight, .. } = self.members[at];
+            at += 1;
+            match if weight.get() == 0 { Fitness::NotServing } else { fitness(number, false) } {
+                Fitness::Ready => {
+                    self.start = at;
+                    return Selection::Member(number);
+                }
+                Fitness::NotReady => none = Selection::Unavailable,
+                Fitness::NotServing => {}
+            }
+        }
+        none
     }
 
     #[cfg(test)]
@@ -239,6 +270,7 @@ impl<K: Copy + Ord> Selector<K> {
         self.pick_ranked(|number, _| fitness(number), |number| number)
     }
 
+    #[inline(never)]
     fn pick_one<R: Ord>(
         &mut self,
         mut fitness: impl FnMut(K, bool) -> Fitness,
@@ -262,6 +294,10 @@ impl<K: Copy + Ord> Selector<K> {
             }
         }
         let is_first = price > 0 && self.draw_start(price, rank);
+        if is_first && self.is_even {
+            self.start += 1;
+            return Selection::Member(self.members[self.start - 1].number);
+        }
         let mut best: Option<&mut Candidate<K>> = None;
         let start = self.start.min(self.members.len());
         let (before, after) = self.members.split_at_mut(start);
@@ -304,21 +340,6 @@ impl<K: Copy + Ord> Selector<K> {
 }
 
 impl<K: Copy> Candidate<K> {
-    /// Picks the only member.
-    #[inline]
-    fn pick_alone(&mut self, fitness: Fitness) -> Selection<K> {
-        let fitness = if self.weight.get() == 0 { Fitness::NotServing } else { fitness };
-        // The only member would earn and pay the same amount, so its credit stays. A member that was not
-        // ready starts again with a credit of 0.
-        let bound = if fitness == Fitness::Ready { self.earns() } else { 0 };
-        self.credit = self.credit.clamp(-bound, bound);
-        match fitness {
-            Fitness::Ready => Selection::Member(self.number),
-            Fitness::NotReady => Selection::Unavailable,
-            Fitness::NotServing => Selection::NotFound,
-        }
-    }
-
     fn earns(&self) -> i64 {
         i64::from(self.weight.get())
     }

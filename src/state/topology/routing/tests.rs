@@ -76,7 +76,7 @@ fn picks_at_earlier_weights_delay_a_member_only_briefly() {
     assert_eq!(picks(&mut members, 1), "a");
     members.set(0, weight(1));
     members.set(1, weight(1));
-    assert_eq!(picks(&mut members, 8), "bbababab");
+    assert_eq!(picks(&mut members, 8), "babababa");
 }
 
 #[test]
