@@ -72,11 +72,12 @@ fn changes_take_effect_with_the_next_pick() {
 
 #[test]
 fn picks_at_earlier_weights_delay_a_member_only_briefly() {
-    let mut members = members(&[10_000, 10_000]);
+    let mut members = members(&[10_000, 9_999]);
     assert_eq!(picks(&mut members, 1), "a");
-    members.set(0, weight(1));
+    members.set(0, weight(2));
     members.set(1, weight(1));
-    assert_eq!(picks(&mut members, 8), "babababa");
+    assert!(picks(&mut members, 3).contains('a'));
+    assert_eq!(picks(&mut members, 30).matches('a').count(), 20);
 }
 
 #[test]
