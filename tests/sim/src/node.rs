@@ -226,8 +226,8 @@ impl Node {
                 .expect("the config is within its bounds"),
         );
         self.poller = mio::last_made();
-// This host watches the descriptor, so it must ask for it.
-self.engine.as_ref().map(std::os::fd::AsRawFd::as_raw_fd);
+        // This host watches the descriptor, so it must ask for it.
+        self.engine.as_ref().map(std::os::fd::AsRawFd::as_raw_fd);
         (self.is_stopped, self.is_paused, self.is_drained) = (false, false, false);
         (self.silent_since, self.leaves_by) = (None, None);
         self.register(now);

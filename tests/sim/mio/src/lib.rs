@@ -1,6 +1,10 @@
 //! Stands in for the `mio` crate: an edge-triggered poller over the file descriptors of simulated sockets.
 //! While a poll waits, the simulation goes on.
 
+pub mod event;
+pub mod net;
+pub mod tcp;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,17 +16,29 @@ use std::time::Duration;
 
 use zmq::world;
 
+use event::{Event, Source, Watch};
+
 /// Identifies the source of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub usize);
 
-/// The kind of event to report.
+/// The kind of event to report. A source reports all kinds that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Interest;
 
 impl Interest {
     /// The source became readable.
     pub const READABLE: Self = Self;
+    /// The source became writable.
+    pub const WRITABLE: Self = Self;
+}
+
+impl std::ops::BitOr for Interest {
+    type Output = Self;
+
+    fn bitor(self, _: Self) -> Self {
+        self
+    }
 }
 
 /// File descriptors as event sources.
@@ -32,17 +48,6 @@ pub mod unix {
     /// A borrowed file descriptor.
     #[derive(Debug)]
     pub struct SourceFd<'a>(pub &'a RawFd);
-}
-
-/// One event.
-#[derive(Debug)]
-pub struct Event(Token);
-
-impl Event {
-    /// Returns the token of the source.
-    pub fn token(&self) -> Token {
-        self.0
-    }
 }
 
 /// The events of one poll.
@@ -72,7 +77,7 @@ impl<'a> IntoIterator for &'a Events {
 
 #[derive(Debug, Default)]
 struct Watched {
-    sources: BTreeMap<RawFd, Token>,
+    sources: BTreeMap<Watch, Token>,
     /// The tokens of wakers that were used since the last poll.
     woken: Vec<Token>,
 }
@@ -93,7 +98,7 @@ pub fn is_readable(poller: u64) -> bool {
         all.get(&poller).is_some_and(|watched| {
             let watched = watched.lock().unwrap();
             !watched.woken.is_empty()
-                || world::with(|world| watched.sources.keys().any(|fd| world.has_edge(*fd)))
+                || world::with(|world| watched.sources.keys().any(|source| source.has_edge(world)))
         })
     })
 }
@@ -111,9 +116,10 @@ pub fn was_busy() -> bool {
     BUSY.get()
 }
 
-/// Forgets all pollers, before a new run.
+/// Forgets all pollers and TCP sockets, before a new run.
 pub fn begin() {
     POLLERS.with_borrow_mut(BTreeMap::clear);
+    tcp::with(std::mem::take);
     NEXT.set(1);
     POLLS.take();
     BUSY.take();
@@ -135,15 +141,17 @@ pub struct Registry {
 
 impl Registry {
     /// Adds a file descriptor.
-    pub fn register(&self, source: &mut unix::SourceFd<'_>, token: Token, _: Interest) -> io::Result<()> {
-        self.watched.lock().unwrap().sources.insert(*source.0, token);
-        world::with(|world| world.look_at(*source.0));
+    pub fn register(&self, source: &mut impl Source, token: Token, _: Interest) -> io::Result<()> {
+        self.watched.lock().unwrap().sources.insert(source.watch(), token);
+        if let Watch::Descriptor(fd) = source.watch() {
+            world::with(|world| world.look_at(fd));
+        }
         Ok(())
     }
 
     /// Removes a file descriptor.
-    pub fn deregister(&self, source: &mut unix::SourceFd<'_>) -> io::Result<()> {
-        self.watched.lock().unwrap().sources.remove(source.0);
+    pub fn deregister(&self, source: &mut impl Source) -> io::Result<()> {
+        self.watched.lock().unwrap().sources.remove(&source.watch());
         Ok(())
     }
 }
@@ -177,7 +185,7 @@ impl Poll {
     pub fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
         let mut watched = self.0.watched.lock().unwrap();
         events.0.clear();
-        events.0.extend(watched.woken.drain(..).map(Event));
+        events.0.extend(watched.woken.drain(..).map(Event::readable));
         let span = timeout.map_or(u64::MAX, |timeout| timeout.as_nanos() as u64);
         world::with(|world| {
             let until = world.now().saturating_add(span);
@@ -190,9 +198,14 @@ impl Poll {
                 world.advance(world.now() + 1_000_000);
             }
             loop {
-                let ready = watched.sources.iter().filter(|(fd, _)| world.take_edge(**fd));
-                events.0.extend(ready.map(|(_, token)| Event(*token)));
-                let next = world.next_at().unwrap_or(u64::MAX).min(until);
+                let moves_at = tcp::with(|network| {
+                    network.advance(world.now());
+                    network.next_at()
+                });
+                events.0.extend(
+                    watched.sources.iter().filter_map(|(source, token)| source.take_edge(world, *token)),
+                );
+                let next = world.next_at().into_iter().chain(moves_at).fold(until, u64::min);
                 if !events.0.is_empty() || next == u64::MAX || world.now() >= until {
                     return;
                 }

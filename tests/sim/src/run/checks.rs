@@ -80,7 +80,11 @@ impl Run {
             let woke_at = self.woke_at(at, on).max(self.lagged_until);
             let calm_at = (self.disturbed_at(at, on) + self.calm(at, on)).max(woke_at + ARRIVAL_MAX);
             let leaves = |node: usize| self.nodes[node].leaves_by.is_some();
-if on < self.nodes.len() && !(leaves(at) && name == "stopped" || leaves(on) && name == "orderly") && now > calm_at && now < self.ends_at {
+            if on < self.nodes.len()
+                && !(leaves(at) && name == "stopped" || leaves(on) && name == "orderly")
+                && now > calm_at
+                && now < self.ends_at
+            {
                 self.fail(format!("node {at} lost node {on} ({name}), though no fault had disturbed them"));
             }
         }

@@ -17,6 +17,7 @@ pub mod simulated {
         static SLEEP: Cell<fn(Duration)> = const { Cell::new(pass) };
         static NOW: Cell<u64> = const { Cell::new(0) };
         static DRAWN: Cell<u64> = const { Cell::new(0) };
+        static PLANTED: Cell<Option<usize>> = const { Cell::new(None) };
         static SCARCE: Cell<bool> = const { Cell::new(false) };
     }
 
@@ -49,8 +50,19 @@ pub mod simulated {
         SCARCE.set(is_scarce);
     }
 
-    pub(crate) fn is_scarce() -> bool {
+    /// Returns whether the running node's process has no file descriptor left.
+    pub fn is_scarce() -> bool {
         SCARCE.get()
+    }
+
+    /// Chooses the planted fault that is active in a copy of the engine.
+    pub fn set_planted(number: Option<usize>) {
+        PLANTED.set(number);
+    }
+
+    /// Returns whether the planted fault with this number is active.
+    pub fn is_planted(number: usize) -> bool {
+        PLANTED.get() == Some(number)
     }
 
     /// Restarts the random numbers from a seed.

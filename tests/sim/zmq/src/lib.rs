@@ -1,6 +1,6 @@
 //! Stands in for the `zmq` crate: the part of its interface that the engine uses, over a simulated network.
 //! All of it runs in one thread, on the simulation's clock, with random numbers from the run's seed. It must
-//! behave as libzmq does in `tests/real_libzmq`. Where the two differ, this crate is wrong.
+//! behave as libzmq does in `tests/libzmq`. Where the two differ, this crate is wrong.
 //!
 //! * `world` simulates the network and the I/O threads of libzmq.
 //! * `socket` simulates the calls of a program.
@@ -279,6 +279,9 @@ impl Socket {
         set_curve_secretkey: &[u8],
         set_curve_serverkey: &[u8],
         set_curve_publickey: &[u8],
+        set_plain_server: bool,
+        set_plain_username: Option<&str>,
+        set_plain_password: Option<&str>,
         set_zap_domain: &str,
     }
 

@@ -168,7 +168,8 @@ struct Way {
 pub struct World {
     now: u64,
     habits: Habits,
-    pub(crate) process: Process,
+    /// The process that runs now.
+    pub process: Process,
     happenings: BinaryHeap<std::cmp::Reverse<(u64, u64, Happening)>>,
     order: u64,
     pub(crate) sockets: BTreeMap<u32, SocketState>,

@@ -1,0 +1,173 @@
+//! The calls of a program on simulated TCP sockets. None of them waits.
+
+use std::io::{ErrorKind, Read, Result, Write};
+use std::net::{Shutdown, SocketAddr};
+use std::simulated;
+
+use crate::event::{Source, Watch};
+use crate::tcp::{self, End, Port, Stage};
+
+/// Returns the process that gets a new socket, unless it has no file descriptor left.
+fn owner() -> Result<usize> {
+    if simulated::is_scarce() {
+        Err(ErrorKind::Other.into())
+    } else {
+        Ok(zmq::world::with(|world| world.process))
+    }
+}
+
+fn address(end: usize) -> SocketAddr {
+    tcp::with(|network| ([10, 0, 0, network.ends[end].process as u8], end as u16).into())
+}
+
+/// A listening socket.
+#[derive(Debug)]
+pub struct TcpListener(SocketAddr);
+
+impl TcpListener {
+    /// Listens at exactly this address.
+    pub fn bind(at: SocketAddr) -> Result<Self> {
+        let process = owner()?;
+        tcp::with(|network| {
+            if network.ports.contains_key(&at) {
+                return Err(ErrorKind::AddrInUse.into());
+            }
+            network.ports.insert(at, Port { process, ..Port::default() });
+            Ok(Self(at))
+        })
+    }
+
+    /// Returns where it listens.
+    pub fn local_addr(&self) -> Result<SocketAddr> {
+        Ok(self.0)
+    }
+
+    /// Takes the oldest waiting connection.
+    pub fn accept(&self) -> Result<(TcpStream, SocketAddr)> {
+        owner()?;
+        let end = tcp::with(|network| network.ports.get_mut(&self.0)?.backlog.pop_front())
+            .ok_or(ErrorKind::WouldBlock)?;
+        tcp::with(|network| (network.ends[end].is_held, network.ends[end].has_edge) = (true, true));
+        Ok((TcpStream(end), address(end ^ 1)))
+    }
+}
+
+impl Drop for TcpListener {
+    fn drop(&mut self) {
+        tcp::with(|network| {
+            for end in network.ports.remove(&self.0).unwrap_or_default().backlog {
+                network.close(end);
+            }
+        });
+    }
+}
+
+impl Source for TcpListener {
+    fn watch(&self) -> Watch {
+        Watch::Listener(self.0)
+    }
+}
+
+/// One end of a connection.
+#[derive(Debug)]
+pub struct TcpStream(usize);
+
+impl TcpStream {
+    /// Begins to connect.
+    pub fn connect(to: SocketAddr) -> Result<Self> {
+        let mut new = End::default();
+        (new.process, new.dials, new.is_held) = (owner()?, Some(to), true);
+        tcp::with(|network| {
+            let end = network.ends.len();
+            network.ends.extend([new, End::default()]);
+            network.schedule(end, 0);
+            Ok(Self(end))
+        })
+    }
+
+    fn stage(&self) -> Stage {
+        tcp::with(|network| network.ends[self.0].stage)
+    }
+
+    /// Has no effect.
+    pub fn set_nodelay(&self, _: bool) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns an error if the connection was refused or reset.
+    pub fn take_error(&self) -> Result<Option<std::io::Error>> {
+        Ok((self.stage() == Stage::Broken).then(|| ErrorKind::ConnectionReset.into()))
+    }
+
+    /// Returns the address of this end.
+    pub fn local_addr(&self) -> Result<SocketAddr> {
+        Ok(address(self.0))
+    }
+
+    /// Returns the address of the other end, while the two are connected.
+    pub fn peer_addr(&self) -> Result<SocketAddr> {
+        if self.stage() == Stage::Up { Ok(address(self.0 ^ 1)) } else { Err(ErrorKind::NotConnected.into()) }
+    }
+
+    /// Copies input and leaves it in the socket. As in Linux, input that came before a reset stays readable.
+    pub fn peek(&self, into: &mut [u8]) -> Result<usize> {
+        tcp::with(|network| match &mut network.ends[self.0] {
+            end if !end.input.is_empty() || end.has_input_ended => (&*end.input.make_contiguous()).read(into),
+            end if end.stage == Stage::Broken => Err(ErrorKind::ConnectionReset.into()),
+            _ => Err(ErrorKind::WouldBlock.into()),
+        })
+    }
+
+    /// Ends the output behind the bytes that wait.
+    pub fn shutdown(&self, how: Shutdown) -> Result<()> {
+        assert_eq!(how, Shutdown::Write, "no other shutdown is simulated");
+        tcp::with(|network| {
+            network.ends[self.0].is_shut = true;
+            network.schedule(self.0, 0);
+        });
+        Ok(())
+    }
+}
+
+impl Read for TcpStream {
+    fn read(&mut self, into: &mut [u8]) -> Result<usize> {
+        let bytes = self.peek(into)?;
+        tcp::with(|network| {
+            network.ends[self.0].input.drain(..bytes);
+            network.schedule(self.0 ^ 1, 0);
+        });
+        Ok(bytes)
+    }
+}
+
+impl Write for TcpStream {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        tcp::with(|network| {
+            let end = &mut network.ends[self.0];
+            if end.stage != Stage::Up || end.is_shut {
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            let taken = bytes.len().min(network.buffer_bytes - end.output.len());
+            end.output.extend(&bytes[..taken]);
+            end.wants_room |= taken < bytes.len();
+            network.schedule(self.0, 0);
+            if taken == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(taken) }
+        })
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for TcpStream {
+    fn drop(&mut self) {
+        tcp::with(|network| network.close(self.0));
+    }
+}
+
+impl Source for TcpStream {
+    fn watch(&self) -> Watch {
+        Watch::Stream(self.0)
+    }
+}
