@@ -5,7 +5,6 @@ use std::fmt::Write;
 use std::simulated;
 use std::time::Duration;
 
-use crate::node::has_credit;
 use wakeful::{
     Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, ReplyToken, RequestId, SendError,
     Silence, Unanswered, Unclaimed,
@@ -14,13 +13,14 @@ use wakeful::{
 use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
 use crate::names::{node_at, number_in, number_of};
-use crate::node::{MILLI, PEER_DEADLINE, Role, SECOND};
+use crate::node::{MILLI, PEER_DEADLINE, Role, SECOND, has_credit};
 use crate::plain_server::PLAIN_SERVER;
 use crate::records::{self, Way};
+use crate::topics::Followed;
 
 /// The time-out of each request.
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(20);
-/// The most events that a host may get in one second. Records and completed requests do not count, and
+/// The most events that a host may get in one second. Records, gaps and completed requests do not count, and
 /// neither do the admissions and losses of fuzzers.
 const EVENTS_MAX: u32 = 60;
 /// The watched time from the last evidence to a verdict, with some tolerance.
@@ -59,6 +59,8 @@ pub struct Seen {
     pub connections: BTreeMap<ConnectionId, Known>,
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
+    pub is_numbered: bool,
+    pub followed: Followed,
     pub ended: BTreeSet<ConnectionId>,
     pub requests: BTreeMap<RequestId, Asked>,
     /// The requests to answer: when to reply, the token, and the reply.
@@ -109,7 +111,7 @@ impl Seen {
                 ((number_of(peer.rid()), Some(peer.connection())), parts)
             }
             Event::Published { publisher, parts, .. } => ((node_at(publisher.endpoint()), None), parts),
-            Event::Completed { .. } | Event::Writable { .. } => return,
+            Event::Completed { .. } | Event::Writable { .. } | Event::Gap { .. } => return,
             // An unauthenticated peer may connect any number of times. Each time causes these two events.
             Event::Admitted { peer } | Event::Lost { peer, .. } if number_of(peer.rid()) == FUZZER => return,
             _ => {
@@ -350,7 +352,16 @@ impl Host for Seen {
                     None => self.fail(format!("{publisher} was lost, but was not ready")),
                 }
             }
-            Event::Published { publisher, parts, .. } => {
+            Event::Gap { publisher, topic, missed, .. } => {
+                self.note(format_args!("missed {missed} on topic {} of {publisher}", topic[0]));
+                let counted = self.followed.missed(node_at(publisher.endpoint()), topic[0], missed);
+                counted.unwrap_or_else(|wrong| self.fail(wrong));
+            }
+            Event::Published { publisher, topic, parts } => {
+                if self.is_numbered {
+                    let (from, stamp) = (node_at(publisher.endpoint()), parts.get(1).expect("a stamp"));
+                    self.followed.delivered(from, topic[0], stamp).unwrap_or_else(|wrong| self.fail(wrong));
+                }
                 simulated::set_now(simulated::now() + self.cost);
                 let number = parts.get(0).and_then(number_in);
                 match (self.publishers.get_mut(&node_at(publisher.endpoint())), number) {

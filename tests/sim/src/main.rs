@@ -1,15 +1,7 @@
 //! Runs the unmodified engine of `src/` over a simulated ZeroMQ and a simulated clock. A seed determines each
 //! run: the same seed repeats the run byte for byte.
 //!
-//! ```text
-//! cargo run --release --manifest-path tests/sim/Cargo.toml -- --seeds 2000
-//! cargo run --release --manifest-path tests/sim/Cargo.toml -- --seed 17 --seeds 1      (prints its trace)
-//! cargo run --release --manifest-path tests/sim/Cargo.toml -- --plant late-timer --seeds 20000
-//! ```
-//!
-//! The program prints `N seeds, K failures`, and exits with 1 if K is not 0. `--plant` puts a fault into a
-//! copy of the engine. The simulator must find that fault. So exit code 1 is then the expected result, and 2
-//! means that the copy did not run.
+//! README.md lists the commands and their exit codes.
 
 mod fuzz;
 mod guest;
@@ -21,6 +13,8 @@ mod plain_server;
 mod plants;
 mod records;
 mod run;
+mod sessions;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -47,12 +41,15 @@ struct Flags {
     /// Number of seeds to play at the same time [default: the number of processors].
     #[arg(long)]
     threads: Option<usize>,
-    /// Play the seeds with a copy of the engine that has this fault, until a run fails.
+    /// Play the seeds with a copy of the engine that has this fault, and succeed if a run finds it.
     #[arg(long, value_parser = plants::names())]
     plant: Option<String>,
     /// Send damaged records in every run.
     #[arg(long)]
     fuzz: bool,
+    /// Play STREAM sessions over TCP.
+    #[arg(long, conflicts_with = "fuzz")]
+    sessions: bool,
     /// Stop after the first failure.
     #[arg(long)]
     until_failure: bool,
@@ -61,14 +58,17 @@ struct Flags {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     let threads = flags.threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
+    run::catch_panics();
+    logger::install();
     if let Some(name) = &flags.plant {
-        return plants::play(name, flags.seed, flags.seeds, threads).unwrap_or_else(|error| {
+        return plants::play(name, flags.seed, flags.seeds).unwrap_or_else(|error| {
             eprintln!("{name}: {error}");
             ExitCode::from(2)
         });
     }
-    run::catch_panics();
-    logger::install();
+    let play = |seed, is_traced| {
+        if flags.sessions { sessions::run(seed, is_traced) } else { run::run(seed, is_traced, flags.fuzz) }
+    };
     let next = AtomicU64::new(flags.seed);
     let end = flags.seed + flags.seeds;
     let failures = Mutex::new(BTreeMap::new());
@@ -81,7 +81,7 @@ fn main() -> ExitCode {
                     if seed >= end || (flags.until_failure && !failures.lock().unwrap().is_empty()) {
                         return;
                     }
-                    let outcome = run::run(seed, false, flags.fuzz);
+                    let outcome = play(seed, false);
                     played.fetch_add(1, Ordering::Relaxed);
                     verdicts.fetch_add(outcome.verdicts, Ordering::Relaxed);
                     if let Some(failure) = outcome.failure {
@@ -97,7 +97,7 @@ fn main() -> ExitCode {
     }
     if flags.seeds == 1 || !failures.is_empty() {
         let seed = failures.keys().next().copied().unwrap_or(flags.seed);
-        let trace = run::run(seed, true, flags.fuzz).trace;
+        let trace = play(seed, true).trace;
         let left_out = if flags.seeds == 1 { 0 } else { trace.len().saturating_sub(TRACE_MAX) };
         if left_out > 0 {
             println!(

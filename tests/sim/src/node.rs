@@ -3,7 +3,6 @@
 use std::simulated;
 use std::time::Instant;
 
-use crate::records::Way;
 use wakeful::{
     Client, Config, Descriptors, Engine, Generation, Lanes, LostReason, MeshNode, Outbox, Publisher,
     Registration, SendError, Server, Silence, Subscriber, TopologyName, Weight,
@@ -12,7 +11,8 @@ use wakeful::{
 use crate::host::{REQUEST_PATIENCE, Seen, request};
 use crate::logger;
 use crate::names::{Entry, channel, endpoint, guests_endpoint, mesh, rid, work};
-use crate::records;
+use crate::records::{self, Way};
+use crate::topics::{Followed, Published, TOPICS};
 
 pub const MILLI: u64 = 1_000_000;
 pub const SECOND: u64 = 1_000_000_000;
@@ -106,6 +106,9 @@ pub struct Node {
     pub is_described: bool,
     /// Whether the engine of a mesh node also has a server. Only guests dial that server.
     pub also_serves: bool,
+    /// The length of the node's queues, if its channel is numbered.
+    pub numbered_queue: Option<u32>,
+    pub published: Published,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
@@ -153,6 +156,8 @@ impl Node {
             keeps_generation: false,
             is_described: false,
             also_serves: false,
+            numbered_queue: None,
+            published: Published::default(),
             behind: 0,
             clock: HostClock::default(),
             stood: 0,
@@ -216,6 +221,7 @@ impl Node {
             cost: self.style.cost,
             sent: self.life << 32,
             share: self.share(),
+            is_numbered: self.numbered_queue.is_some(),
             ..Seen::default()
         };
         logger::restart(self.number);
@@ -278,9 +284,20 @@ impl Node {
                 let node = node.listen(Lanes { application: bind(5000), completion: bind(5001) });
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
             }
-            Role::Publisher => engine.broadcast(Publisher::new(channel(), bind(5000))).map(drop),
+            Role::Publisher => {
+                let mut publisher = Publisher::new(channel(), bind(5000));
+                if let Some(records) = self.numbered_queue {
+                    publisher = publisher.numbered().queue_records_max(records);
+                }
+                self.published.begin_run();
+                engine.broadcast(publisher).map(drop)
+            }
             Role::Subscriber { .. } => {
-                let subscriber = Subscriber::new(channel()).filter(b"");
+                let mut subscriber = Subscriber::new(channel()).filter(b"");
+                if let Some(records) = self.numbered_queue {
+                    subscriber = subscriber.numbered().queue_records_max(records);
+                }
+                self.seen.followed = Followed::default();
                 engine.subscribe(endpoints.fold(subscriber, Subscriber::publisher))
             }
         };
@@ -415,6 +432,7 @@ impl Node {
             return;
         }
         let mut outbox = engine.outbox();
+        let mut topic = 0;
         for at in 0..burst {
             seen.sent += 1;
             let mut payload = seen.sent.to_be_bytes().to_vec();
@@ -432,7 +450,13 @@ impl Node {
                 |outbox: &Outbox<'_>, way: &Way| way.1.and_then(|connection| outbox.delivery_to(connection));
             let before: Vec<_> = ways.iter().map(|way| pending(&outbox, way)).collect();
             let sent = match role {
-                Role::Publisher => outbox.publish(&channel, b"topic", &[&payload]),
+                Role::Publisher => {
+                    // Records in a row share a frame if they have one topic.
+                    if simulated::draw() % 2 == 0 {
+                        topic = (simulated::draw() % TOPICS as u64) as u8;
+                    }
+                    outbox.publish(&channel, &[topic], &[&payload, &self.published.stamp(topic)])
+                }
                 Role::Client { .. } if is_request => {
                     request(&mut outbox, seen, (&channel).into(), &payload, ways.clone())
                 }
@@ -444,7 +468,7 @@ impl Node {
                 Role::Server | Role::Subscriber { .. } => return,
             };
             match sent {
-                Ok(()) if matches!(role, Role::Publisher) => {}
+                Ok(()) if matches!(role, Role::Publisher) => self.published.count(topic),
                 Ok(()) => {
                     let taken =
                         ways.iter().zip(before).find(|(way, before)| pending(&outbox, way) != *before);

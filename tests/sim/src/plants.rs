@@ -1,12 +1,15 @@
-//! Plants faults: puts one fault into a copy of the engine, and plays seeds with that copy. The simulator
-//! must find each fault.
+//! Plants faults in a copy of the engine. The simulator must find each. One build has them all, each behind a
+//! switch.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::{fs, io};
+use std::{env, fs, io, simulated};
+
+use crate::{run, sessions};
 
 /// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
-/// exactly once.
+/// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
+/// names begin with `session-`.
 struct Plant {
     name: &'static str,
     file: &'static str,
@@ -14,13 +17,13 @@ struct Plant {
     by: &'static str,
 }
 
-const PLANTS: [Plant; 13] = [
+const PLANTS: [Plant; 18] = [
     // An ACK delays the verdict by one check interval too many.
     Plant {
         name: "late-timer",
         file: "liveness/mod.rs",
         text: "        check.deadline = moment.watched.plus(PEER_DEADLINE);",
-        by: "        check.deadline = moment.watched.plus(PEER_DEADLINE + CHECK_INTERVAL);",
+        by: "        check.deadline = moment.watched.plus(PEER_DEADLINE + CHECK_INTERVAL * u32::from(PLANTED));",
     },
     // A send consumes the edge of a socket's file descriptor, and the engine does not check the socket for
     // input.
@@ -28,89 +31,158 @@ const PLANTS: [Plant; 13] = [
         name: "forgotten-edge",
         file: "io/mod.rs",
         text: "        self.list(lane.0.index());\n        sent\n",
-        by: "        sent\n",
+        by: "if !PLANTED { self.list(lane.0.index()); } sent\n",
     },
     // An ACK with a wrong id answers the outstanding probe.
     Plant {
         name: "stale-ack",
         file: "liveness/mod.rs",
         text: "if !awaited || check.id() != id {",
-        by: "if !awaited || id == 0 {",
+        by: "if !awaited || !PLANTED && check.id() != id {",
     },
     // The cursor stays at the served lane, so each rotation begins at the same lane.
     Plant {
         name: "cursor-reset",
         file: "rotation/serve.rs",
         text: "        self.ready.start_after(&mut self.lanes, index);\n        let lane = &mut self.lanes[index];\n",
-        by: "        let lane = &mut self.lanes[index];\n",
+        by: "if !PLANTED { self.ready.start_after(&mut self.lanes, index); } let lane = &mut self.lanes[index];\n",
     },
     // A reply does not end its request.
     Plant {
         name: "double-completion",
         file: "requests/outgoing.rs",
         text: "(asked == owner && self.end(key).is_some()).then(|| self.id(key))",
-        by: "(asked == owner).then(|| self.id(key))",
+        by: "(asked == owner && (PLANTED || self.end(key).is_some())).then(|| self.id(key))",
     },
     // A peer is judged at the second look, even if unwatched time lies between the two looks.
     Plant {
         name: "missing-look",
         file: "liveness/mod.rs",
         text: "let looks = if unwatched { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
-        by: "let looks = LOOKS_ACROSS_GAPS;",
+        by: "let looks = if unwatched && !PLANTED { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
     },
     // A full pack overtakes the packs that wait for a slot.
     Plant {
         name: "pack-reorder",
         file: "flow/queue.rs",
         text: "self.entries.push_back(Entry {",
-        by: "self.entries.make_contiguous().reverse(); self.entries.push_back(Entry {",
+        by: "if PLANTED { self.entries.make_contiguous().reverse(); } self.entries.push_back(Entry {",
     },
+    // A large record overtakes an open pack.
     Plant {
         name: "large-overtakes",
         file: "flow/queue.rs",
         text: "let is_next = !self.has_payload() && ",
-        by: "let is_next = ",
+        by: "let is_next = (PLANTED || !self.has_payload()) && ",
     },
+    // Payload takes the slot of a waiting control record.
     Plant {
         name: "stolen-slot",
         file: "flow/queue.rs",
         text: "let is_payload_first = !self.is_stuck && ",
-        by: "let is_payload_first = ",
+        by: "let is_payload_first = (PLANTED || !self.is_stuck) && ",
     },
+    // The credit that a pause has withheld is never granted.
     Plant {
         name: "lost-grant",
         file: "protocol/credit.rs",
         text: "connection.listed.withheld = false;\n        grant_soon(&mut core.sending, connection);",
-        by: "connection.listed.withheld = false;",
+        by: "connection.listed.withheld = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
     },
+    // The credit for the pieces of a large record never returns.
     Plant {
         name: "missing-refund",
         file: "protocol/records.rs",
         text: "if connection.has_credit() && is_charged(received.head) {",
-        by: "if connection.has_credit() && pack::is_application(received.head) && is_charged(received.head) {",
+        by: "if connection.has_credit() && (!PLANTED || pack::is_application(received.head)) && is_charged(received.head) {",
     },
+    // Probes and ACKs wait behind the records for a slow handler.
     Plant {
         name: "no-read-ahead",
         file: "rotation/ahead.rs",
         text: "if lane.credited > 0",
-        by: "if lane.credited > 999",
+        by: "if lane.credited > 0 && !PLANTED",
     },
+    // A discarded message is confirmed as handled.
     Plant {
         name: "false-confirmation",
         file: "protocol/records.rs",
         text: "credit::count_message(&mut core.sending, connection, is_handled,",
-        by: "credit::count_message(&mut core.sending, connection, true,",
+        by: "credit::count_message(&mut core.sending, connection, is_handled || PLANTED,",
+    },
+    // The loss of a single record is not reported.
+    Plant {
+        name: "hidden-gap",
+        file: "state/topology/subscribing.rs",
+        text: "if missed == 0 ||",
+        by: "if missed <= u64::from(PLANTED) ||",
+    },
+    // A beacon does not show that the last records of a topic are lost.
+    Plant {
+        name: "hidden-tail",
+        file: "state/topology/subscribing.rs",
+        text: "count.saturating_sub(topic.next);",
+        by: "if PLANTED { 0 } else { count.saturating_sub(topic.next) };",
+    },
+    // A push overtakes the bytes that wait for the socket.
+    Plant {
+        name: "session-overtakes",
+        file: "protocol/session/output.rs",
+        text: "let is_next = ",
+        by: "let is_next = PLANTED || ",
+    },
+    // A silent session stays open.
+    Plant {
+        name: "session-immortal",
+        file: "protocol/session/timers.rs",
+        text: "link.pings += 1;",
+        by: "link.pings += u32::from(!PLANTED);",
+    },
+    // A drain closes a session whose requests are not answered.
+    Plant {
+        name: "session-hasty-drain",
+        file: "protocol/session/closing.rs",
+        text: "!core.sessions.replies.has_any(key.index())",
+        by: "(PLANTED || !core.sessions.replies.has_any(key.index()))",
     },
 ];
 
-/// Returns the names of all planted faults.
+/// Returns the names of all planted faults, and `all`.
 pub fn names() -> Vec<&'static str> {
-    PLANTS.iter().map(|plant| plant.name).collect()
+    PLANTS.iter().map(|plant| plant.name).chain(["all"]).collect()
 }
 
-/// Copies the engine and the simulator, plants the fault in the copy, and runs it until a seed fails. Returns
-/// the exit code of that run.
-pub fn play(name: &str, seed: u64, seeds: u64, threads: usize) -> io::Result<ExitCode> {
+/// Looks for the named faults, and succeeds if it finds each.
+pub fn play(name: &str, first: u64, seeds: u64) -> io::Result<ExitCode> {
+    if option_env!("SIM_IS_COPY").is_none() {
+        return run_copy();
+    }
+    let mut code = ExitCode::SUCCESS;
+    for (number, plant) in PLANTS.iter().enumerate().filter(|(_, plant)| name == "all" || name == plant.name)
+    {
+        let failure = |seed, planted| {
+            simulated::set_planted(planted);
+            if plant.name.starts_with("session-") {
+                sessions::run(seed, false).failure
+            } else {
+                run::run(seed, false, false).failure
+            }
+        };
+        // A seed that also fails without the fault proves nothing.
+        let finds =
+            |seed| Some((seed, failure(seed, Some(number)).filter(|_| failure(seed, None).is_none())?));
+        if let Some((seed, failure)) = (first..first + seeds).find_map(finds) {
+            println!("{}: found by seed {seed}: {failure}", plant.name);
+        } else {
+            println!("{}: NOT FOUND in {seeds} seeds", plant.name);
+            code = ExitCode::FAILURE;
+        }
+    }
+    Ok(code)
+}
+
+/// Copies the engine and the simulator, plants all faults, and runs the copy with this program's arguments.
+fn run_copy() -> io::Result<ExitCode> {
     let sim = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = sim.ancestors().nth(2).unwrap_or(sim);
     let copy = sim.join("target/plants/copy");
@@ -122,23 +194,23 @@ pub fn play(name: &str, seed: u64, seeds: u64, threads: usize) -> io::Result<Exi
     for file in ["tests/sim/Cargo.toml", "tests/sim/Cargo.lock"] {
         copy_file(&root.join(file), &copy.join(file))?;
     }
-    let plant = PLANTS.iter().find(|plant| plant.name == name).ok_or(io::ErrorKind::NotFound)?;
-    let file = copy.join("src").join(plant.file);
-    let text = fs::read_to_string(&file)?;
-    assert_eq!(
-        text.matches(plant.text).count(),
-        1,
-        "{name}: {} must contain the replaced text exactly once",
-        plant.file
-    );
-    fs::write(&file, text.replace(plant.text, plant.by))?;
+    for (number, Plant { name, file, text, by }) in PLANTS.iter().enumerate() {
+        let path = copy.join("src").join(file);
+        let source = fs::read_to_string(&path)?;
+        if source.matches(text).count() != 1 {
+            return Err(io::Error::other(format!("src/{file} must contain the text of {name} exactly once")));
+        }
+        let by = by.replace("PLANTED", &format!("std::simulated::is_planted({number})"));
+        fs::write(path, source.replace(text, &by))?;
+    }
     let status = Command::new(env!("CARGO"))
         .args(["run", "--quiet", "--example", "sim", "--profile", "plant", "--locked", "--manifest-path"])
         .arg(copy.join("tests/sim/Cargo.toml"))
         .arg("--target-dir")
         .arg(sim.join("target/plants/target"))
-        .args(["--", "--seed", &seed.to_string(), "--seeds", &seeds.to_string()])
-        .args(["--threads", &threads.to_string(), "--until-failure"])
+        .arg("--")
+        .args(env::args_os().skip(1))
+        .env("SIM_IS_COPY", "yes")
         .status()?;
     match status.code() {
         Some(0) => Ok(ExitCode::SUCCESS),
@@ -165,7 +237,7 @@ fn copy_tree(from: &Path, to: &PathBuf) -> io::Result<()> {
 }
 
 /// Copies a file, unless the copy is up to date. So Cargo rebuilds only the crates that have changed since
-/// the last planted fault.
+/// the last copy.
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let text = fs::read(from)?;
     if fs::read(to).is_ok_and(|copied| copied == text) { Ok(()) } else { fs::write(to, text) }

@@ -1,7 +1,7 @@
 //! Plays one run. The seed determines its nodes, their load and their faults.
 
 mod checks;
-mod draws;
+pub mod draws;
 mod faults;
 
 use std::cell::RefCell;
@@ -24,8 +24,10 @@ use faults::{Fault, Step};
 /// The time without faults at the end of a run, in which all nodes must reconnect. It covers the longest wait
 /// between two attempts, a handshake, and the end of old connections.
 const HEALING: u64 = 45 * SECOND;
+/// A numbered publisher is quiet for this time at the end, so only its beacons can show the last losses.
+const QUIET: u64 = 12 * SECOND;
 /// The most steps of a run. No run needs as many.
-const STEPS_MAX: u64 = 3_000_000;
+pub const STEPS_MAX: u64 = 3_000_000;
 
 /// The result of a run.
 #[derive(Debug, Default)]
@@ -84,12 +86,23 @@ pub fn catch_panics() {
     panic::set_hook(Box::new(|panic| PANIC.set(panic.to_string().replace('\n', " "))));
 }
 
-/// Plays the run of one seed.
-pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
+/// Returns the text of the last panic.
+pub fn last_panic() -> String {
+    PANIC.take()
+}
+
+/// Forgets the last run, and sets the seed.
+pub fn begin(seed: u64) {
     // A thread's first world draws a random number. So it must exist before the seed is set.
     world::begin(Habits::default());
     mio::begin();
+    logger::begin();
     simulated::seed(seed);
+}
+
+/// Plays the run of one seed.
+pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
+    begin(seed);
     let latency = if one_in(3) { (MILLI, 40 * MILLI) } else { (20 * MICRO, 200 * MICRO) };
     let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
@@ -122,7 +135,6 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
             _ => world::with(|world| world.offer_credit(node)),
         }
     }
-    logger::begin();
     records::begin();
     let mut run = Run {
         theme,
@@ -151,7 +163,7 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
         fuzz_until: 0,
     };
     if panic::catch_unwind(AssertUnwindSafe(|| run.play())).is_err() {
-        run.fail(PANIC.take());
+        run.fail(last_panic());
         // An engine that has panicked must not run again, not even to be dropped.
         run.nodes.iter_mut().for_each(|node| std::mem::forget(node.engine.take()));
     }
@@ -315,6 +327,9 @@ impl Run {
             let node = &mut self.nodes[at];
             if node.engine.is_none() || node.is_stopped || node.busy_until > now {
                 continue;
+            }
+            if node.numbered_queue.is_some() && now + QUIET > self.ends_at {
+                node.says_at = u64::MAX;
             }
             if node.says_at <= now {
                 let to = (at + 1 + below(count as u64 - 1) as usize) % count;

@@ -109,9 +109,10 @@ impl Network {
         }
     }
 
-    /// Returns whether any program has a socket.
-    pub fn is_used(&self) -> bool {
-        !self.ports.is_empty() || self.ends.iter().any(|end| end.is_held)
+    /// Returns whether a process has a socket.
+    pub fn is_used_by(&self, process: Process) -> bool {
+        self.ports.values().any(|port| port.process == process)
+            || self.ends.iter().any(|end| end.is_held && end.process == process)
     }
 
     pub(crate) fn schedule(&mut self, end: usize, after: u64) {

@@ -6,7 +6,7 @@ use zmq::world;
 
 use super::draws::LAG_MAX;
 use super::draws::Theme;
-use super::{HEALING, Run};
+use super::{HEALING, QUIET, Run};
 use crate::fuzz::FUZZER;
 use crate::guest::{HONEST, LIAR};
 use crate::logger;
@@ -302,10 +302,29 @@ impl Run {
                 Role::Subscriber { publishers } => publishers,
                 Role::Server | Role::Publisher => continue,
             };
+            let quiet = node.numbered_queue.map_or(0, |_| QUIET);
+            if node.numbered_queue.is_some() && !self.is_flooded(at) {
+                // A new connection gets the counts with its first beacon.
+                let has_counts = |from: &&usize| {
+                    self.nodes[**from].stood_at + QUIET < self.now
+                        && node
+                            .seen
+                            .publishers
+                            .get(from)
+                            .is_some_and(|known| known.ready_at + QUIET / 2 < node.own(self.now))
+                };
+                let settled = wanted
+                    .iter()
+                    .filter(has_counts)
+                    .try_for_each(|from| node.seen.followed.settle(*from, &self.nodes[*from].published));
+                if let Err(wrong) = settled {
+                    return self.fail(format!("node {at} at the end: {wrong}"));
+                }
+            }
             let has_published = |from: &usize| self.nodes.get(*from).is_some_and(Node::has_published);
             let unheard = |from: &usize| {
                 node.seen.publishers.get(from).is_some_and(|known| {
-                    known.published_at == 0 && known.ready_at + 10 * SECOND < node.own(self.now)
+                    known.published_at == 0 && known.ready_at + quiet + 10 * SECOND < node.own(self.now)
                 })
             };
             if let Some(from) = wanted.iter().find(|from| has_published(from) && unheard(from)) {

@@ -10,19 +10,19 @@ use crate::fuzz::{self, Fuzzer};
 use crate::node::{MILLI, Node, Role, SECOND, Style};
 use crate::plain_server::PLAIN_SERVER;
 
-pub(super) const MICRO: u64 = 1_000;
+pub const MICRO: u64 = 1_000;
 /// The longest time for which an I/O thread stands still.
 pub(super) const LAG_MAX: u64 = 4 * SECOND;
 
-pub(super) fn below(bound: u64) -> u64 {
+pub fn below(bound: u64) -> u64 {
     simulated::draw() % bound.max(1)
 }
 
-pub(super) fn one_in(many: u64) -> bool {
+pub fn one_in(many: u64) -> bool {
     below(many) == 0
 }
 
-pub(super) fn between(least: u64, most: u64) -> u64 {
+pub fn between(least: u64, most: u64) -> u64 {
     least + below(most - least + 1)
 }
 
@@ -133,6 +133,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
     }
     // In a quarter of the fanout runs, the publishers send more than a subscriber can read (contract §4).
     let is_flooded = matches!(roles[0], Role::Publisher) && one_in(4);
+    let is_numbered = matches!(roles[0], Role::Publisher) && one_in(2);
     let number = |(number, role): (usize, Role)| {
         let mut style = draw_style(&role);
         if is_flooded {
@@ -165,6 +166,8 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         }
         let mut node = Node::new(number, role, style, config);
         node.keeps_generation = one_in(8);
+        // Short queues lose records without any fault.
+        node.numbered_queue = is_numbered.then(|| if one_in(2) { between(4, 16) as u32 } else { 1_000 });
         node.is_described = is_described;
         node
     };

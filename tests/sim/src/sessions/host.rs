@@ -1,0 +1,350 @@
+//! The host of a listener or a dialler. It checks every event against the ledger.
+
+use std::collections::BTreeMap;
+use std::simulated;
+use std::time::Duration;
+
+use mio::tcp;
+use wakeful::{
+    CloseReason, Engine, Event, Outbox, Packet, ReplyToken, RequestId, SendError, Session, SessionEnd,
+    SessionEvent, SessionId, SessionOutcome, Unanswered,
+};
+
+use super::QUIET_AT;
+use super::ledger::{Ledger, now};
+use crate::names::number_in;
+use crate::node::{MILLI, SECOND};
+use crate::run::draws::{MICRO, below, between, one_in};
+
+/// The default of the heartbeat.
+const SILENCE: u64 = 5 * SECOND;
+/// Limits are checked when a ping is due. A stall can add another second of watched time.
+const SLACK: u64 = 2_500 * MILLI;
+/// The time-out of a request that must get its reply.
+const PATIENCE: u64 = 20 * SECOND;
+
+/// An open session.
+#[derive(Default)]
+struct Open {
+    socket: usize,
+    opened_at: u64,
+    /// The bytes that had arrived before the last turn.
+    arrived: usize,
+    /// The time and the watched time of the last turn before which bytes arrived.
+    heard: (u64, u64),
+    /// The last watched time at which the socket had input, or the host got a packet.
+    read_at: u64,
+    /// The last watched time at which no drain could close it.
+    needed_at: u64,
+    /// The host sends nothing until `Writable`.
+    is_blocked: bool,
+}
+
+struct Asked {
+    session: SessionId,
+    socket: usize,
+    payload: Vec<u8>,
+    at: u64,
+    patience: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Player {
+    pub(super) number: usize,
+    pub(super) wants_close: bool,
+    pub(super) wants_drain: bool,
+    pub(super) is_stopping: bool,
+    is_draining: bool,
+    open: BTreeMap<SessionId, Open>,
+    closed: Vec<SessionId>,
+    asked: BTreeMap<RequestId, Asked>,
+    /// The replies to send, and when.
+    owed: Vec<(u64, SessionId, ReplyToken, Vec<u8>)>,
+    /// The sessions whose requests have ended as lost. Their own end must follow.
+    doomed: Vec<SessionId>,
+    turned_at: u64,
+    watched: u64,
+    says_at: u64,
+    large_bytes: u64,
+    cost: u64,
+    answers_after: u64,
+}
+
+impl Player {
+    pub(super) fn draw(number: usize, buffer_bytes: u64) -> Self {
+        Self {
+            number,
+            says_at: if one_in(4) { u64::MAX } else { 0 },
+            large_bytes: if one_in(2) { buffer_bytes * 5 / 2 } else { 8 },
+            cost: if one_in(3) { below(500 * MICRO) } else { 0 },
+            answers_after: if one_in(2) { below(3 * SECOND) } else { 0 },
+            ..Self::default()
+        }
+    }
+
+    /// Checks that the last turn has left nothing overdue, and notes what has arrived for the next.
+    pub(super) fn watch(&mut self, now: u64, ledger: &Ledger) {
+        let watched = self.watched + (now - self.turned_at).min(SECOND);
+        for (id, open) in &mut self.open {
+            let socket = open.socket;
+            assert!(
+                self.watched < open.read_at + SILENCE + SLACK,
+                "the silent session of socket {socket} stays open"
+            );
+            assert!(self.watched < open.needed_at + SLACK, "a drain leaves socket {socket} open");
+            assert!(
+                !self.doomed.contains(id),
+                "a request of socket {socket} was lost, but its session stays"
+            );
+            let (arrived, has_input) =
+                tcp::with(|network| (network.ends[socket].arrived, !network.ends[socket].input.is_empty()));
+            if std::mem::replace(&mut open.arrived, arrived) != arrived {
+                open.heard = (now, watched);
+            }
+            if has_input {
+                open.read_at = watched;
+            }
+            if !self.is_draining || self.owed.iter().any(|owed| owed.1 == *id) {
+                open.needed_at = watched;
+            }
+        }
+        for asked in self.asked.values() {
+            let due = asked.at + asked.patience;
+            assert!(
+                now < due + 100 * MILLI || ledger.was_disturbed(asked.socket, due),
+                "a request outlives its time-out"
+            );
+        }
+        self.doomed.clear();
+        (self.turned_at, self.watched) = (now, watched);
+    }
+
+    pub(super) fn take(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>, ledger: &mut Ledger) {
+        let Event::Session(event) = event else { return };
+        match event {
+            SessionEvent::Opened { session, .. } => self.opened(session, ledger),
+            SessionEvent::Message { session, packet, .. } => {
+                ledger.arrived(self.handle(session), packet.payload(), false)
+            }
+            SessionEvent::Request { session, packet, token, .. } => {
+                assert!(!self.is_draining, "a host that drains got a request");
+                ledger.arrived(self.handle(session), packet.payload(), true);
+                ledger.handled.extend(number_in(packet.payload()));
+                self.owed.push((
+                    now() + below(self.answers_after),
+                    session.id(),
+                    token.claim(),
+                    packet.payload().to_vec(),
+                ));
+                self.reply(outbox);
+            }
+            SessionEvent::Completed { request, outcome, .. } => self.completed(request, outcome, ledger),
+            SessionEvent::Writable { session, .. } => self.known(session).is_blocked = false,
+            SessionEvent::Closed { session, end, .. } => self.closed(session, end, ledger),
+            SessionEvent::Failed { failure, .. } => {
+                ledger.note(format_args!("node {}: {failure}", self.number))
+            }
+            other => panic!("nothing explains {other:?}"),
+        }
+    }
+
+    fn known(&mut self, session: &Session) -> &mut Open {
+        self.open.get_mut(&session.id()).expect("only an open session has events")
+    }
+
+    /// Spends the time for one packet. Returns the socket of its session.
+    fn handle(&mut self, session: &Session) -> usize {
+        simulated::set_now(simulated::now() + self.cost);
+        self.known(session).read_at = self.watched;
+        self.known(session).socket
+    }
+
+    fn opened(&mut self, session: &Session, ledger: &mut Ledger) {
+        let socket = if session.is_dialled() {
+            tcp::with(|network| network.ends.iter().rposition(|end| end.process == self.number)).unwrap()
+        } else {
+            usize::from(session.remote_address().port()) ^ 1
+        };
+        ledger.note(format_args!("node {}: socket {socket} opened", self.number));
+        let watched = self.watched;
+        let arrived = tcp::with(|network| network.ends[socket].arrived);
+        let open = Open {
+            socket,
+            arrived,
+            opened_at: now(),
+            heard: (now(), watched),
+            read_at: watched,
+            needed_at: watched,
+            ..Open::default()
+        };
+        let is_new = self.open.insert(session.id(), open).is_none() && !self.closed.contains(&session.id());
+        assert!(is_new, "a session opened twice");
+    }
+
+    fn completed(&mut self, request: RequestId, outcome: SessionOutcome<Packet<'_>>, ledger: &Ledger) {
+        let asked = self.asked.remove(&request).expect("a request ends once");
+        let was_handled = ledger.handled.contains(&number_in(&asked.payload).unwrap());
+        let is_right = match outcome {
+            SessionOutcome::Response(packet) => was_handled && packet.payload() == asked.payload,
+            SessionOutcome::Error(_) => !was_handled && ledger.has_drained,
+            // A full queue drops the errors of a listener that drains.
+            SessionOutcome::Unanswered(Unanswered::TimedOut) => {
+                now() >= asked.at + asked.patience
+                    && (asked.patience < PATIENCE
+                        || ledger.was_disturbed(asked.socket, asked.at)
+                        || !was_handled && ledger.has_drained)
+            }
+            SessionOutcome::Unanswered(Unanswered::RouteLost) => {
+                self.doomed.push(asked.session);
+                true
+            }
+            SessionOutcome::Unanswered(Unanswered::Shutdown) => self.is_stopping,
+            _ => false,
+        };
+        assert!(is_right, "a request of socket {} has ended wrongly: {outcome:?}", asked.socket);
+    }
+
+    fn closed(&mut self, session: &Session, end: SessionEnd, ledger: &mut Ledger) {
+        let id = session.id();
+        let Open { socket, opened_at, heard, .. } = self.open.remove(&id).expect("a session closes once");
+        ledger.note(format_args!("node {}: socket {socket} closed: {end}", self.number));
+        assert!(self.asked.values().all(|asked| asked.session != id), "a request outlives its session");
+        let owed = self.owed.extract_if(.., |owed| owed.1 == id).count();
+        let (was_reset, is_read) =
+            tcp::with(|network| (network.ends[socket].was_reset, network.ends[socket].input.is_empty()));
+        let theirs = ledger.of(socket ^ 1).end;
+        let is_refused = theirs.is_none() && session.is_dialled() && ledger.has_drained;
+        let is_right = match end {
+            SessionEnd::Closed(_) => ledger.of(socket).end == Some(end),
+            SessionEnd::PeerClosed(reason) => {
+                ledger.check_complete(socket);
+                match reason {
+                    CloseReason::Heartbeat => theirs == Some(SessionEnd::Silent),
+                    CloseReason::ProtocolError => theirs == Some(SessionEnd::UnfinishedFrame),
+                    CloseReason::Drain => theirs == Some(SessionEnd::Drained) || is_refused,
+                    _ => theirs == Some(SessionEnd::Closed(reason)),
+                }
+            }
+            // Only a fault can cost the closing notice. It may lie before the accept.
+            SessionEnd::Disconnected => {
+                was_reset
+                    || (theirs.is_some() || is_refused)
+                        && ledger.was_disturbed(socket, opened_at.saturating_sub(SECOND))
+            }
+            SessionEnd::Silent => {
+                is_read
+                    && self.watched >= heard.1 + SILENCE - 100 * MILLI
+                    && ledger.muted(socket, heard.0) > SILENCE - SLACK
+            }
+            SessionEnd::NotReading | SessionEnd::UnfinishedFrame => ledger.muted(socket, opened_at) > SILENCE,
+            SessionEnd::Drained => ledger.has_drained && owed == 0,
+            SessionEnd::Stopped => self.is_stopping,
+            _ => false,
+        };
+        assert!(is_right, "socket {socket} closed without a cause: {end:?}; the other end: {theirs:?}");
+        ledger.verdicts += u64::from(end == SessionEnd::Silent);
+        ledger.of(socket).end = Some(end);
+        self.closed.push(id);
+    }
+
+    /// Makes the calls that are due. Returns when the next one is.
+    pub(super) fn act(&mut self, engine: &mut Engine, ledger: &mut Ledger) -> u64 {
+        if std::mem::replace(&mut self.is_draining, self.wants_drain) != self.wants_drain {
+            ledger.has_drained = true;
+            if self.wants_drain { engine.drain(None) } else { engine.resume() }.unwrap();
+        }
+        let outbox = &mut engine.outbox();
+        self.reply(outbox);
+        if self.says_at <= now() || self.wants_close {
+            self.says_at = if now() < QUIET_AT { now() + between(MILLI, 2 * SECOND) } else { u64::MAX };
+            self.say(outbox, ledger);
+        }
+        if let (true, Some((id, open))) = (std::mem::take(&mut self.wants_close), self.open.first_key_value())
+        {
+            if outbox.close_session(*id, CloseReason::Idle, "") {
+                ledger.of(open.socket).end = Some(SessionEnd::Closed(CloseReason::Idle));
+            }
+        }
+        self.owed
+            .iter()
+            .filter(|owed| !self.open[&owed.1].is_blocked)
+            .map(|owed| owed.0)
+            .fold(self.says_at, u64::min)
+    }
+
+    fn reply(&mut self, outbox: &mut Outbox<'_>) {
+        let now = now();
+        let due: Vec<_> =
+            self.owed.extract_if(.., |owed| owed.0 <= now && !self.open[&owed.1].is_blocked).collect();
+        for (at, id, token, payload) in due {
+            if let Err(refused) = outbox.session_reply(token, Packet::new("reply", &payload)) {
+                self.refused(id, refused.error);
+                self.owed.push((at, id, refused.token, payload));
+            }
+        }
+    }
+
+    /// Waits for `Writable` or `Closed`.
+    fn refused(&mut self, id: SessionId, error: SendError) {
+        assert!(
+            matches!(error, SendError::WouldBlock | SendError::RouteNotConnected(_) | SendError::RequestGone),
+            "a call failed: {error}"
+        );
+        self.open.get_mut(&id).unwrap().is_blocked = true;
+    }
+
+    /// Sends a burst on each session.
+    pub(super) fn say(&mut self, outbox: &mut Outbox<'_>, ledger: &mut Ledger) {
+        for id in &self.closed {
+            assert!(outbox.push(*id, Packet::new("late", b"")).is_err(), "a closed session took a packet");
+        }
+        let free: Vec<_> = self
+            .open
+            .iter()
+            .filter(|(_, open)| !open.is_blocked)
+            .map(|(id, open)| (*id, open.socket))
+            .collect();
+        for (session, socket) in free {
+            for _ in 0..between(1, if one_in(16) { 150 } else { 4 }) {
+                ledger.packets += 1;
+                let bytes = between(8, if one_in(8) { self.large_bytes } else { 40 }) as usize;
+                let mut payload = ledger.packets.to_be_bytes().repeat(bytes.div_ceil(8));
+                payload.truncate(bytes);
+                let (packet, is_request) = (Packet::new("move", &payload), self.number != 0 && one_in(4));
+                let sent = if is_request {
+                    let patience = if one_in(4) { between(MILLI, SECOND) } else { PATIENCE };
+                    outbox.session_request(session, packet, Duration::from_nanos(patience)).map(|request| {
+                        self.asked.insert(
+                            request,
+                            Asked { session, socket, payload: payload.clone(), at: now(), patience },
+                        );
+                    })
+                } else if one_in(3) {
+                    outbox
+                        .push_many([session], packet)
+                        .and_then(|taken| (taken == 1).then_some(()).ok_or(SendError::WouldBlock))
+                } else {
+                    outbox.push(session, packet)
+                };
+                if let Err(error) = sent {
+                    self.refused(session, error);
+                    break;
+                }
+                ledger.of(socket).sent.push_back((payload, is_request));
+            }
+        }
+    }
+
+    pub(super) fn check_healed(&self, sessions: usize, ledger: &mut Ledger) {
+        assert_eq!(self.open.len(), sessions, "the sessions of node {} at the end", self.number);
+        assert!(self.asked.is_empty(), "a request has not ended");
+        for open in self.open.values() {
+            assert!(!open.is_blocked, "socket {} never became writable", open.socket);
+            ledger.check_complete(open.socket);
+        }
+    }
+
+    pub(super) fn check_stopped(&self) {
+        assert!(self.open.is_empty() && self.asked.is_empty(), "a session or a request outlives the stop");
+    }
+}
