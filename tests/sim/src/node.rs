@@ -406,12 +406,14 @@ impl Node {
     }
 
     /// Drains the engine, or lets it relocate. With a deadline, the engine stops after `within` at the
-    /// latest.
+    /// latest. Without one, the host may enter the state `Error` instead, which discards messages.
     pub fn leave(&mut self, now: u64, within: Option<u64>) {
         let by = within.map(|within| self.clock.at(self.own(now)) + within);
         let deadline = by.map(Instant::at);
         let relocates = simulated::draw() % 2 == 0;
+        let fails = within.is_none() && !self.is_drained && simulated::draw() % 2 == 0;
         let leave = |engine: &mut Engine| match relocates {
+            _ if fails => engine.fail(),
             true => engine.relocate(deadline),
             false => engine.drain(deadline),
         };

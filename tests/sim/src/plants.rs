@@ -9,7 +9,7 @@ use crate::{run, sessions};
 
 /// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
 /// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
-/// names begin with `session-`.
+/// names begin with `session-`. Entries with one name are one fault.
 struct Plant {
     name: &'static str,
     file: &'static str,
@@ -17,7 +17,7 @@ struct Plant {
     by: &'static str,
 }
 
-const PLANTS: [Plant; 18] = [
+const PLANTS: [Plant; 19] = [
     // An ACK delays the verdict by one check interval too many.
     Plant {
         name: "late-timer",
@@ -74,6 +74,12 @@ const PLANTS: [Plant; 18] = [
         file: "flow/queue.rs",
         text: "let is_next = !self.has_payload() && ",
         by: "let is_next = (PLANTED || !self.has_payload()) && ",
+    },
+    Plant {
+        name: "large-overtakes",
+        file: "protocol/egress.rs",
+        text: "ok_or(TransportLost)?.queue.has_payload() {",
+        by: "ok_or(TransportLost)?.queue.has_payload() && !PLANTED {",
     },
     // Payload takes the slot of a waiting control record.
     Plant {
@@ -149,7 +155,16 @@ const PLANTS: [Plant; 18] = [
 
 /// Returns the names of all planted faults, and `all`.
 pub fn names() -> Vec<&'static str> {
-    PLANTS.iter().map(|plant| plant.name).chain(["all"]).collect()
+    faults().map(|(_, plant)| plant.name).chain(["all"]).collect()
+}
+
+/// Returns the first entry of each fault, with the number of its switch.
+fn faults() -> impl Iterator<Item = (usize, &'static Plant)> {
+    PLANTS.iter().enumerate().filter(|(at, plant)| *at == switch(plant.name))
+}
+
+fn switch(name: &str) -> usize {
+    PLANTS.iter().take_while(|plant| plant.name != name).count()
 }
 
 /// Looks for the named faults, and succeeds if it finds each.
@@ -158,8 +173,7 @@ pub fn play(name: &str, first: u64, seeds: u64) -> io::Result<ExitCode> {
         return run_copy();
     }
     let mut code = ExitCode::SUCCESS;
-    for (number, plant) in PLANTS.iter().enumerate().filter(|(_, plant)| name == "all" || name == plant.name)
-    {
+    for (number, plant) in faults().filter(|(_, plant)| name == "all" || name == plant.name) {
         let failure = |seed, planted| {
             simulated::set_planted(planted);
             if plant.name.starts_with("session-") {
@@ -194,17 +208,17 @@ fn run_copy() -> io::Result<ExitCode> {
     for file in ["tests/sim/Cargo.toml", "tests/sim/Cargo.lock"] {
         copy_file(&root.join(file), &copy.join(file))?;
     }
-    for (number, Plant { name, file, text, by }) in PLANTS.iter().enumerate() {
+    for Plant { name, file, text, by } in &PLANTS {
         let path = copy.join("src").join(file);
         let source = fs::read_to_string(&path)?;
         if source.matches(text).count() != 1 {
             return Err(io::Error::other(format!("src/{file} must contain the text of {name} exactly once")));
         }
-        let by = by.replace("PLANTED", &format!("std::simulated::is_planted({number})"));
+        let by = by.replace("PLANTED", &format!("std::simulated::is_planted({})", switch(name)));
         fs::write(path, source.replace(text, &by))?;
     }
     let status = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--example", "sim", "--profile", "plant", "--locked", "--manifest-path"])
+        .args(["run", "--quiet", "--example", "sim", "--locked", "--manifest-path"])
         .arg(copy.join("tests/sim/Cargo.toml"))
         .arg("--target-dir")
         .arg(sim.join("target/plants/target"))

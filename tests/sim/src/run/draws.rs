@@ -145,7 +145,18 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         if !matches!(role, Role::Publisher | Role::Subscriber { .. }) {
             match theme {
                 Theme::SlowHandlers => {
-                    (style.cost, style.burst) = (between(15 * MILLI, 40 * MILLI), style.burst.min(15))
+                    (style.cost, style.burst) = (between(15 * MILLI, 40 * MILLI), style.burst.min(15));
+                    // The backlog of this sender alone outlasts a deadline.
+                    if style.every > 0 && one_in(2) {
+                        style = Style {
+                            every: 20 * MILLI,
+                            burst: 15,
+                            bytes: 8,
+                            large_bytes: 0,
+                            sent_max: 1_000,
+                            ..style
+                        };
+                    }
                 }
                 Theme::LargeRecords => {
                     (style.large_bytes, style.burst, style.sent_max) =

@@ -30,7 +30,7 @@ pub(super) enum Fault {
     Reset { one: usize, other: usize },
     /// The host pauses receiving.
     Pause { node: usize, lasts: u64 },
-    /// The host drains or relocates, and resumes when the fault ends.
+    /// The host drains, relocates or fails, and resumes when the fault ends.
     Drain { node: usize, lasts: u64 },
     /// The host drains or relocates, and must have stopped when the fault ends. Then a new process starts.
     Leave { node: usize, lasts: u64 },
@@ -75,6 +75,10 @@ impl Run {
 
     pub(super) fn begin(&mut self, fault: Fault) {
         let now = self.now;
+        if let Fault::Drain { .. } | Fault::Leave { .. } = fault {
+            // These records cross the notice.
+            self.nodes.iter_mut().filter(|node| node.says_at != u64::MAX).for_each(|node| node.says_at = now);
+        }
         match fault {
             Fault::Stop { node, .. } | Fault::Suspend { node, .. } => {
                 let node = &mut self.nodes[node];
