@@ -97,7 +97,7 @@ impl Guest {
         }
         if self.is_admitted && self.number == HONEST {
             self.sent += 1;
-            let (number, asks) = (self.sent.to_be_bytes(), self.sent % 4 == 0);
+            let (number, asks) = (self.sent.to_be_bytes(), self.sent.is_multiple_of(4));
             let call = match asks {
                 true => head(CHANNEL_REQUEST, &[&number[..], &text8("orders")].concat()),
                 false => head(CHANNEL_SEND, &text8("orders")),

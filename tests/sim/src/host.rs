@@ -240,10 +240,10 @@ impl Seen {
                 return self.fail(format!("record {number} of {peer} came after record {last}"));
             }
         }
-        if from != HONEST {
-            if let Err(wrong) = records::arrived(from, number, self.number) {
-                self.fail(wrong);
-            }
+        if from != HONEST
+            && let Err(wrong) = records::arrived(from, number, self.number)
+        {
+            self.fail(wrong);
         }
     }
 }

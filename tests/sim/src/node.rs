@@ -410,8 +410,8 @@ impl Node {
     pub fn leave(&mut self, now: u64, within: Option<u64>) {
         let by = within.map(|within| self.clock.at(self.own(now)) + within);
         let deadline = by.map(Instant::at);
-        let relocates = simulated::draw() % 2 == 0;
-        let fails = within.is_none() && !self.is_drained && simulated::draw() % 2 == 0;
+        let relocates = simulated::draw().is_multiple_of(2);
+        let fails = within.is_none() && !self.is_drained && simulated::draw().is_multiple_of(2);
         let leave = |engine: &mut Engine| match relocates {
             _ if fails => engine.fail(),
             true => engine.relocate(deadline),
@@ -438,7 +438,7 @@ impl Node {
         for at in 0..burst {
             seen.sent += 1;
             let mut payload = seen.sent.to_be_bytes().to_vec();
-            let large = if simulated::draw() % 8 == 0 {
+            let large = if simulated::draw().is_multiple_of(8) {
                 simulated::draw() as usize % (self.style.large_bytes + 1)
             } else {
                 0
@@ -454,7 +454,7 @@ impl Node {
             let sent = match role {
                 Role::Publisher => {
                     // Records in a row share a frame if they have one topic.
-                    if simulated::draw() % 2 == 0 {
+                    if simulated::draw().is_multiple_of(2) {
                         topic = (simulated::draw() % TOPICS as u64) as u8;
                     }
                     outbox.publish(&channel, &[topic], &[&payload, &self.published.stamp(topic)])

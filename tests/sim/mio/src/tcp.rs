@@ -157,7 +157,7 @@ impl Network {
             return self.fail(end ^ 1);
         }
         let most = from.output.len().min(self.buffer_bytes - to.input.len());
-        let bytes = if draw() % 3 == 0 { most.min(1 + draw() as usize % (most + 1)) } else { most };
+        let bytes = if draw().is_multiple_of(3) { most.min(1 + draw() as usize % (most + 1)) } else { most };
         to.input.extend(from.output.drain(..bytes));
         to.arrived += bytes;
         let ends = from.is_shut && from.output.is_empty() && !to.has_input_ended;

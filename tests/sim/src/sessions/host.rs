@@ -260,10 +260,9 @@ impl Player {
             self.say(outbox, ledger);
         }
         if let (true, Some((id, open))) = (std::mem::take(&mut self.wants_close), self.open.first_key_value())
+            && outbox.close_session(*id, CloseReason::Idle, "")
         {
-            if outbox.close_session(*id, CloseReason::Idle, "") {
-                ledger.of(open.socket).end = Some(SessionEnd::Closed(CloseReason::Idle));
-            }
+            ledger.of(open.socket).end = Some(SessionEnd::Closed(CloseReason::Idle));
         }
         self.owed
             .iter()
