@@ -39,6 +39,7 @@ impl<T> Lanes<T> {
 
 /// The longest `ipc://` path, in bytes. The smallest `sun_path` of the supported platforms has room for it.
 pub const IPC_PATH_BYTES_MAX: usize = 103;
+const ANY_PATH: &str = "ipc://*";
 
 /// The reason why an endpoint is invalid. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -47,7 +48,7 @@ pub enum EndpointError {
     /// The text begins neither with `tcp://` nor with `ipc://`.
     #[error("an endpoint begins with tcp:// or ipc://")]
     Scheme,
-    /// The host is no literal IP address, or the port is missing or is no number.
+    /// The host is no literal IP address, or no colon follows it.
     #[error(
         "tcp:// needs a literal IP address and a port, as in tcp://127.0.0.1:5555 or tcp://[::1]:5555; resolve a host name first"
     )]
@@ -60,7 +61,7 @@ pub enum EndpointError {
     /// The host, port or path is a wildcard, and a peer would have to dial it.
     #[error("a wildcard host or port can be bound, but not dialled or advertised")]
     Wildcard,
-    /// The `ipc://` path is empty.
+    /// The `ipc://` path is empty, or only the `@` of an abstract name.
     #[error("ipc:// needs a path")]
     NoPath,
     /// The `ipc://` path is too long.
@@ -75,6 +76,12 @@ pub enum EndpointError {
         /// The position of the first NUL byte, from 0.
         at: usize,
     },
+    /// The address is valid, but its port is no number up to 65,535.
+    #[error("tcp:// needs a port from 1 to 65535 after the address; to bind any free port, write 0 or *")]
+    Port,
+    /// The `ipc://` path begins with `*` and goes on. ZeroMQ would ignore the rest.
+    #[error("an ipc:// path cannot begin with *; write ipc://* for any free path, or put ./ before the name")]
+    StarInPath,
 }
 
 /// The address of a peer that listens: `tcp://` with a literal IP address and a port, or `ipc://` with a
@@ -84,6 +91,8 @@ pub enum EndpointError {
 /// host name on the thread that carries the traffic of all peers. Resolve names with
 /// [`resolve`](crate::resolve), outside the loop. A link-local address includes the number of its interface:
 /// `tcp://[fe80::1%2]:5555`.
+///
+/// Parsing ignores white space around the text, the case of the scheme, and a `/` after the port.
 ///
 /// ```
 /// use wakeful::Endpoint;
@@ -101,7 +110,8 @@ pub struct Endpoint {
 }
 
 /// The address to listen at: an [`Endpoint`], or an address with a wildcard. Wildcards are the hosts `*`,
-/// `0.0.0.0` and `[::]`, the ports `*` and 0, and the path `*`.
+/// `0.0.0.0` and `[::]`, the ports `*` and 0, and the path `*`. That path becomes a socket in a private temporary
+/// directory, which goes when the listener closes. The host `localhost` means `127.0.0.1`.
 ///
 /// To dial a bound endpoint, convert it: `Endpoint::try_from(&bound)`.
 ///
@@ -118,21 +128,14 @@ pub struct BindEndpoint {
 }
 
 impl Endpoint {
-    /// Checks a text as parsing does, and builds no value. The protocol uses this for texts from peers.
+    /// Checks a text as [`Endpoint::exact`] does, and builds no value.
     pub(crate) fn check(text: &str) -> Result<(), EndpointError> {
-        if let Some(at) = text.find('\0') {
-            return Err(EndpointError::Nul { at });
-        }
-        if let Some(path) = text.strip_prefix("ipc://") {
-            return match path.len() {
-                0 => Err(EndpointError::NoPath),
-                1..=IPC_PATH_BYTES_MAX if path == "*" => Err(EndpointError::Wildcard),
-                1..=IPC_PATH_BYTES_MAX => Ok(()),
-                bytes => Err(EndpointError::PathTooLong { bytes }),
-            };
-        }
-        let address = read_tcp(text.strip_prefix("tcp://").ok_or(EndpointError::Scheme)?)?;
-        if is_wildcard(address) { Err(EndpointError::Wildcard) } else { Ok(()) }
+        if read(text)?.map_or(text == ANY_PATH, is_wildcard) { Err(EndpointError::Wildcard) } else { Ok(()) }
+    }
+
+    /// Parses a text from a peer, in which every byte counts.
+    pub(crate) fn exact(text: &str) -> Result<Self, EndpointError> {
+        Self::try_from(&BindEndpoint::exact(text)?)
     }
 
     /// Returns the endpoint in the one canonical spelling that ZeroMQ accepts.
@@ -181,6 +184,10 @@ impl Endpoint {
 }
 
 impl BindEndpoint {
+    fn exact(text: &str) -> Result<Self, EndpointError> {
+        Ok(read(text)?.map_or_else(|| Self { text: text.into(), wildcard: text == ANY_PATH }, Self::from))
+    }
+
     /// Returns the endpoint in the one canonical spelling that ZeroMQ accepts.
     pub fn as_str(&self) -> &str {
         &self.text
@@ -211,18 +218,42 @@ impl FromStr for BindEndpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
-        if let Some(at) = text.bytes().position(|byte| byte == 0) {
-            return Err(EndpointError::Nul { at });
+        let text = tidy(text)?;
+        match text.rsplit_once(':') {
+            Some((host, port)) if host.eq_ignore_ascii_case("tcp://localhost") => {
+                Self::exact(&format!("tcp://{}:{port}", Ipv4Addr::LOCALHOST))
+            }
+            _ => Self::exact(&text),
         }
-        if let Some(path) = text.strip_prefix("ipc://") {
-            return match path.len() {
-                0 => Err(EndpointError::NoPath),
-                1..=IPC_PATH_BYTES_MAX => Ok(Self { text: text.into(), wildcard: path == "*" }),
-                bytes => Err(EndpointError::PathTooLong { bytes }),
-            };
+    }
+}
+
+/// Removes what people and their editors add: white space or a byte order mark around the text, capitals in the
+/// scheme, and a slash after a port.
+pub(crate) fn tidy(text: &str) -> Result<String, EndpointError> {
+    refuse_nul(text)?;
+    let text = text.trim_matches(|each: char| each.is_whitespace() || each == '\u{feff}');
+    let (scheme, rest) = text.split_once("://").ok_or(EndpointError::Scheme)?;
+    let scheme = scheme.to_ascii_lowercase();
+    let rest = rest.strip_suffix('/').filter(|_| scheme == "tcp").unwrap_or(rest);
+    Ok(format!("{scheme}://{rest}"))
+}
+
+fn refuse_nul(text: &str) -> Result<(), EndpointError> {
+    text.find('\0').map_or(Ok(()), |at| Err(EndpointError::Nul { at }))
+}
+
+/// Checks an endpoint. Returns its address, or `None` for a path.
+fn read(text: &str) -> Result<Option<SocketAddr>, EndpointError> {
+    refuse_nul(text)?;
+    match text.strip_prefix("ipc://").map(str::as_bytes) {
+        None => read_tcp(text.strip_prefix("tcp://").ok_or(EndpointError::Scheme)?).map(Some),
+        Some(b"" | b"@") => Err(EndpointError::NoPath),
+        Some([b'*', _, ..]) => Err(EndpointError::StarInPath),
+        Some(path) if path.len() > IPC_PATH_BYTES_MAX => {
+            Err(EndpointError::PathTooLong { bytes: path.len() })
         }
-        let address = read_tcp(text.strip_prefix("tcp://").ok_or(EndpointError::Scheme)?)?;
-        Ok(Self { text: format!("tcp://{address}").into(), wildcard: is_wildcard(address) })
+        Some(_) => Ok(None),
     }
 }
 
@@ -235,18 +266,19 @@ fn is_wildcard(address: SocketAddr) -> bool {
 /// its interface. The name of an interface is refused, because the vendored libzmq does not support names.
 fn read_tcp(address: &str) -> Result<SocketAddr, EndpointError> {
     let (host, port) = address.rsplit_once(':').ok_or(EndpointError::NotLiteral)?;
-    let port = if port == "*" { 0 } else { number(port).ok_or(EndpointError::NotLiteral)? };
+    // A fault of the host is reported first, because `resolve` may mend it.
+    let port = if port == "*" { Ok(0) } else { number(port).ok_or(EndpointError::Port) };
     let Some(host) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) else {
         let host = if host == "*" { "0.0.0.0" } else { host };
         let ip: Ipv4Addr = host.parse().map_err(|_| EndpointError::NotLiteral)?;
-        return Ok(SocketAddr::from((ip, port)));
+        return Ok(SocketAddr::from((ip, port?)));
     };
     let (host, scope) = match host.split_once('%') {
         Some((host, scope)) => (host, number(scope).filter(|scope| *scope != 0).ok_or(EndpointError::Scope)?),
         None => (host, 0),
     };
     let ip: Ipv6Addr = host.parse().map_err(|_| EndpointError::NotLiteral)?;
-    Ok(SocketAddrV6::new(ip, port, 0, scope).into())
+    Ok(SocketAddrV6::new(ip, port?, 0, scope).into())
 }
 
 /// Reads a number that has only digits.
@@ -290,7 +322,7 @@ impl FromStr for Endpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
-        Self::try_from(&text.parse::<BindEndpoint>()?)
+        Self::exact(&tidy(text)?)
     }
 }
 
@@ -343,11 +375,11 @@ mod tests {
             ("tcp://", EndpointError::NotLiteral),
             ("tcp://localhost:1", EndpointError::NotLiteral),
             ("tcp://127.0.0.1", EndpointError::NotLiteral),
-            ("tcp://127.0.0.1:65536", EndpointError::NotLiteral),
+            ("tcp://127.0.0.1:65536", EndpointError::Port),
             ("tcp://127.0.0.1:1;127.0.0.1:2", EndpointError::NotLiteral),
             ("tcp://::1:5555", EndpointError::NotLiteral),
-            ("tcp://127.0.0.1:+1", EndpointError::NotLiteral),
-            ("tcp://127.0.0.1:", EndpointError::NotLiteral),
+            ("tcp://127.0.0.1:+1", EndpointError::Port),
+            ("tcp://127.0.0.1:", EndpointError::Port),
             ("tcp://127.0.0.1%lo:1", EndpointError::NotLiteral),
             ("tcp://[fe80::1%]:1", EndpointError::Scope),
             ("tcp://[fe80::1%eth0]:1", EndpointError::Scope),
@@ -361,6 +393,8 @@ mod tests {
             ("tcp://127.0.0.1:0", EndpointError::Wildcard),
             ("tcp://127.0.0.1:*", EndpointError::Wildcard),
             ("ipc://*", EndpointError::Wildcard),
+            ("ipc://*x", EndpointError::StarInPath),
+            ("ipc://@", EndpointError::NoPath),
             ("ipc://", EndpointError::NoPath),
             ("ipc:///a\0", EndpointError::Nul { at: 8 }),
         ] {
@@ -370,6 +404,22 @@ mod tests {
         let long = format!("ipc://{}", "p".repeat(104));
         assert_eq!(long.parse::<Endpoint>(), Err(EndpointError::PathTooLong { bytes: 104 }));
         assert_eq!(Endpoint::check(&long), Err(EndpointError::PathTooLong { bytes: 104 }));
+    }
+
+    #[test]
+    fn people_may_write_an_endpoint_loosely_and_peers_may_not() {
+        for (text, clean) in [
+            ("tcp://127.0.0.1:5555 ", "tcp://127.0.0.1:5555"),
+            ("tcp://127.0.0.1:5555/", "tcp://127.0.0.1:5555"),
+            ("\u{feff}\tTCP://[::1]:5555/\r\n", "tcp://[::1]:5555"),
+            ("ipc:///tmp/a\r", "ipc:///tmp/a"),
+            ("IPC://@A b/", "ipc://@A b/"),
+        ] {
+            assert_eq!(text.parse::<Endpoint>().unwrap().as_str(), clean);
+            assert_eq!(text.parse::<BindEndpoint>().unwrap().as_str(), clean);
+            assert_ne!(Endpoint::exact(text), clean.parse());
+        }
+        assert_eq!("TCP://LocalHost:7/ ".parse::<BindEndpoint>().unwrap().as_str(), "tcp://127.0.0.1:7");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use thiserror::Error;
 
-use crate::endpoint::{Endpoint, EndpointError};
+use crate::endpoint::{Endpoint, EndpointError, tidy};
 
 /// The most addresses that [`resolve`] returns for one name.
 pub const ADDRESSES_MAX: usize = 64;
@@ -63,7 +63,8 @@ pub fn resolve(text: &str) -> Result<Vec<Endpoint>, ResolveError> {
         Err(EndpointError::NotLiteral | EndpointError::Scope) => {}
         Err(error) => return Err(error.into()),
     }
-    let (host, port) = named(text)?;
+    let text = tidy(text)?;
+    let (host, port) = named(&text)?;
     let answers = (host, port).to_socket_addrs();
     let answers = answers.map_err(|error| ResolveError::Unresolved { kind: error.kind() })?;
     let mut endpoints: Vec<Endpoint> = Vec::new();
@@ -86,7 +87,7 @@ pub fn resolve(text: &str) -> Result<Vec<Endpoint>, ResolveError> {
 pub fn check_name(text: &str) -> Result<(), ResolveError> {
     match text.parse::<Endpoint>() {
         Ok(_) => Ok(()),
-        Err(EndpointError::NotLiteral | EndpointError::Scope) => named(text).map(drop),
+        Err(EndpointError::NotLiteral | EndpointError::Scope) => named(&tidy(text)?).map(drop),
         Err(error) => Err(error.into()),
     }
 }
@@ -151,6 +152,7 @@ mod tests {
             ("tcp://127.0.0.1:0", endpoint(EndpointError::Wildcard)),
             ("tcp://127.0.0:1", endpoint(EndpointError::NotLiteral)),
             ("tcp://256.1.1.1:1", endpoint(EndpointError::NotLiteral)),
+            ("tcp://127.0.0.1:65536", endpoint(EndpointError::Port)),
             ("tcp://localhost", ResolveError::Port),
             ("tcp://localhost:", ResolveError::Port),
             ("tcp://localhost:0", ResolveError::Port),
@@ -176,6 +178,8 @@ mod tests {
     #[test]
     fn localhost_resolves_to_its_addresses_without_duplicates() {
         let endpoints = resolve("tcp://localhost:5555").unwrap();
+        assert_eq!(resolve(" TCP://localhost:5555/\r").unwrap(), endpoints);
+        assert_eq!(check_name(" TCP://localhost:5555/\r"), Ok(()));
         assert!(!endpoints.is_empty() && endpoints.len() <= ADDRESSES_MAX);
         for (at, endpoint) in endpoints.iter().enumerate() {
             assert!(["tcp://127.0.0.1:5555", "tcp://[::1]:5555"].contains(&endpoint.as_str()), "{endpoint}");

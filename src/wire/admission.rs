@@ -240,7 +240,7 @@ pub(crate) struct KeptAdmission {
 impl KeptAdmission {
     pub(crate) fn new(admission: &Admission<'_>) -> Self {
         // Both endpoints were checked when the record was parsed.
-        let parse = |endpoint: Option<&str>| endpoint.and_then(|endpoint| endpoint.parse().ok());
+        let parse = |endpoint: Option<&str>| endpoint.and_then(|endpoint| Endpoint::exact(endpoint).ok());
         Self {
             body: admission.body.to_vec(),
             endpoint: parse(admission.endpoint),

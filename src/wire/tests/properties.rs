@@ -234,6 +234,6 @@ proptest! {
             text(0, 200),
         ],
     ) {
-        prop_assert_eq!(Endpoint::check(&text).is_ok(), text.parse::<Endpoint>().is_ok());
+        prop_assert_eq!(Endpoint::check(&text).is_ok(), Endpoint::exact(&text).is_ok());
     }
 }

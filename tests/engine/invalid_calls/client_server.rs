@@ -67,8 +67,8 @@ fn an_undialable_endpoint_is_refused_and_the_error_says_what_is_allowed() {
         ("tcp://localhost:5555", EndpointError::NotLiteral, "resolve a host name first"),
         ("tcp://eth0:5555", EndpointError::NotLiteral, "literal IP address"),
         ("tcp://127.0.0.1", EndpointError::NotLiteral, "a port"),
-        ("tcp://127.0.0.1:65536", EndpointError::NotLiteral, "a port"),
-        ("tcp://127.0.0.1:-1", EndpointError::NotLiteral, "a port"),
+        ("tcp://127.0.0.1:65536", EndpointError::Port, "a port"),
+        ("tcp://127.0.0.1:-1", EndpointError::Port, "a port"),
         ("tcp://127.0.0.1:1;127.0.0.1:2", EndpointError::NotLiteral, "literal IP address"),
         ("tcp://[::1%lo]:1", EndpointError::Scope, "the number of an interface"),
         ("tcp://*:5555", EndpointError::Wildcard, "not dialled or advertised"),
@@ -82,7 +82,7 @@ fn an_undialable_endpoint_is_refused_and_the_error_says_what_is_allowed() {
     }
     let long = format!("ipc:///{}", "p".repeat(200));
     says(long.parse::<Endpoint>(), &["201 bytes", "103"]);
-    for text in ["tcp://localhost:1", "tcp://*:1:1", "udp://*:1", "ipc://", "tcp://*"] {
+    for text in ["tcp://gateway:1", "tcp://*:1:1", "udp://*:1", "ipc://", "tcp://*"] {
         says(
             text.parse::<BindEndpoint>(),
             &["tcp://"].map(|word| if text == "ipc://" { "path" } else { word }),
