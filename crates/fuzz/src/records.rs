@@ -1,0 +1,92 @@
+//! The frames of ClientServer and RouteMesh: records, admissions, packs and pieces. What parses must emit the same
+//! bytes again.
+
+use crate::assembly::Assembly;
+use crate::wire::calls::{self, GivenUp};
+use crate::wire::credit::{self, Terms};
+use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, pack};
+use crate::{accepted, emitted};
+
+const HELLO: &[u8] =
+    b"ZM\x01\x01\0\x01\x01\0\x01\x01m\x01r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x01s\
+    \0\x0ftcp://[::1%2]:7\0\x07ipc://a\0\0\0\0\0\x02\x01a\0\x01\x01b\0\x02\
+    \0\0\0\x16\x01\0\0\0\x04\0\0\x40\0\x02\0\0\0\x08\0\x01\0\0\0\x01\0\0";
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let head = |command, body| [&[b'Z', b'M', 1, command, 0], &[1; 32][..body]].concat();
+    let packed = emitted(|out| (0..2).for_each(|_| pack::put(out, &head(16, 0), &[b"one", b""])));
+    let heads = (0..32).flat_map(|command| [0, 2, 4, 8, 9, 10, 14, 16, 32].map(|body| head(command, body)));
+    heads.chain([HELLO.into(), packed[pack::FIRST_AT..].into(), packed]).collect()
+}
+
+pub fn check(frame: &[u8]) {
+    for parts in [0, 1, 256] {
+        record(frame, parts);
+    }
+    if pack::is_pack(frame) {
+        packed(frame);
+    }
+    pieces(frame);
+}
+
+fn record(head: &[u8], parts: usize) {
+    let parsed = Record::parse(head, parts).inspect_err(|error| _ = RejectReason::for_malformed(head, error));
+    let Some(record) = accepted(parsed) else { return };
+    assert_eq!(emitted(|out| record.emit(out)), head);
+    assert_eq!(credit::is_charged(head), record.carries_payload() || record == Record::Piece);
+    assert!(!record.carries_payload() || record.head_bytes() == head.len());
+    match record {
+        Record::Hello(body) | Record::Admit(body) | Record::Update(body) => admission(body),
+        Record::Cancel(body) => {
+            assert_eq!(GivenUp::each(body).flat_map(GivenUp::to_bytes).collect::<Vec<_>>(), body)
+        }
+        Record::ChannelSend { channel } => assert_eq!(Record::channel_of(head), Some(channel)),
+        Record::TimedRequest { millis, .. } => {
+            assert_eq!(calls::time_left(millis).map_or(u32::MAX, calls::millis), millis);
+        }
+        _ => {}
+    }
+}
+
+fn admission(read: Admission<'_>) {
+    let kept = KeptAdmission::new(&read);
+    assert_eq!(kept.read().updates(&read), Ok(AdmissionChange::Repeated));
+    assert_eq!(kept.completion().is_some(), read.completion().is_some());
+    assert!(read.channels().is_sorted_by(|one, next| one.0 < next.0));
+    assert!(read.extensions().is_sorted_by(|one, next| one.0 < next.0));
+    assert!(read.max_message() == 0 || read.completion().is_none() || read.extensions().count() > 0);
+    assert!(pack::announced(read.extensions()).is_none_or(|bytes| bytes >= pack::PACK_BYTES_MIN));
+    if let Some(terms) = Terms::announced(read.extensions()) {
+        assert!(read.extensions().any(|(_, bytes)| bytes == terms.to_bytes()));
+    }
+    let Ok(Record::Hello(earlier)) = Record::parse(HELLO, 0) else { panic!("the seed is no hello") };
+    if accepted(read.updates(&earlier)).is_some() {
+        assert!(read.rid() == earlier.rid() && read.revision() >= earlier.revision());
+    }
+}
+
+fn packed(frame: &[u8]) {
+    let Some(count) = accepted(pack::check(frame, 4096, pack::PACK_RECORDS_MAX)) else { return };
+    let mut again = pack::BEGINNING.to_vec();
+    for _ in 0..count {
+        let one = pack::cut(frame, again.len()).unwrap();
+        let parts: Vec<_> = one.each_part().collect();
+        record(one.head, parts.len());
+        pack::put(&mut again, one.head, &parts);
+    }
+    assert_eq!(again, frame);
+}
+
+/// Sends the bytes as a preamble and pieces. The assembly must be complete exactly when it holds one record.
+fn pieces(bytes: &[u8]) -> Option<()> {
+    let &[high, low, parts] = bytes.first_chunk()?;
+    let length = pack::packed_bytes(u16::from_be_bytes([high, low]).into(), parts.into());
+    assert_eq!(pack::read_preamble(bytes).is_some(), length == bytes.len());
+    let (preamble, rest) = bytes.split_at_checked(length)?;
+    let mut assembly = Assembly::begin(Vec::new(), preamble, pack::read_preamble(preamble).unwrap().2);
+    let is_whole =
+        rest.split_inclusive(|byte| *byte == 0).all(|piece| assembly.add(piece)) && assembly.is_complete();
+    assert_eq!(is_whole, pack::cut(bytes, 0).is_some_and(|one| one.end == bytes.len()));
+    assert!(!is_whole || assembly.into_bytes() == bytes);
+    Some(())
+}

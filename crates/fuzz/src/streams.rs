@@ -1,0 +1,82 @@
+//! The frames of sessions and of fanout.
+
+use std::num::NonZeroU64;
+
+use crate::emitted;
+use crate::wire::numbered::{self, Content, STATUS_TOPIC, Source};
+use crate::wire::session::{self, CloseReason, Kind, OwnedPacket, Packet};
+use crate::wire::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, classify, pack};
+
+const BYTES_MAX: u32 = 1024;
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let source = Source { channel: 1, run: 2 };
+    let packet = Packet::new("move", b"north").with_metadata(&[("a", b"1"), ("b", b"")]);
+    vec![
+        emitted(|out| session::emit(Kind::Request(NonZeroU64::MIN), &packet, out)),
+        emitted(|out| session::emit(Kind::Response(NonZeroU64::MIN), &packet, out)),
+        emitted(|out| session::emit(Kind::Control, &Packet::new(session::PING, b""), out)),
+        // We never emit a correlation or a flow id.
+        [&b"\0\x2d\0\0\0\0\xf2\x01\0\x18\x01n\x01c"[..], &[b'f'; 36], &[1]].concat(),
+        emitted(|out| session::emit_closing(CloseReason::Drain, "bye", out)),
+        emitted(|out| source.emit_counts(0, &[1, 2], out)),
+        emitted(|out| source.emit_stopped(out)),
+        emitted(|out| {
+            source.begin_records(0, 1, out);
+            pack::put(out, b"", &[b"one", b"two"]);
+        }),
+    ]
+}
+
+pub fn check(bytes: &[u8]) {
+    frame(bytes);
+    if let Some((reason, text)) = session::parse_closing(bytes) {
+        assert_eq!(emitted(|out| session::emit_closing(reason, text, out)), bytes);
+        let error = emitted(|out| session::emit_error("code", text, out));
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&error).unwrap()["message"], text);
+    }
+    envelope(b"topic", bytes);
+    envelope(&STATUS_TOPIC, bytes);
+    assert_eq!(classify(&RESERVED_TOPIC, 2, Some(bytes)) == FanoutRecord::Beacon, bytes == BEACON_PAYLOAD);
+}
+
+fn frame(bytes: &[u8]) {
+    let Ok(Some(frame)) = session::parse(bytes, BYTES_MAX) else { return };
+    // TCP may cut a frame anywhere.
+    for end in [6, frame.bytes / 2, frame.bytes - 1] {
+        assert!(matches!(session::parse(&bytes[..end], BYTES_MAX), Ok(None)));
+    }
+    let bytes = emitted(|out| session::emit(frame.kind, &OwnedPacket::of(frame.packet).as_packet(), out));
+    let again = session::parse(&bytes, BYTES_MAX).unwrap().unwrap();
+    let [before, after] = [frame, again].map(|session::Frame { kind, packet, .. }| {
+        let metadata: Vec<_> = packet.metadata().collect();
+        (kind, packet.name(), packet.payload(), packet.codec(), packet.is_compressed(), metadata)
+    });
+    assert_eq!(before, after);
+}
+
+fn envelope(topic: &[u8], bytes: &[u8]) {
+    let Ok((source, content)) = numbered::parse(topic, bytes, BYTES_MAX as usize) else { return };
+    let mut again = Vec::new();
+    match content {
+        Content::Records { topic, first, count } => {
+            assert!(first.checked_add(count.into()).is_some());
+            source.begin_records(topic, first, &mut again);
+            for _ in 0..count {
+                let parts: Vec<_> = pack::cut(bytes, again.len()).unwrap().each_part().collect();
+                pack::put(&mut again, b"", &parts);
+            }
+        }
+        Content::Counts { topic, counts } => {
+            let counts: Vec<_> =
+                counts.chunks(8).map(|it| u64::from_be_bytes(it.try_into().unwrap())).collect();
+            source.emit_counts(topic, &counts, &mut again);
+        }
+        // A reader ignores the topic's number here.
+        Content::Stopped => {
+            source.emit_stopped(&mut again);
+            return assert_eq!(numbered::parse(topic, &again, 0), Ok((source, content)));
+        }
+    }
+    assert_eq!(again, bytes);
+}
