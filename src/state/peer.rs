@@ -169,7 +169,7 @@ pub enum Failure {
     /// Both sides close the connection at once. If the other side is first, the failure is reported as
     /// `WrongKey`. On an idle machine, one attempt in three was reported as `NoKeys`.
     NoKeys,
-    /// The other side requires keys, and this side has none.
+    /// The other side requires keys or a secret, and this side has none.
     ///
     /// Both sides close the connection at once. If the other side is first, the failure is reported as
     /// `NotZeroMq`. On an idle machine, one attempt in three was reported as `KeysWanted`.
@@ -194,7 +194,7 @@ pub enum Failure {
     NotNumbered,
     /// The other side does not accept this side's secret.
     SecretRefused,
-    /// This side has a secret, and the other side takes none.
+    /// This side has a secret, and the other side takes none. If that side closes first, the failure is `NotZeroMq`.
     NoSecret,
 }
 
@@ -344,7 +344,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "unreachable",
-            Self::NotZeroMq => "the other side does not speak ZeroMQ, or closed the connection at once",
+            Self::NotZeroMq => "the other side closed the connection at once: only one side has a secret or keys, or it does not speak ZeroMQ",
             Self::KeyRefused => "the other side does not allow this side's key",
             Self::WrongKey => "the other side has a different key, or does not speak ZeroMQ",
             Self::NoKeys => "this side requires keys, and the other side has none",
