@@ -173,6 +173,20 @@ impl Endpoint {
         self.text == other.text
     }
 
+    /// Translates an endpoint that a peer advertises. The number of an interface holds only on the peer's own machine,
+    /// so a link-local address gets the interface of `dialled`, by which this machine reaches the peer.
+    pub(crate) fn on_link_of(&self, dialled: &Self) -> Self {
+        match (self.socket_addr(), dialled.socket_addr()) {
+            (Some(SocketAddr::V6(mut address)), Some(SocketAddr::V6(dialled)))
+                if address.ip().is_unicast_link_local() && dialled.scope_id() != 0 =>
+            {
+                address.set_scope_id(dialled.scope_id());
+                Self { text: format!("tcp://{address}").into(), key: self.key.clone() }
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Returns true if the endpoint is a path on this machine.
     pub(crate) fn is_ipc(&self) -> bool {
         self.text.starts_with("ipc://")
@@ -420,6 +434,20 @@ mod tests {
             assert_ne!(Endpoint::exact(text), clean.parse());
         }
         assert_eq!("TCP://LocalHost:7/ ".parse::<BindEndpoint>().unwrap().as_str(), "tcp://127.0.0.1:7");
+    }
+
+    #[test]
+    fn only_a_link_local_address_takes_the_interface_that_was_dialled() {
+        for hosts in [
+            ["fe80::1%9", "fe80::1%2", "fe80::1%2"],
+            ["fe80::2", "fe80::1%2", "fe80::2%2"],
+            ["fe80::1%9", "::1", "fe80::1%9"],
+            ["::1", "fe80::1%2", "::1"],
+        ] {
+            let [advertised, dialled, meant] =
+                hosts.map(|host| Endpoint::exact(&format!("tcp://[{host}]:7")).unwrap());
+            assert_eq!(advertised.on_link_of(&dialled), meant);
+        }
     }
 
     #[test]

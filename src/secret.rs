@@ -10,6 +10,9 @@ pub const SECRET_BYTES_MAX: usize = 255;
 ///
 /// **It encrypts nothing.** Whoever can read the traffic, or answer a dial, learns the secret. `Debug` hides it.
 ///
+/// With a secret and default settings, a server or mesh node takes no frame above 2 MiB. Under flow control, larger
+/// records travel in pieces. If peers without it send such records, set `message_bytes_max`.
+///
 /// ```
 /// use wakeful::Secret;
 /// // During a change: present the old secret, and accept the new one, too.

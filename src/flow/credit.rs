@@ -1,6 +1,7 @@
 //! The sender's side of credit: how much it may still send.
 
 use super::buffers::{BULK_WINDOW, raise_trim_threshold};
+use crate::wire::HEAD_BYTES_MAX;
 use crate::wire::credit::{CLOSING_ALLOWANCE, Grant};
 
 /// The credit of one lane. All numbers are costs since the start of the connection.
@@ -33,6 +34,12 @@ impl Credit {
     pub(super) fn available(&self) -> u64 {
         let allowance = if self.may_exceed { CLOSING_ALLOWANCE } else { 0 };
         self.limit.saturating_add(allowance).saturating_sub(self.sent)
+    }
+
+    /// Returns the most that the next frame may cost. A listener may bound frames by its window, so the closing
+    /// allowance is not spent at once.
+    pub(super) fn frame_cost_max(&self) -> u64 {
+        self.available().min(self.window().max(HEAD_BYTES_MAX as u64))
     }
 
     pub(super) fn spend(&mut self, cost: u64) {

@@ -240,7 +240,7 @@ impl SendQueue {
     ) -> Result<bool, TransportLost> {
         let cost = frame_cost(packed, 1);
         let is_next = !self.has_payload() && !self.is_stuck && !self.controls.contains(Control::Closing);
-        if !is_next || self.credit.is_some_and(|credit| cost > credit.available()) {
+        if !is_next || self.credit.is_some_and(|credit| cost > credit.frame_cost_max()) {
             return Ok(false);
         }
         self.settle(transmit())?;
@@ -332,14 +332,14 @@ impl Entry {
         if let Some(credit) = credit {
             let cost = frame_cost(end - self.at, records);
             let is_in_pieces = !self.is_pack && self.at > FIRST_AT;
-            if is_in_pieces || cost > credit.available() {
+            if is_in_pieces || cost > credit.frame_cost_max() {
                 if !is_in_pieces && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
                 if !self.is_pack {
                     return self.send_piece(credit, transmit);
                 }
-                (end, records) = self.fitting(credit.available());
+                (end, records) = self.fitting(credit.frame_cost_max());
             }
         }
         if records == 0 {
@@ -370,7 +370,7 @@ impl Entry {
         let bytes = if self.at == FIRST_AT {
             rest.len() - self.record_at(FIRST_AT).parts.len()
         } else {
-            let window = if credit.may_exceed { credit.available() } else { credit.window() };
+            let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
             let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
             rest.len().min((quarter - piece_cost(0)) as usize)
         };

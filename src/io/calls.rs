@@ -45,8 +45,9 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<
 
 /// Runs a call that can fail with any errno of the system. The binding panics on an errno that it has no name
 /// for, such as a read-only file system or a full file table. That panic must not take down the host.
-pub(super) fn catch_panic<T>(call: impl FnOnce() -> zmq::Result<T>) -> Result<T, IoError> {
-    match catch_unwind(AssertUnwindSafe(call)) {
+/// An interrupted call has changed nothing, and is repeated.
+pub(super) fn catch_panic<T>(call: impl FnMut() -> zmq::Result<T>) -> Result<T, IoError> {
+    match catch_unwind(AssertUnwindSafe(|| retry(call))) {
         Ok(result) => Ok(result?),
         Err(_) => Err(IoError::Unnamed),
     }

@@ -10,6 +10,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum IoError {
     /// Another socket listens at this address, or the `ipc://` path holds a file that is not a socket.
+    /// For an abstract name such as `ipc://@orders`, a file `@orders` in the working directory counts, too.
     #[error("the address is already in use")]
     AddressInUse,
     /// No interface of this machine has that address.

@@ -1,18 +1,14 @@
 //! A lane: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
 //! know the poller or other lanes.
 //!
-//! Each option was chosen by measurement. The tests in `tests/real_libzmq` hold the results.
-
-use std::fs;
-use std::io;
-use std::os::unix::fs::FileTypeExt;
-use std::os::unix::net::UnixDatagram;
+//! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
 
 use std::time::Duration;
 
 use super::calls::{catch_panic, retry};
 use super::error::IoError;
-use super::monitor;
+use super::ipc::TemporaryPath;
+use super::monitor::{self, Handshakes};
 use super::zap::ZapSocket;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
@@ -190,19 +186,20 @@ impl<'k> Plan<'k> {
         socket.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
         socket.set_tcp_keepalive_cnt(tries)?;
         socket.set_ipv6(self.ipv6)?;
+        if !self.dialled {
+            // With a domain, libzmq closes a connection that does not begin with ZMTP 3, even under NULL. Without
+            // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
+            socket.set_zap_domain(&ZapSocket::domain(key))?;
+        }
         match self.mechanism {
             Mechanism::Null => {}
-            Mechanism::PlainListener => {
-                socket.set_plain_server(true)?;
-                socket.set_zap_domain(&ZapSocket::domain(key))?;
-            }
+            Mechanism::PlainListener => socket.set_plain_server(true)?,
             Mechanism::PlainDialler(secret) => {
                 socket.set_plain_username(Some("wakeful"))?;
                 socket.set_plain_password(Some(secret.presented()))?;
             }
             Mechanism::CurveListener(own) => {
                 socket.set_curve_server(true)?;
-                socket.set_zap_domain(&ZapSocket::domain(key))?;
                 socket.set_curve_secretkey(own.secret.expose())?;
             }
             Mechanism::CurveDialler(own, other) => {
@@ -246,6 +243,9 @@ pub(super) struct Lane {
     pub(super) input: Input,
     /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
     pub(super) known: bool,
+    pub(super) handshakes: Handshakes,
+    /// The place of a lane that listens at `ipc://*`.
+    pub(super) path: Option<TemporaryPath>,
 }
 
 impl Lane {
@@ -272,6 +272,8 @@ impl Lane {
             reader,
             input: Input::Quiet,
             known: false,
+            handshakes: Handshakes::default(),
+            path: None,
         })
     }
 
@@ -281,17 +283,16 @@ impl Lane {
         let Some(socket) = &self.socket else { return Ok(()) };
         let name = format!("inproc://{number}");
         catch_panic(|| socket.monitor(&name, monitor::MONITORED_EVENTS))?;
-        Ok(self.reader.connect(&name)?)
+        catch_panic(|| self.reader.connect(&name))
     }
 
     /// Binds the socket. Returns the endpoint that it got.
     pub(super) fn bind(&self, endpoint: &BindEndpoint) -> Result<BindEndpoint, IoError> {
         let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
+        let endpoint = self.path.as_ref().map_or(endpoint, |path| &path.endpoint);
         catch_panic(|| socket.bind(endpoint.as_str()))?;
+        let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint.clone()) };
         let bound = socket.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
-        let Some(mut address) = endpoint.socket_addr() else {
-            return bound.parse().map_err(|_| IoError::Unnamed);
-        };
         // Only the port can be new. libzmq also replaces the number of an interface by its name, and an
         // endpoint cannot have a name there.
         let port = bound.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -310,25 +311,5 @@ impl Lane {
     pub(super) fn has_input(&self) -> bool {
         let events = self.socket.as_ref().map(|socket| retry(|| socket.get_events()));
         matches!(events, Some(Ok(events)) if events.contains(zmq::POLLIN))
-    }
-}
-
-/// Refuses an `ipc://` path that is in use, because libzmq deletes any file there before it binds.
-pub(super) fn check_path(endpoint: &BindEndpoint) -> Result<(), IoError> {
-    let Some(path) = endpoint.as_str().strip_prefix("ipc://") else { return Ok(()) };
-    if endpoint.is_wildcard() || path.starts_with('@') {
-        return Ok(());
-    }
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error.into()),
-        Ok(file) if !file.file_type().is_socket() => Err(IoError::AddressInUse),
-        // A datagram socket cannot connect to a stream listener, so this test does not disturb a listener.
-        // "Connection refused" means that no process listens there.
-        Ok(_) => match UnixDatagram::unbound()?.connect(path) {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error.into()),
-            _ => Err(IoError::AddressInUse),
-        },
     }
 }

@@ -20,6 +20,7 @@ mod contexts;
 mod curve;
 mod error;
 mod inbound;
+mod ipc;
 mod lane;
 mod monitor;
 mod records;
@@ -153,7 +154,7 @@ impl Io {
     }
 
     /// Opens a lane that listens, and returns its endpoint. A port or path that `endpoint` left open is
-    /// filled in. The file of an `ipc://` path remains after the lane is closed. The next listener at that
+    /// filled in. The file of a named `ipc://` path remains after the lane is closed. The next listener at that
     /// path replaces it.
     pub(crate) fn listen(
         &mut self,
@@ -163,8 +164,9 @@ impl Io {
         frame_bytes_max: u32,
         mechanism: Mechanism<'_>,
     ) -> Result<(LaneId, BindEndpoint), IoError> {
-        lane::check_path(endpoint)?;
+        let path = ipc::prepare(endpoint)?;
         let key = self.open(&Plan::listen(kind, endpoint, owner, frame_bytes_max, mechanism))?;
+        self.lanes[key.index()].path = path;
         let bound = self.lanes[key.index()].bind(endpoint);
         self.hand_out(key, bound)
     }
@@ -443,6 +445,7 @@ impl Io {
             (Some(_), _) => Answered::Allowed,
             (None, Some((_, Credential::Secret(_)))) => Answered::WrongSecret,
             (None, Some((_, Credential::Key(key)))) => Answered::Refused(key),
+            (None, Some((_, Credential::Nothing))) => Answered::Closed,
             (None, None) => Answered::Malformed,
         })
     }
@@ -566,9 +569,14 @@ impl Io {
     /// the monitor was read until empty.
     fn hear(&mut self, index: u32, events_max: usize) -> bool {
         for _ in 0..events_max {
-            let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at(index)) else { return true };
+            let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at_mut(index)) else {
+                return true;
+            };
             let Some(event) = monitor::read(&lane.reader, lane.dialled) else { return true };
             let id = LaneId(key);
+            if lane.handshakes.reveals_failure(event) {
+                self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::Broken)));
+            }
             // Of the listeners, only a publisher counts its handshakes.
             if event == LaneEvent::Connected && !lane.dialled && lane.routed {
                 continue;

@@ -47,6 +47,43 @@ pub(crate) enum Handshake {
     Broken,
 }
 
+/// The handshakes of a listener that have no result yet.
+///
+/// libzmq reports some failures only as a disconnect: a foreign protocol, a frame above the limit, a wrong type of
+/// socket. A success names no file descriptor, so it is credited to the newest connection. Where handshakes overlap,
+/// a failure may therefore be put down to the wrong connection. Use this only for counting.
+#[derive(Default)]
+pub(super) struct Handshakes {
+    open: Vec<i32>,
+    /// Reported failures whose disconnect is still to come.
+    failed: usize,
+}
+
+impl Handshakes {
+    /// Notes an event. Returns whether it ends a handshake whose failure libzmq has not reported.
+    pub(super) fn reveals_failure(&mut self, event: LaneEvent) -> bool {
+        match event {
+            LaneEvent::Accepted { fd } => self.open.push(fd),
+            LaneEvent::Connected => drop(self.open.pop()),
+            LaneEvent::HandshakeFailed(_) => self.failed += 1,
+            LaneEvent::Disconnected { fd } => {
+                let was_open =
+                    self.open.iter().rposition(|open| *open == fd).map(|at| self.open.remove(at)).is_some();
+                if self.failed == 0 {
+                    return was_open;
+                }
+                self.failed -= 1;
+                if !was_open {
+                    // This connection was credited with the success of another.
+                    self.open.pop();
+                }
+            }
+            LaneEvent::Unreachable | LaneEvent::Stopped => {}
+        }
+        false
+    }
+}
+
 const CLOSED: u16 = SocketEvent::CLOSED as u16;
 const ACCEPTED: u16 = SocketEvent::ACCEPTED as u16;
 const DISCONNECTED: u16 = SocketEvent::DISCONNECTED as u16;

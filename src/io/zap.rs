@@ -27,6 +27,8 @@ pub(crate) enum Credential<'a> {
     /// The client has proved that it has the secret key for this one.
     Key(PublicKey),
     Secret(&'a [u8]),
+    /// The lane is open to all. libzmq asks only because another lane of its context needs this socket.
+    Nothing,
 }
 
 /// The result of an authentication request.
@@ -37,6 +39,8 @@ pub(crate) enum Answered {
     Refused(PublicKey),
     /// The client has shown a wrong secret.
     WrongSecret,
+    /// The lane was open to all, but has closed.
+    Closed,
     /// The client was refused, because libzmq's request had an unexpected form.
     Malformed,
 }
@@ -93,6 +97,7 @@ impl ZapSocket {
             }
             // The user name comes first, and means nothing.
             (VERSION, b"PLAIN") => Credential::Secret(parts.get(CREDENTIALS + 1)?),
+            (VERSION, b"NULL") => Credential::Nothing,
             _ => return None,
         };
         let domain = std::str::from_utf8(parts.get(DOMAIN)?).ok()?.parse().ok()?;
@@ -106,7 +111,7 @@ impl ZapSocket {
         let request = question.parts.get(REQUEST).unwrap_or_default();
         let key: [u8; KEY_CHARS];
         let (status, text, user): (&[u8], &[u8], &[u8]) = match let_in {
-            Some(Credential::Secret(_)) => (b"200", b"OK", b""),
+            Some(Credential::Secret(_) | Credential::Nothing) => (b"200", b"OK", b""),
             Some(Credential::Key(known)) => {
                 key = known.to_z85();
                 (b"200", b"OK", &key)

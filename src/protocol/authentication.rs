@@ -31,6 +31,7 @@ pub(crate) fn answer_requests(core: &mut Core) {
                 Credential::Key(key) => {
                     topology.keys.is_some() && topology.allowed.as_ref().is_none_or(|list| list.allows(key))
                 }
+                Credential::Nothing => topology.keys.is_none() && topology.secret.is_none(),
                 Credential::Secret(shown) => {
                     topology.secret.as_ref().is_some_and(|secret| secret.accepts(shown))
                 }
@@ -38,7 +39,7 @@ pub(crate) fn answer_requests(core: &mut Core) {
         });
         match answered {
             None => return,
-            Some(Answered::Allowed) => {}
+            Some(Answered::Allowed | Answered::Closed) => {}
             Some(Answered::WrongSecret) => core.counters.secrets_refused += 1,
             Some(Answered::Refused(key)) => {
                 core.counters.keys_refused += 1;

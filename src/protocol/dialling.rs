@@ -185,7 +185,9 @@ pub(crate) fn covering(core: &Core, intent: IntentIx) -> Option<ConnectionIx> {
     let leads_there = |connection: &Connection| {
         let was_dialled = connection.peer.as_ref().and_then(|peer| peer.endpoint());
         let is_there = |endpoint: &Endpoint| endpoint.is_at(&entry.endpoint);
-        was_dialled.is_some_and(is_there) || is_duplicate && connection.advertised().is_some_and(is_there)
+        was_dialled.is_some_and(is_there)
+            || is_duplicate
+                && connection.advertised().is_some_and(|at| is_there(&at.on_link_of(&entry.endpoint)))
     };
     let of_this_mesh = core.table.iter().filter(|(_, connection)| connection.topology == entry.topology);
     let mut others = of_this_mesh.filter(|(_, connection)| is_other(connection));
@@ -247,7 +249,8 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
         return;
     }
     let pair = connection.pair;
-    let endpoint = connection.admission.as_ref().and_then(KeptAdmission::completion).cloned();
+    let endpoint = connection.admission.as_ref().and_then(KeptAdmission::completion);
+    let endpoint = endpoint.map(|endpoint| endpoint.on_link_of(&core.table.intent(intent).endpoint));
     if must_await_loss(core, index, intent) {
         return;
     }
@@ -289,7 +292,8 @@ fn dial_lane(
     };
     let frame_bytes_max = match kind {
         Dial::Sub(_) => fanout::frame_bytes_max(registered),
-        Dial::Dealer | Dial::Router => registered.bytes_max,
+        Dial::Dealer => registered.bytes_max,
+        Dial::Router => super::mesh::frame_bytes_max(registered.bytes_max),
     };
     let bound_as = (kind == Dial::Router).then_some([pair_lane.bound_identity()]);
     // The endpoint of the completion lane comes from the peer's admit record. The key always comes from the

@@ -106,14 +106,14 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     if connection.route().is_some() {
         connection.pair = admission.pair();
     }
-    connection.peer_bytes_max = admission.max_message();
     remember(connection, admission);
     credit::agree(core, index, admission);
 }
 
-/// Stores the size of the largest pack that the peer accepts on a lane. A pack is one frame with several
+/// Stores the largest record and pack that the peer accepts on a lane. A pack is one frame with several
 /// records.
 pub(crate) fn note_packs(connection: &mut Connection, admission: &Admission<'_>) {
+    connection.peer_bytes_max = admission.max_message();
     connection.queue.allow_packs(pack::announced(admission.extensions()).unwrap_or_default());
 }
 

@@ -99,7 +99,12 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         }
     };
     let taken = match phase {
-        _ if received.exceeds(bytes_max) => Err(Violation),
+        // The admission of a mesh node grows with its channels, and is sent before the limit is known.
+        _ if received.exceeds(bytes_max)
+            && !(received.parts.is_empty() && core.topologies.get(connection.topology).is_mesh()) =>
+        {
+            Err(Violation)
+        }
         _ if matches!(record, Record::Piece) => {
             piece(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
         }

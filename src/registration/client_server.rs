@@ -24,7 +24,7 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Balancing;
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
-use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
+use crate::wire::{AdmissionBody, HEAD_BYTES_MAX, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
 const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
@@ -274,7 +274,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
             kind,
             &bind,
             lane.number(),
-            node.bytes_max,
+            listener_frame_bytes_max(core, node.bytes_max, node.secret.is_some() || policy.requires_credit),
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
         )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
@@ -416,6 +416,21 @@ fn check(core: &Core, node: &Node) -> Result<(), RegisterError> {
         return Err(RegisterError::ShuttingDown);
     }
     check_limit(node.bytes_max)
+}
+
+/// Returns the largest frame of a listener with this limit (0: none). Nothing else bounds what libzmq stores of a
+/// stranger's handshake.
+///
+/// A guarded listener has a secret or requires flow control. So its peers are recent enough to send large records in
+/// pieces that fit its window. Any other listener may have peers that send them whole.
+pub(super) fn listener_frame_bytes_max(core: &Core, bytes_max: u32, is_guarded: bool) -> u32 {
+    match bytes_max {
+        0 if is_guarded && core.tuning.flow_control => {
+            2 * core.tuning.window_bytes_max.max(HEAD_BYTES_MAX as u32)
+        }
+        0 => u32::MAX,
+        bytes => bytes,
+    }
 }
 
 /// Refuses a limit on records that is too small.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::keys::ClientKind;
-use super::{intents, keys, registry, verify};
+use super::{client_server, intents, keys, registry, verify};
 use crate::config::SERVES_MAX;
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
@@ -30,7 +30,7 @@ use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::routing::Balancing;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
-use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service};
+use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
 /// own channels.
@@ -53,9 +53,6 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 /// completion lane carries replies and updates. The peer deadline applies to the application lane (contract §3).
 /// If only the completion lane goes silent and the system reports no error, no peer is judged. Requests then
 /// run into their time-outs.
-///
-/// A mesh node accepts records of any size, so the senders must keep them small (see
-/// [`Server::message_bytes_max`](crate::Server)).
 ///
 /// ```
 /// use wakeful::{ChannelName, Lanes, MeshName, MeshNode, Rid, Weight};
@@ -81,6 +78,7 @@ pub struct MeshNode {
     secret: Option<Secret>,
     allowed: Option<Vec<AllowedKey>>,
     policy: Policy,
+    bytes_max: u32,
 }
 
 /// An endpoint from the host's own list of nodes to dial.
@@ -112,6 +110,7 @@ impl MeshNode {
             secret: None,
             allowed: None,
             policy: Policy::default(),
+            bytes_max: 0,
         }
     }
 
@@ -174,6 +173,17 @@ impl MeshNode {
     /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
     pub fn secret(mut self, secret: Secret) -> Self {
         self.secret = Some(secret);
+        self
+    }
+
+    /// Sets the largest record that this node accepts, head and parts together, in bytes. 0 means no limit and is
+    /// the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers learn
+    /// the limit and refuse to send larger records. A peer of release 0.1 does not, and loses its connection if it
+    /// sends one.
+    ///
+    /// This also bounds a frame that a stranger sends before it is authenticated: to the limit, but at least 1 MiB.
+    pub fn message_bytes_max(mut self, bytes: u32) -> Self {
+        self.bytes_max = bytes;
         self
     }
 
@@ -242,6 +252,11 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
             core,
             bind,
             index,
+            client_server::listener_frame_bytes_max(
+                core,
+                protocol::mesh::frame_bytes_max(node.bytes_max),
+                node.secret.is_some() || node.policy.requires_credit,
+            ),
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
         )?),
         None => None,
@@ -260,16 +275,18 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         security: node.security.clone(),
         endpoint,
     };
-    let body =
-        AdmissionBody::new(identity, core.host_state, node.serves.clone(), credit::extensions(core, 0))
-            .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
+    let mut extensions = credit::extensions(core, node.bytes_max);
+    extensions.extend(limit::announce(node.bytes_max));
+    let body = AdmissionBody::new(identity, core.host_state, node.serves.clone(), extensions)
+        .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
     let loopback = loopback_connection(core, index, &name, &node);
     let mut members = Members::new(core.first_pick);
     members.arrived(&node.rid, loopback, None, node.serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
-    let topology =
-        Topology::new(name, Some(body), 0, None, end).under(keys, node.secret).with_allowed(allowed);
+    let topology = Topology::new(name, Some(body), node.bytes_max, None, end)
+        .under(keys, node.secret)
+        .with_allowed(allowed);
     core.add_topology(index, Topology { policy: node.policy, ..topology });
     core.add_intents(index, wanted, false);
     Ok(bound)
@@ -282,6 +299,7 @@ fn check(core: &Core, node: &MeshNode) -> Result<(), RegisterError> {
     if core.topologies.mesh(&node.mesh).is_some() {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
+    client_server::check_limit(node.bytes_max)?;
     if node.serves.len() > SERVES_MAX {
         return Err(RegisterError::TooManyChannels { channels: node.serves.len() });
     }
@@ -310,6 +328,7 @@ fn listen(
     core: &mut Core,
     bind: &Lanes<BindEndpoint>,
     topology: TopologyIx,
+    frame_bytes_max: u32,
     mechanism: Mechanism<'_>,
 ) -> Result<Listening, RegisterError> {
     let mut opened = Vec::new();
@@ -319,7 +338,7 @@ fn listen(
     {
         let lane = core.table.next_lane();
         let kind = Listen::Router { identity: pair_lane.bound_identity() };
-        match core.io.listen(kind, endpoint, lane.number(), 0, mechanism) {
+        match core.io.listen(kind, endpoint, lane.number(), frame_bytes_max, mechanism) {
             Ok((id, at)) => {
                 let key = core.rotation.add_shared(lane.number());
                 let attached = Attached::Listener(Listener::new(topology));
@@ -370,6 +389,7 @@ fn loopback_connection(
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host_state, true);
     connection.calls.is_extended = true;
+    connection.peer_bytes_max = node.bytes_max;
     core.table.insert(connection)
 }
 

@@ -13,7 +13,7 @@ use crate::name::{Generation, Weight};
 /// A parsed admission body. Every field was checked, and none was copied.
 ///
 /// The fields fit the topology, as WIRE.md demands. A ClientServer admission has the application lane, a
-/// role, and no completion endpoint. A RouteMesh admission has no limit on records.
+/// role, and no completion endpoint. A RouteMesh admission has its limit on records in an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Admission<'a> {
     body: &'a [u8],
@@ -137,10 +137,13 @@ impl<'a> Admission<'a> {
         self.completion
     }
 
-    /// Returns the largest record that a ClientServer node takes, head and parts together, in bytes; 0 means
+    /// Returns the largest record that the node takes, head and parts together, in bytes; 0 means
     /// no limit.
     pub(crate) fn max_message(&self) -> u32 {
-        self.max_message
+        match self.topology {
+            TopologyKind::ClientServer => self.max_message,
+            TopologyKind::RouteMesh => super::limit::announced(self.extensions()).unwrap_or(0),
+        }
     }
 
     /// Returns the Server memberships in ascending order of name.

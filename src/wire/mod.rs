@@ -12,6 +12,7 @@ mod body;
 mod bytes;
 pub(crate) mod calls;
 pub(crate) mod credit;
+pub(crate) mod limit;
 pub(crate) mod numbered;
 mod outcome;
 pub(crate) mod pack;
@@ -26,6 +27,7 @@ pub(crate) use self::{
     admission::{Admission, AdmissionChange, KeptAdmission, RevisionOrder, UpdateFault},
     beacon::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, classify},
     body::{AdmissionBody, Announce, Identity, Service},
+    bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
     record::{Allowed, PARTS_MAX, Record},
     values::{Correlation, Name, Pair, PairLane, ProbeId, Revision, Sender, TopologyKind},
@@ -33,7 +35,7 @@ pub(crate) use self::{
 #[cfg(test)]
 pub(crate) use self::{
     body::AdmissionBodyError,
-    bytes::{DecodeError, Fault, HEAD_BYTES_MAX},
+    bytes::{DecodeError, Fault},
     values::Command,
 };
 pub use self::{

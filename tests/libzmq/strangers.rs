@@ -96,8 +96,7 @@ fn garbage_ends_its_own_connection_only() {
     assert!(never(|| recv(&router)), "no raw connection delivered a record");
 }
 
-// Because of this, admission must not require HANDSHAKE_SUCCEEDED or a file descriptor. A peer that speaks
-// ZMTP 1.0 is accepted without either.
+// Because of this, every listener of the engine has a ZAP domain. libzmq then refuses ZMTP 1.0.
 #[test]
 fn a_zmtp_1_peer_gets_records_through_without_a_handshake_event() {
     let context = Context::new();

@@ -18,11 +18,15 @@ pub fn start(arguments: &[&str]) -> Process {
 
 /// Starts a scene with these environment variables.
 pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Process {
-    let mut child = Command::new(env::current_exe().unwrap())
+    start_as(Command::new(env::current_exe().unwrap()).envs(variables.iter().copied()), arguments)
+}
+
+/// Starts a scene by a command whose last word is this program.
+pub fn start_as(command: &mut Command, arguments: &[&str]) -> Process {
+    let mut child = command
         .args(["child::a_scene_runs_in_a_process_of_its_own", "--exact", "--nocapture"])
         .env(SCENE, arguments.join(" "))
         .env("RUST_BACKTRACE", "0")
-        .envs(variables.iter().copied())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -94,7 +98,12 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["blind", file] => failing_poller::play(file),
         ["id"] => println!("id: {}", std::process::id()),
         ["few-descriptors"] => crate::strangers::serves_with_few_file_descriptors(),
+        ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
+        ["interrupted"] => crate::listening::interrupted(),
+        ["abstract"] => crate::listening::beside_a_file(),
+        ["link-local"] => crate::listening::link_local(),
         ["fork"] => fork::play(),
+        ["secret"] => crate::secret::play(),
         ["noise"] => log_volume::play(),
         ["price"] => descriptor_counts::say(),
         ["remains"] => leaks::play(),
@@ -144,8 +153,8 @@ pub fn logged(target: &str) -> usize {
     LOGGED.lock().unwrap().iter().filter(|logged| logged.starts_with(target)).count()
 }
 
-/// The target of each logged line.
-static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+/// The target and the text of each logged line.
+pub static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 struct Lines;
 
@@ -158,7 +167,7 @@ impl log::Log for Lines {
         if !record.target().starts_with("wakeful") {
             return;
         }
-        LOGGED.lock().unwrap().push(record.target().to_owned());
+        LOGGED.lock().unwrap().push(format!("{} {}", record.target(), record.args()));
     }
 
     fn flush(&self) {}

@@ -6,6 +6,7 @@
 //! whole process.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
+mod aborts;
 mod child;
 mod curve;
 mod descriptor_counts;
@@ -13,11 +14,13 @@ mod exhaustion;
 mod failing_poller;
 mod fork;
 mod leaks;
+mod listening;
 mod log_volume;
 mod logs;
 mod metrics_example;
 mod node;
 mod scarcity;
+mod secret;
 #[cfg(target_os = "linux")]
 mod starved;
 mod strangers;

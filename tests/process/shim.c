@@ -2,6 +2,8 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <poll.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
 #include <sys/time.h>
@@ -36,4 +38,19 @@ int epoll_wait(int epoll, struct epoll_event *events, int most, int timeout) {
         return -1;
     }
     return real(epoll, events, most, timeout);
+}
+
+/* With WAKEFUL_INTERRUPTED, one poll in three ends as if a signal had come. libzmq's own threads block all signals. */
+int poll(struct pollfd *descriptors, nfds_t count, int timeout) {
+    static int (*real)(struct pollfd *, nfds_t, int);
+    static _Thread_local unsigned seed;
+    sigset_t blocked;
+    if (!real)
+        *(void **)&real = dlsym(RTLD_NEXT, "poll");
+    sigprocmask(SIG_BLOCK, NULL, &blocked);
+    if (getenv("WAKEFUL_INTERRUPTED") && !sigismember(&blocked, SIGPROF) && rand_r(&seed) % 3 == 0) {
+        errno = EINTR;
+        return -1;
+    }
+    return real(descriptors, count, timeout);
 }

@@ -1,13 +1,10 @@
 //! Foreign connections that affect a server's whole process.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use wakeful::Endpoint;
-use wakeful_testkit::zmtp::shake_hands;
 use wakeful_testkit::{Node, ms, s, until};
 
 use crate::child;
@@ -60,27 +57,4 @@ fn a_client_connects_once_foreign_connections_free_their_file_descriptors() {
     assert!(scene.child.wait().unwrap().success());
     println!("the longest turn took {longest} ms");
     assert!(longest < 500, "a turn took {longest} ms while nothing could be accepted");
-}
-
-/// A ROUTER gives each peer an id: a zero byte and a counter. The counter begins at a number from `rand()`,
-/// which nothing seeds. A peer can claim the next id in a raw handshake. libzmq then aborts when it gives
-/// that id to the next peer.
-#[test]
-fn a_peer_that_claims_the_next_routing_id_makes_libzmq_abort() {
-    let mut scene = child::start(&["few-descriptors"]);
-    let endpoint: Endpoint = scene.said("listening").parse().unwrap();
-    let address: SocketAddr = endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
-    let claims: Vec<TcpStream> = (0..8)
-        .map(|at| {
-            let mut stream = TcpStream::connect(address).unwrap();
-            let id = 0x6B8B_4567_u32 + at;
-            shake_hands(&mut stream, "DEALER", &[&[0][..], &id.to_be_bytes()].concat()).unwrap();
-            stream.write_all(&[0, 1, b'x']).unwrap();
-            stream
-        })
-        .collect();
-    let mut client = Node::client("client", &endpoint);
-    until(&mut [&mut client], "the server ends", |_| scene.child.try_wait().unwrap().is_some());
-    assert_eq!(scene.child.wait().unwrap().signal(), Some(Signal::ABORT.as_raw()));
-    drop(claims);
 }

@@ -1,6 +1,7 @@
 //! Tests of opening lanes: which endpoints work, and which errors the others cause.
 
 use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt;
 
 use super::*;
 
@@ -57,7 +58,11 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
         io.send(dealer, None, b"hello", &[]).unwrap();
         assert_eq!(record_of(io, router).look().head, b"hello");
         if open == "ipc://*" {
-            std::fs::remove_file(bound.as_str().strip_prefix("ipc://").unwrap()).unwrap();
+            let directory = std::path::Path::new(&bound.as_str()["ipc://".len()..]).parent().unwrap();
+            assert!(directory.is_absolute());
+            assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o700);
+            io.close(router, Linger::None);
+            wait(io, "the directory to go", |_| (!directory.exists()).then_some(()));
         }
     }
     let (_, bound) = io.listen(Listen::Pub(1000, 16), &text("tcp://*:0"), 0, 0, Mechanism::Null).unwrap();

@@ -6,6 +6,7 @@
 mod admission;
 mod dialled;
 mod floods;
+mod limits;
 mod python;
 mod raw;
 mod records;

@@ -1,7 +1,7 @@
 //! CASES 59: telnet, port scans, half-open connections and garbage at a server's port.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -112,8 +112,6 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
     let expected = if has_keys { 0..=0 } else { 1..=OPEN_AT_ONCE + 100 };
     assert!(expected.contains(&most), "{most} foreign connections in the table");
     drop(open);
-    // A peer with a ZMTP version below 3 has no known file descriptor. So the engine notices its end up to a
-    // second late.
     scene.pass(2);
     scene.all_gone();
     scene.until("every descriptor is closed", |_| accepted_here(address.port()) == before);

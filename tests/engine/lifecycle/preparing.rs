@@ -360,7 +360,7 @@ fn a_connection_that_waited_for_its_host_is_ready_from_the_turn_after_resume() {
     let probe = raw.wait(&mut node, PROBE).number();
     raw.send(&raw::ack(probe), &[]);
     raw.sync(&mut node);
-    assert_eq!(raw.probes(), [], "the second probe is due 5 s after the first");
+    assert_eq!(raw.probes(), [0; 0], "the second probe is due 5 s after the first");
     let status = node.engine.snapshot().connections[0].clone();
     assert_eq!((status.state, status.round_trip.unwrap().last), (RouteState::Ready, s(0)));
 }
