@@ -8,10 +8,10 @@ use zmq::{Context, SocketEvent, SocketType};
 
 use crate::kit::{acquaint, address, bind, endpoint_in, socket, until};
 
-// All other facts were observed with this version.
+// All other facts were observed with these versions.
 #[test]
-fn the_linked_libzmq_is_4_3_4() {
-    assert_eq!(zmq::version(), (4, 3, 4));
+fn the_linked_libzmq_is_4_3_4_or_4_3_5() {
+    assert!(matches!(zmq::version(), (4, 3, 4 | 5)), "{:?}", zmq::version());
 }
 
 // `ipc://` endpoints rely on this.

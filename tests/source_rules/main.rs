@@ -55,6 +55,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
             &["inbound"],
             &["records"],
             &["monitor"],
+            &["ipc"],
             &["zap"],
             &["contexts"],
             &["lane"],

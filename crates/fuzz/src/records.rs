@@ -4,7 +4,7 @@
 use crate::assembly::Assembly;
 use crate::wire::calls::{self, GivenUp};
 use crate::wire::credit::{self, Terms};
-use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, pack};
+use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, limit, pack};
 use crate::{accepted, emitted};
 
 const HELLO: &[u8] =
@@ -54,7 +54,11 @@ fn admission(read: Admission<'_>) {
     assert_eq!(kept.completion().is_some(), read.completion().is_some());
     assert!(read.channels().is_sorted_by(|one, next| one.0 < next.0));
     assert!(read.extensions().is_sorted_by(|one, next| one.0 < next.0));
-    assert!(read.max_message() == 0 || read.completion().is_none() || read.extensions().count() > 0);
+    if read.completion().is_some()
+        && let Some((id, bytes)) = limit::announce(read.max_message())
+    {
+        assert!(read.extensions().any(|each| each == (id, &bytes)));
+    }
     assert!(pack::announced(read.extensions()).is_none_or(|bytes| bytes >= pack::PACK_BYTES_MIN));
     if let Some(terms) = Terms::announced(read.extensions()) {
         assert!(read.extensions().any(|(_, bytes)| bytes == terms.to_bytes()));

@@ -32,9 +32,11 @@ fn any_endpoint() -> impl Strategy<Value = Endpoint> {
         (any::<std::net::IpAddr>(), 1..=u16::MAX)
             .prop_filter("wildcard", |(host, _)| !host.to_canonical().is_unspecified())
             .prop_map(|address| format!("tcp://{}", std::net::SocketAddr::from(address))),
-        text(1, 103).prop_filter("wildcard", |path| path != "*").prop_map(|path| format!("ipc://{path}")),
+        text(1, 103)
+            .prop_filter("no path", |path| !path.starts_with('*') && path != "@")
+            .prop_map(|path| format!("ipc://{path}")),
     ]
-    .prop_map(|text| text.parse().unwrap())
+    .prop_map(|text| Endpoint::exact(&text).unwrap())
 }
 
 fn any_service() -> impl Strategy<Value = Service> {

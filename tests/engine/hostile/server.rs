@@ -118,7 +118,19 @@ impl ExposedServer {
 
     /// Waits until the tables hold only the neighbour. The sockets of all raw peers must be closed.
     pub fn all_gone(&mut self) {
-        self.until("nothing is left of the raw peers", |scene| scene.is_clean());
+        // After a flood, the kernel holds more than a loaded machine reads in one wait. So progress renews the wait.
+        let read = |scene: &Self| {
+            let seen = scene.snapshot();
+            seen.counters.unadmitted + seen.connections.iter().map(|each| each.received.records).sum::<u64>()
+        };
+        let mut is_clean = false;
+        while !is_clean {
+            let before = read(self);
+            self.until("nothing is left of the raw peers", |scene| {
+                is_clean = scene.is_clean();
+                is_clean || read(scene) > before + 5_000
+            });
+        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! A shared secret keeps strangers from a listener, in all three topologies.
 
+use std::io::{Read, Write};
+
 use wakeful::{
     Client, Endpoint, Failure, OwnedEvent, Publisher, RegisterError, Registration, Secret, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
-use wakeful_testkit::{Node, any, channel, keys, ms, rid, settle, until};
+use wakeful_testkit::{Node, any, channel, keys, ms, rid, s, settle, until, zmtp};
 
 #[derive(Debug, Clone, Copy)]
 enum Topology {
@@ -145,10 +147,14 @@ fn a_secret_changes_without_a_lost_connection() {
         let (mut listener, at) = topology.listener("old");
         listener.engine.set_secret(&listens, secret("old").also_accepting(&secret("new"))).unwrap();
         let mut both = ["old", "new"].map(|text| topology.dialler(text, text, &at));
-        both.iter_mut().for_each(|dialler| topology.talk(&mut listener, dialler).unwrap());
+        for dialler in &mut both {
+            topology.talk(&mut listener, dialler).unwrap();
+        }
 
         listener.engine.set_secret(&listens, secret("new")).unwrap();
-        both.iter_mut().for_each(|dialler| topology.talk(&mut listener, dialler).unwrap());
+        for dialler in &mut both {
+            topology.talk(&mut listener, dialler).unwrap();
+        }
         let mut late = topology.dialler("late", "old", &at);
         assert_eq!(topology.talk(&mut listener, &mut late), Err(Failure::SecretRefused));
         late.engine.set_secret(&dials, secret("new")).unwrap();
@@ -191,4 +197,24 @@ fn keys_and_a_secret_exclude_each_other() {
     let (_server, at) = ClientServer.listener("x");
     let mut client = ClientServer.dialler("b", "x", &at);
     assert_eq!(client.engine.set_servers(&channel(), &[at.with_key(keys::pair().public)]), refused);
+}
+
+#[test]
+fn a_turn_answers_32_authentication_requests_and_more_after_a_long_gap() {
+    let (mut server, at) = ClientServer.listener("right");
+    let _ = server.turn();
+    let mut knock = [&zmtp::greeting()[..], b"\x04\x0d\x05HELLO\0\x05wrong"].concat();
+    knock[12..17].copy_from_slice(b"PLAIN");
+    let _open = [(); 150].map(|()| {
+        let mut stream = zmtp::connect(&at);
+        stream.set_read_timeout(Some(s(10))).unwrap();
+        stream.write_all(&knock).unwrap();
+        // libzmq queues the request before it sends the rest of its greeting.
+        stream.read_exact(&mut [0; 64]).unwrap();
+        stream
+    });
+    for (gap, answered) in [(0, 32), (0, 64), (1000, 150)] {
+        assert!(server.pass(ms(gap)).work_left || answered == 150);
+        assert_eq!(server.engine.snapshot().counters.secrets_refused, answered);
+    }
 }
