@@ -15,7 +15,7 @@ use crate::state::ids::{ConnectionIx, IntentIx};
 use crate::state::peer::Failure;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::TopologyEnd;
-use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason};
+use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason, limit};
 
 /// How an attempt ends if the peer has another connection to this node already.
 const DUPLICATE: End = End::Failed(Failure::Refused(RejectReason::DuplicateConnection));
@@ -293,7 +293,7 @@ fn dial_lane(
     let frame_bytes_max = match kind {
         Dial::Sub(_) => fanout::frame_bytes_max(registered),
         Dial::Dealer => registered.bytes_max,
-        Dial::Router => super::mesh::frame_bytes_max(registered.bytes_max),
+        Dial::Router => limit::frame_bytes_max(registered.bytes_max),
     };
     let bound_as = (kind == Dial::Router).then_some([pair_lane.bound_identity()]);
     // The endpoint of the completion lane comes from the peer's admit record. The key always comes from the

@@ -20,8 +20,8 @@ use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::topology::Topology;
 use crate::wire::{
-    Admission, AdmissionBody, AdmissionChange, HEAD_BYTES_MAX, HostState, PairLane, RejectReason, Sender,
-    TopologyKind, UpdateFault,
+    Admission, AdmissionBody, AdmissionChange, HostState, PairLane, RejectReason, Sender, TopologyKind,
+    UpdateFault,
 };
 
 /// Checks the hello of an application lane. If the peer already has a connection, returns that connection.
@@ -73,11 +73,6 @@ fn judge_node(
     }
     judge_described(core, connection, admission)?;
     judge_dialled_rid(core, connection, admission)
-}
-
-/// Returns the largest frame for a node with this limit on records (0: none). Any admission must fit.
-pub(crate) fn frame_bytes_max(bytes_max: u32) -> u32 {
-    if bytes_max == 0 { 0 } else { bytes_max.max(HEAD_BYTES_MAX as u32) }
 }
 
 /// Checks a peer's key against the endpoints that the host has named for the peer's RID. If there are such

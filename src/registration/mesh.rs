@@ -254,7 +254,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
             index,
             client_server::listener_frame_bytes_max(
                 core,
-                protocol::mesh::frame_bytes_max(node.bytes_max),
+                limit::frame_bytes_max(node.bytes_max),
                 node.secret.is_some() || node.policy.requires_credit,
             ),
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),

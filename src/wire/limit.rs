@@ -1,7 +1,14 @@
 //! The admission extension by which a mesh node announces its largest record. The field `max_message` cannot carry
 //! that, because it must be 0 in a mesh.
 
+use super::bytes::HEAD_BYTES_MAX;
+
 const LIMIT_EXTENSION: u8 = 4;
+
+/// Returns the largest frame for a node with this limit on records (0: none). Any admission must fit.
+pub(crate) fn frame_bytes_max(bytes_max: u32) -> u32 {
+    if bytes_max == 0 { 0 } else { bytes_max.max(HEAD_BYTES_MAX as u32) }
+}
 
 /// Returns the extension, unless there is no limit.
 pub(crate) fn announce(bytes_max: u32) -> Option<(u8, Box<[u8]>)> {
