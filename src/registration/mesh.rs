@@ -178,7 +178,7 @@ impl MeshNode {
 
     /// Sets the largest record that this node accepts, head and parts together, in bytes. 0 means no limit and is
     /// the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers learn
-    /// the limit and refuse to send larger records. A peer of release 0.1 does not, and loses its connection if it
+    /// the limit and refuse to send larger records. An older peer does not, and loses its connection if it
     /// sends one.
     ///
     /// This also bounds a frame that a stranger sends before it is authenticated: to the limit, but at least 1 MiB.
