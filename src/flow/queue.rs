@@ -199,7 +199,7 @@ impl SendQueue {
     }
 
     /// Returns whether a record of this packed size joins the last pack. If not, the caller should flush first.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn joins(&self, packed: usize) -> bool {
         self.entries.back().is_some_and(|last| {
             last.is_pack

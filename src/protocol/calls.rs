@@ -23,7 +23,7 @@ const LOOPBACK_FRAMES: usize = 8;
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
 /// Sends a message to one peer.
-#[inline]
+#[inline(always)]
 pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
     let named = peer_channel(core, to, false)?;
     let record = to

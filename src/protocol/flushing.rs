@@ -22,6 +22,11 @@ pub(crate) fn flush_open(core: &mut Core) {
         at += 1;
         let Some(connection) = core.table.get_mut(index) else { continue };
         connection.listed.open = false;
+        if connection.listed.stuck && connection.queue.is_stuck() && connection.queue.controls.is_empty() {
+            // A refused send costs a copy of the whole pack. `flush_stuck` tries again, once for many calls.
+            core.sending.is_starved = true;
+            continue;
+        }
         lifecycle::flush(core, index);
     }
     core.sending.open.clear();

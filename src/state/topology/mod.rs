@@ -323,7 +323,8 @@ impl Topologies {
     pub(crate) fn called(&mut self, name: &ChannelName) -> Option<&mut Topology> {
         let is_of_name = |index: &TopologyIx| {
             let Topology { name: there, end, .. } = &self.list[index.place()];
-            matches!((there, end), (TopologyName::ClientServer(there), TopologyEnd::Client { .. }) if there == name)
+            matches!((there, end), (TopologyName::ClientServer(there), TopologyEnd::Client { .. })
+                if std::ptr::eq(there.as_str(), name.as_str()) || there == name)
         };
         let index = self.last_called.filter(is_of_name).or_else(|| self.client(name))?;
         self.last_called = Some(index);
