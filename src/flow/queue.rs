@@ -333,7 +333,9 @@ impl Entry {
             let cost = frame_cost(end - self.at, records);
             let is_in_pieces = !self.is_pack && self.at > FIRST_AT;
             if is_in_pieces || cost > credit.frame_cost_max() {
-                if !is_in_pieces && credit.is_worth_waiting(cost) {
+                // A large part of a pack leaves at once, because unused credit is missing on a long link.
+                let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
+                if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
                 if !self.is_pack {

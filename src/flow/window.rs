@@ -121,7 +121,8 @@ impl Window {
             self.limit = self.limit.max(self.consumed + self.size);
         }
         self.reserve(self.size.max(self.limit.max(self.received) - self.consumed), budget);
-        self.due = self.consumed + self.size / 4;
+        // Credit that waits here is missing on a long link. So a large window returns it in smaller shares.
+        self.due = self.consumed + (self.size / 4).min(self.size / 16 + u64::from(WINDOW_MIN));
         (self.limit, self.consumed)
     }
 
