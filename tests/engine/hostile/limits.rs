@@ -67,7 +67,7 @@ fn a_huge_handshake_frame_is_refused_before_its_bytes_arrive() {
 
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
-fn a_huge_handshake_frame_is_refused_under_keys() {
+fn with_curve_a_huge_handshake_frame_is_refused() {
     let node = listening("a").keys(keys::pair()).allowed_keys([keys::pair().public]);
     for node in [node.clone().require_flow_control(), node.message_bytes_max(4096)] {
         closes_and_counts(Node::listens(node), &above(3 * MIB, "CURVE"));

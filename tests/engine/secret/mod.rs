@@ -188,7 +188,7 @@ fn an_open_listener_does_not_pretend_to_take_a_secret() {
 
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
-fn keys_and_a_secret_exclude_each_other() {
+fn with_curve_keys_and_a_secret_exclude_each_other() {
     let refused = Err(RegisterError::SecretWithKeys);
     assert_eq!(
         Node::new().engine.join(listening("a").keys(keys::pair()).secret(secret("x"))).map(drop),
