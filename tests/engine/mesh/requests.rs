@@ -272,7 +272,10 @@ fn a_peer_that_keeps_sending_after_its_stop_is_lost_after_15_s_of_watched_time()
             talk(&raw);
             let _ = node.pass(s(1));
         }
-        let _ = node.turn();
+        // The time caps can spread the last look over some turns. These are too few to empty the backlog.
+        for _ in 0..50 {
+            let _ = node.turn();
+        }
         assert!(lost(&node), "a peer that still sends after 15 s must be lost");
     }
 }
