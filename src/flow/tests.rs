@@ -274,3 +274,19 @@ fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
     assert_eq!(window.receive(1 << 19, &mut budget), Err(Overrun::Budget));
     assert_eq!(window.receive(1, &mut budget), Err(Overrun::Budget), "no record may follow a gap");
 }
+
+#[test]
+fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
+    let (mut budget, moment) = (Budget::new(4 << 20, BUDGET), Watch::start(ClockTime::START).moment());
+    let mut window = Window::new(WINDOW_MIN, moment.now);
+    for _ in 0..8 {
+        assert!(!window.has_news(), "{window:?}");
+        window.receive(window.size(), &mut budget).unwrap();
+        for cost in [1, window.size() - 1] {
+            window.consume(cost);
+            assert!(window.has_news(), "{window:?}");
+        }
+        window.grant(&moment, false, &mut budget);
+    }
+    assert_eq!(window.size(), 4 << 20);
+}

@@ -74,7 +74,7 @@ impl Window {
             limit: limit.into(),
             received: 0,
             consumed: 0,
-            due: SIZE_MIN / 4,
+            due: Self::step(SIZE_MIN),
             reserved: 0,
             epoch: (now, 0),
             is_closing: false,
@@ -121,9 +121,14 @@ impl Window {
             self.limit = self.limit.max(self.consumed + self.size);
         }
         self.reserve(self.size.max(self.limit.max(self.received) - self.consumed), budget);
-        // Credit that waits here is missing on a long link. So a large window returns it in smaller shares.
-        self.due = self.consumed + (self.size / 4).min(self.size / 16 + u64::from(WINDOW_MIN));
+        self.due = self.consumed + Self::step(self.size);
         (self.limit, self.consumed)
+    }
+
+    /// Returns how much is consumed between two grants. Credit that waits here is missing on a long link, so a
+    /// large window returns it in smaller shares.
+    fn step(size: u64) -> u64 {
+        (size / 4).min(size / 16 + SIZE_MIN)
     }
 
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
@@ -164,7 +169,7 @@ impl Window {
 
     /// Returns whether anything was consumed since the last grant.
     pub(crate) fn has_news(&self) -> bool {
-        self.due != self.consumed + self.size / 4
+        self.due != self.consumed + Self::step(self.size)
     }
 
     pub(crate) fn consumed(&self) -> u64 {
