@@ -527,8 +527,7 @@ typedef struct wakeful_registration {
     uint32_t weight;
     // Mesh node: a `wakeful_object_role`.
     uint32_t object_role;
-    // The largest record, or the largest payload of a session. Not for a mesh node. A publisher takes it only
-    // with `queue_bytes_max`.
+    // The largest record, or the largest payload of a session. A publisher takes it only with `queue_bytes_max`.
     uint32_t message_bytes_max;
     // Publisher, subscriber: the length of each queue.
     uint32_t queue_records_max;

@@ -108,6 +108,7 @@ TEST(mesh_nodes_are_called_by_rid_by_key_and_by_channel) {
     const wakeful_served matches{"matches", 100};
     auto far = registration(WAKEFUL_MESH_NODE, "lobby", "far"), near = registration(WAKEFUL_MESH_NODE, "lobby", "near");
     far.bind_completion = any_port, far.serves = near.serves = &matches, far.serve_count = near.serve_count = 1;
+    far.message_bytes_max = 4096;
     Pair p(far, near);
     assert(!p.bound.completion.empty() && p.bound.completion != p.bound.endpoint);
     p.next(p.near, WAKEFUL_EVENT_READY);
@@ -119,6 +120,7 @@ TEST(mesh_nodes_are_called_by_rid_by_key_and_by_channel) {
     };
     assert(who(Target::node("lobby", "far")) == "far" && who(Target::node("lobby", "near")) == "near");
     FAILS(p.near.send(Target::node("lobby", "nobody"), "x"), NOT_FOUND, "");
+    FAILS(p.near.send(Target::node("lobby", "far"), std::string(5000, 'x')), TOO_LARGE, "");
 
     auto keyed = Target::channel("lobby", "matches");
     int owned = 0;

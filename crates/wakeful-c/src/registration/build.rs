@@ -108,7 +108,7 @@ impl wakeful_registration {
         let [publisher, subscriber] = [WAKEFUL_PUBLISHER, WAKEFUL_SUBSCRIBER].map(|it| it == role);
         let [listener, dialler] = [WAKEFUL_SESSION_LISTENER, WAKEFUL_SESSION_DIALLER].map(|it| it == role);
         let (answers, fanout, session) = (server || node, publisher || subscriber, listener || dialler);
-        let has_limit = !node && (!publisher || self.queue_bytes_max != 0);
+        let has_limit = !publisher || self.queue_bytes_max != 0;
         let fields = [
             ("rid", self.rid.is_given(), answers || client),
             ("remotes", self.remote_count != 0, client || node || subscriber || dialler),
@@ -216,6 +216,7 @@ impl wakeful_registration {
             .with(lanes(self.bind, self.bind_completion, "bind")?, MeshNode::listen)
             .with(lanes(self.advertised, self.advertised_completion, "advertised")?, MeshNode::advertised)
             .with(serves, |node, (channel, weight)| node.serve(channel, weight))
+            .with(given(self.message_bytes_max), MeshNode::message_bytes_max)
             .with(self.balancing(), MeshNode::balancing)
             .with(time(self.request_wait_max), MeshNode::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), MeshNode::require_flow_control)

@@ -83,8 +83,7 @@ pub struct wakeful_registration {
     pub weight: u32,
     /// Mesh node: a `wakeful_object_role`.
     pub object_role: u32,
-    /// The largest record, or the largest payload of a session. Not for a mesh node. A publisher takes it only
-    /// with `queue_bytes_max`.
+    /// The largest record, or the largest payload of a session. A publisher takes it only with `queue_bytes_max`.
     pub message_bytes_max: u32,
     /// Publisher, subscriber: the length of each queue.
     pub queue_records_max: u32,
