@@ -29,11 +29,11 @@ pub(crate) mod tcp;
 mod tests;
 mod zap;
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -91,7 +91,8 @@ pub(crate) struct Io {
     /// The waker was used, and the poller has not reported it yet.
     awake: bool,
     /// Whether the host has asked for the file descriptor. Until then nobody can see a wake-up, so it is only noted.
-    is_watched: Cell<bool>,
+    /// With a `Cell`, `Engine` would not be `RefUnwindSafe`.
+    is_watched: AtomicBool,
     /// The lane whose events were queried last, if no poll and no read has happened since.
     fresh: Option<u32>,
     /// The last use of the waker failed, and the log says so.
@@ -122,7 +123,7 @@ impl Io {
             wakeups: mio::Events::with_capacity(EVENTS_PER_LOOK),
             waker,
             awake: false,
-            is_watched: Cell::new(false),
+            is_watched: AtomicBool::new(false),
             fresh: None,
             is_mute: false,
             limits,
@@ -278,12 +279,12 @@ impl Io {
 
     /// Returns whether a poller of the host may watch the file descriptor.
     pub(crate) fn is_watched(&self) -> bool {
-        self.is_watched.get()
+        self.is_watched.load(Ordering::Relaxed)
     }
 
     /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.
     pub(crate) fn watched(&self) -> &Self {
-        if !self.is_watched.replace(true) && self.awake && !self.is_abandoned {
+        if !self.is_watched.swap(true, Ordering::Relaxed) && self.awake && !self.is_abandoned {
             let _ = self.waker.wake();
         }
         self
