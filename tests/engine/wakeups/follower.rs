@@ -94,10 +94,12 @@ impl<H: Host> Follower<H> {
     }
 
     /// If records wait for room in a full queue, moves the time to their next attempt. This is the only timer
-    /// that may help a record.
+    /// that may help a record. A report names only the earliest timer, so a confirmation that earlier attempts
+    /// have brought nearer can hide this one.
     fn wait_for_room(&mut self) {
         if let Some(next) = self.last.and_then(|last| last.next) {
-            if next.reason == DueReason::QueueFull {
+            let may_hide = next.reason == DueReason::Confirmation && next.at < self.now + ms(50);
+            if next.reason == DueReason::QueueFull || may_hide {
                 self.now = self.now.max(next.at);
             }
         }
@@ -133,7 +135,8 @@ pub fn follow_until<H: Host>(
         if follow_each(nodes) {
             last = Instant::now();
         }
-        assert!(last.elapsed() < s(2), "stranded: {what}");
+        let due = nodes.iter().map(|node| node.last?.next.map(|next| (next.reason, next.at - node.now)));
+        assert!(last.elapsed() < s(2), "stranded: {what}; due: {:?}", due.collect::<Vec<_>>());
     }
 }
 
