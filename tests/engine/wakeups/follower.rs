@@ -94,12 +94,11 @@ impl<H: Host> Follower<H> {
     }
 
     /// If records wait for room in a full queue, moves the time to their next attempt. This is the only timer
-    /// that may help a record. A report names only the earliest timer, so a confirmation that earlier attempts
-    /// have brought nearer can hide this one.
+    /// that may help a record. A report names only the earliest timer, so any timer that earlier attempts
+    /// have brought nearer than 50 ms can hide this one.
     fn wait_for_room(&mut self) {
         if let Some(next) = self.last.and_then(|last| last.next) {
-            let may_hide = next.reason == DueReason::Confirmation && next.at < self.now + ms(50);
-            if next.reason == DueReason::QueueFull || may_hide {
+            if next.reason == DueReason::QueueFull || next.at < self.now + ms(50) {
                 self.now = self.now.max(next.at);
             }
         }
