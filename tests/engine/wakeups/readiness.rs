@@ -94,8 +94,10 @@ fn idle_pair_with(trigger: Trigger, has_credit: bool) -> Vec<Follower<Log>> {
     let mut nodes: Vec<_> = (0..2)
         .map(|_| Follower::of(engine(Config::default(), has_credit), trigger, Log::default()))
         .collect();
-    let server = nodes[0].serve("server");
-    nodes[1].connect("client", &[server]);
+    // Without credit the tests fill the kernel's buffers. TCP's timers can make room in them much later.
+    let at = if has_credit { any() } else { "ipc://*".parse().unwrap() };
+    let bound = nodes[0].engine.serve(wakeful::Server::new(channel(), rid("server"), at)).unwrap();
+    nodes[1].connect("client", &[(&bound).try_into().unwrap()]);
     let is_ready =
         |node: &Follower<Log>| node.host.events.iter().any(|event| matches!(event, OwnedEvent::Ready { .. }));
     follow_until(&mut nodes, "both ready", |nodes| nodes.iter().all(is_ready));
