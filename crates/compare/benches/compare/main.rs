@@ -47,6 +47,7 @@ const CONTESTS: [Contest; 3] = [
             Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
             Row("4k", "4 KiB", Job::new(Bursts, 4 << 10), Rate),
             Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
+            Row("1m", "1 MiB", Job::new(Bursts, 1 << 20), Rate),
             Row("flood", "64 B, 1 µs handler", flood(1), Rate),
         ],
     },
