@@ -2,7 +2,9 @@
 
 use std::io::Write;
 
-use wakeful::{Client, Endpoint, OwnedEvent, Publisher, RegisterError, Secret, SendError, Server};
+use wakeful::{
+    Client, Endpoint, OwnedEvent, Publisher, RegisterError, Registration, Secret, SendError, Server,
+};
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
 use wakeful_testkit::peer::{Kind, Peer};
 use wakeful_testkit::steps::next_token;
@@ -84,13 +86,14 @@ fn large_records_pass_the_bound_on_frames_in_pieces() {
     for (bytes, closes) in [(5 << 20, false), (20 << 20, true)] {
         client.engine.send(&channel(), &[&vec![7; bytes]]).unwrap();
         if closes {
-            client.engine.stop(&mut client.inbox);
+            client.engine.unregister(&Registration::Client(channel())).unwrap();
         }
         until(&mut [&mut server, &mut client], "the message", |nodes| {
-            nodes[0]
-                .events()
-                .iter()
-                .any(|it| matches!(it, OwnedEvent::Message { parts, .. } if parts[0].len() == bytes))
+            nodes[0].events().iter().any(|it| match it {
+                OwnedEvent::Message { parts, .. } => parts[0].len() == bytes,
+                OwnedEvent::Lost { reason, .. } => panic!("lost before {bytes} bytes came: {reason:?}"),
+                _ => false,
+            })
         });
     }
 }
