@@ -24,6 +24,10 @@ pub const FILTER_BYTES_MAX: usize = 128;
 pub(crate) const RETRY_FLOOR: Duration = Duration::from_millis(100);
 pub(crate) const RETRY_WAIT_DEFAULT: Duration = Duration::from_secs(5);
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A probe passes this window in time even if a fast link falls to 100 KB/s.
+pub(crate) const WINDOW_TCP_DEFAULT: u32 = 896 << 10;
+/// A link within one machine cannot collapse.
+const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 
 /// The settings of one engine. [`Engine::new`](crate::Engine::new) checks them all.
 ///
@@ -60,7 +64,8 @@ pub struct Config {
     ///
     /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
     /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
-    /// is full, a call returns `WouldBlock`.
+    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
+    /// bounds it in bytes.
     ///
     /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
     /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
@@ -206,7 +211,7 @@ impl Config {
 #[derive(Debug, Clone)]
 pub(crate) struct Tuning {
     pub(crate) flow_control: bool,
-    pub(crate) window_bytes_max: u32,
+    pub(crate) window_bytes_max: Option<u32>,
     pub(crate) window_budget_bytes: u64,
     pub(crate) spin_time_max: Duration,
 }
@@ -215,7 +220,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             flow_control: true,
-            window_bytes_max: 896 << 10,
+            window_bytes_max: None,
             window_budget_bytes: 256 << 20,
             spin_time_max: Duration::ZERO,
         }
@@ -224,7 +229,7 @@ impl Default for Tuning {
 
 impl Tuning {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        bound("window_bytes_max", self.window_bytes_max.into(), WINDOW_MIN.into()..=1 << 30)?;
+        check_window(self.window_bytes_max)?;
         bound(
             "spin_time_max",
             self.spin_time_max.as_nanos().try_into().unwrap_or(u64::MAX),
@@ -232,6 +237,15 @@ impl Tuning {
         )?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
+
+    /// Returns the ceiling of a lane's window. `own` is the setting of its registration.
+    pub(crate) fn window_ceiling(&self, own: Option<u32>, is_ipc: bool) -> u32 {
+        own.or(self.window_bytes_max).unwrap_or(if is_ipc { WINDOW_IPC_DEFAULT } else { WINDOW_TCP_DEFAULT })
+    }
+}
+
+pub(crate) fn check_window(bytes: Option<u32>) -> Result<(), ConfigError> {
+    bytes.map_or(Ok(()), |bytes| bound("window_bytes_max", bytes.into(), WINDOW_MIN.into()..=1 << 30))
 }
 
 pub(crate) fn bound(

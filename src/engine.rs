@@ -90,7 +90,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `SecondServer`, `ChannelElsewhere`, `MessageLimit`, `Io` (the address is in use, for instance) and
+    /// `SecondServer`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `Io` (the address is in use, for instance) and
     /// `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn serve(&mut self, server: Server) -> Result<BindEndpoint, RegisterError> {
         self.register(|core| client_server::serve(core, server))
@@ -100,7 +100,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `SecondClient`, `ChannelElsewhere`, `MessageLimit`, `MixedSources`, `NoEndpoint`, `EndpointTwice`,
+    /// `SecondClient`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `MixedSources`, `NoEndpoint`, `EndpointTwice`,
     /// `NodeTwice`, `OwnRid` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn connect(&mut self, client: Client) -> Result<(), RegisterError> {
         self.register(|core| client_server::connect(core, client))
@@ -113,7 +113,7 @@ impl Engine {
     /// # Errors
     ///
     /// `SecondMesh`, `ChannelTwice`, `ChannelElsewhere`, `TooManyChannels`, `EndpointTwice`, `OwnRid`,
-    /// `NotDialable`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
+    /// `NotDialable`, `Setting`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
     pub fn join(&mut self, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {
         self.register(|core| mesh::join(core, node))
     }

@@ -236,6 +236,9 @@ pub enum RegisterError {
     /// The registration listens without a secret, and ZeroMQ cannot add one to a bound socket.
     #[error("a listener without a secret cannot get one; unregister it, then register it again")]
     ListenerWithoutSecret,
+    /// The call does not apply to this kind of registration. Its documentation names the kinds to which it does.
+    #[error("the call does not apply to this kind of registration")]
+    NotApplicable,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

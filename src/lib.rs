@@ -141,7 +141,7 @@
 //!
 //! | target | lines |
 //! |---|---|
-//! | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after an orderly end); the state of a peer's host has changed (`Info`); a peer left a probe unanswered (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
+//! | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after an orderly end); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, or the ceiling of its window limits it (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
 //! | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
 //! | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
 //! | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |

@@ -9,6 +9,7 @@
 )]
 
 mod blocked;
+mod burst;
 mod crowd;
 mod idle;
 mod pick;
@@ -29,6 +30,8 @@ fn main() {
             ("idle", kind) => say_numbers("row", &idle::rest(count, kind)),
             ("churn", _) => say_numbers("row", &idle::churn(count)),
             ("blocked", budget) => say_numbers("row", &blocked::receive(count, budget.parse().unwrap())),
+            ("burst", _) => say_numbers("row", &burst::serve(count)),
+            ("echoers", endpoint) => burst::echo(count, endpoint),
             ("senders", endpoint) => blocked::send(count, endpoint),
             ("clients", endpoint) => crowd::dial(count, endpoint),
             ("sessions", endpoint) => sessions::dial(count, endpoint),
@@ -59,6 +62,10 @@ fn main() {
                 measure::<4>("blocked", count, &budget.to_string()),
             );
         }
+    });
+    table("burst", &["clients that echo 2 MiB; MiB", "server before", "at the peak", "3 s later"], || {
+        let count = full_or(150, 2);
+        row(&whole(count), measure::<3>("burst", count, ""));
     });
     table(
         "churn",

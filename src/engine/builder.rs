@@ -29,20 +29,22 @@ impl Engine {
 
 impl EngineBuilder {
     /// Sets the ceiling of each receive window: how much a peer may send on one lane before this host has
-    /// handled it. Default 896 KiB, 64 KiB to 1 GiB.
+    /// handled it. Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB. A registration can
+    /// [set its own](crate::Server::window_bytes_max).
     ///
     /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A lane carries at most one
-    /// window in each round trip. A probe waits behind at most one window. The default is safe even if a
+    /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
     /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
     pub fn window_bytes_max(mut self, bytes: u32) -> Self {
-        self.tuning.window_bytes_max = bytes;
+        self.tuning.window_bytes_max = Some(bytes);
         self
     }
 
     /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
     ///
     /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each lane of a peer with
-    /// flow control. Each lane can also have one large record whose pieces are arriving.
+    /// flow control. Each lane can also have one large record whose pieces are arriving. Idle senders give
+    /// their credit back.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;
         self

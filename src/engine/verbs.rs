@@ -313,6 +313,20 @@ impl Engine {
         self.outbox().set_pressure(pressure);
     }
 
+    /// Sets the pressure of one registration, as
+    /// [`Outbox::set_registration_pressure`](crate::Outbox::set_registration_pressure).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::set_registration_pressure`](crate::Outbox::set_registration_pressure).
+    pub fn set_registration_pressure(
+        &mut self,
+        end: &Registration,
+        pressure: Pressure,
+    ) -> Result<(), RegisterError> {
+        self.outbox().set_registration_pressure(end, pressure)
+    }
+
     /// Returns what is known of all sent messages, as [`Outbox::delivery`](crate::Outbox::delivery).
     pub fn delivery(&self) -> Delivery {
         self.core.delivery()

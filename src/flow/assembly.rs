@@ -5,14 +5,15 @@
 pub(crate) struct Assembly {
     bytes: Vec<u8>,
     missing: usize,
+    pub(crate) is_request: bool,
 }
 
 impl Assembly {
     /// Begins with the first piece. `missing` is the announced size of the parts. Memory grows only as they
     /// arrive.
-    pub(crate) fn begin(mut buffer: Vec<u8>, preamble: &[u8], missing: usize) -> Self {
+    pub(crate) fn begin(mut buffer: Vec<u8>, preamble: &[u8], missing: usize, is_request: bool) -> Self {
         buffer.extend_from_slice(preamble);
-        Self { bytes: buffer, missing }
+        Self { bytes: buffer, missing, is_request }
     }
 
     /// Adds a piece. Returns false if it is empty, goes beyond the announced size, or finds no memory.

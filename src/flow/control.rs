@@ -9,6 +9,8 @@ pub(crate) enum Control {
     Ack,
     Probe,
     Grant,
+    Reclaim,
+    Release,
     Cancel,
     LastCall,
     Closing,
@@ -16,11 +18,13 @@ pub(crate) enum Control {
 }
 
 impl Control {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Greeting,
         Self::Ack,
         Self::Probe,
         Self::Grant,
+        Self::Reclaim,
+        Self::Release,
         Self::Cancel,
         Self::LastCall,
         Self::Closing,
@@ -30,7 +34,7 @@ impl Control {
 
 /// A set of kinds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Controls(u8);
+pub(crate) struct Controls(u16);
 
 impl Controls {
     pub(crate) const fn contains(self, kind: Control) -> bool {

@@ -1,8 +1,7 @@
 //! The sender's side of credit: how much it may still send.
 
-use super::buffers::{BULK_WINDOW, raise_trim_threshold};
 use crate::wire::HEAD_BYTES_MAX;
-use crate::wire::credit::{CLOSING_ALLOWANCE, Grant};
+use crate::wire::credit::{CLOSING_ALLOWANCE, Grant, WINDOW_MIN};
 
 /// The credit of one lane. All numbers are costs since the start of the connection.
 #[derive(Debug, Clone, Copy)]
@@ -25,15 +24,17 @@ impl Credit {
         if is_valid {
             (self.limit, self.consumed) = (grant.limit, grant.consumed);
         }
-        if self.window() >= BULK_WINDOW {
-            raise_trim_threshold();
-        }
         is_valid
     }
 
     pub(super) fn available(&self) -> u64 {
         let allowance = if self.may_exceed { CLOSING_ALLOWANCE } else { 0 };
         self.limit.saturating_add(allowance).saturating_sub(self.sent)
+    }
+
+    /// Returns the credit beyond the smallest window.
+    pub(super) fn spare(&self) -> u64 {
+        self.limit.saturating_sub(self.sent).saturating_sub(WINDOW_MIN.into())
     }
 
     /// Returns the most that the next frame may cost. A listener may bound frames by its window, so the closing

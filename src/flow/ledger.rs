@@ -1,5 +1,7 @@
 //! Counts the application records of one lane in both directions, so that each end knows what arrived.
 
+use std::collections::VecDeque;
+
 use crate::wire::Record;
 use crate::wire::credit::Grant;
 
@@ -40,6 +42,10 @@ pub(crate) struct Ledger {
     /// Application records that this engine accepted for sending, and the one-way messages among them.
     pub(crate) accepted: u64,
     messages: u64,
+    /// Requests among them that were withdrawn from the queue.
+    pub(crate) withdrawn: Withdrawn,
+    /// How many records were accepted when the last `lastCall` left. The peer waits for all of them.
+    pub(crate) announced: u64,
     /// The peer's last word on these messages.
     peer_handled: u64,
     peer_discarded: u64,
@@ -107,5 +113,42 @@ impl Ledger {
     /// gives no better sign.
     pub(crate) fn is_acknowledged(&self) -> bool {
         self.acknowledged >= self.last_one_way
+    }
+}
+
+/// The requests that never left. The peer counts only records that arrive, so each lowers the numbers behind it.
+///
+/// A record's *serial* is its place among the accepted records, and never changes. Its number on the wire is the
+/// serial less the withdrawals before it. Recent withdrawals are listed, so that many cost one renumbering.
+#[derive(Debug, Default)]
+pub(crate) struct Withdrawn {
+    /// The withdrawals that the numbers of all pending requests reflect.
+    pub(crate) applied: u64,
+    /// The serials of the others, ascending.
+    recent: VecDeque<u64>,
+}
+
+impl Withdrawn {
+    pub(crate) fn add(&mut self, serial: u64) {
+        self.recent.insert(self.recent.partition_point(|each| *each < serial), serial);
+    }
+
+    /// Returns how many recent withdrawals lie before this serial.
+    pub(crate) fn before(&self, serial: u64) -> u64 {
+        self.recent.partition_point(|each| *each < serial) as u64
+    }
+
+    pub(crate) fn recent(&self) -> usize {
+        self.recent.len()
+    }
+
+    pub(crate) fn total(&self) -> u64 {
+        self.applied + self.recent.len() as u64
+    }
+
+    /// Notes that all pending requests were renumbered.
+    pub(crate) fn mark_applied(&mut self) {
+        self.applied = self.total();
+        self.recent.clear();
     }
 }

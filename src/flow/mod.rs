@@ -3,9 +3,12 @@
 //! connection and no clock.
 
 mod assembly;
+mod budget;
 mod buffers;
+mod ceiling;
 mod control;
 mod credit;
+mod entry;
 mod ledger;
 mod queue;
 #[cfg(test)]
@@ -15,9 +18,11 @@ mod window;
 pub use self::ledger::Delivery;
 pub(crate) use self::{
     assembly::Assembly,
+    budget::{Budget, Tenure},
     buffers::Buffers,
     control::{Control, Controls},
+    entry::{Outgoing, Refusal},
     ledger::Ledger,
-    queue::{Outgoing, Refusal, SendQueue, TransportLost},
-    window::{Budget, Overrun, Window},
+    queue::{SendQueue, TransportLost},
+    window::{Overrun, Window},
 };

@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
-use smallvec::SmallVec;
-
 use super::buffers::Buffers;
 use super::control::{Control, Controls};
 use super::credit::Credit;
-use crate::wire::credit::{self, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
+use super::entry::{Entry, Load, Outgoing, Refusal, frame_cost};
+use crate::wire::Correlation;
+use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 use crate::wire::pack::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 
 /// The largest packed size of a small record. A queue counts small records and large ones apart.
@@ -23,48 +23,13 @@ const PACKS_MAX: usize = 33;
 const PACK_BYTES_MAX: usize = 120 << 10;
 const PACKED_BYTES_MAX: usize = 24 << 10;
 const _: () = assert!(PACKED_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
-/// A host cannot slow the requests that it has to answer, so a queue takes this many times more small replies.
+/// Requests wait while their replies find no room, so a queue takes this many times more small replies.
 const REPLY_RECORDS_FACTOR: usize = 16;
 const REPLY_BYTES_FACTOR: usize = 4;
-
-/// What a queue gives to the transport.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Outgoing<'a> {
-    Control(Control),
-    /// The head and the parts of a plain record or a piece, or a pack without parts.
-    Payload(&'a [u8], &'a [&'a [u8]]),
-}
-
-/// Why the transport took nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    NoSlot,
-    Lost,
-}
 
 /// The transport of the connection has ended. The caller must end the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TransportLost;
-
-/// An amount of waiting payload.
-#[derive(Debug, Clone, Copy, Default)]
-struct Load {
-    small: u32,
-    small_bytes: u32,
-    large: u32,
-}
-
-/// Records in the layout of a pack. A record that may not be packed is alone in its entry.
-#[derive(Debug)]
-struct Entry {
-    bytes: Vec<u8>,
-    /// The first byte that has not left.
-    at: usize,
-    /// The records that have not left.
-    records: u32,
-    load: Load,
-    is_pack: bool,
-}
 
 /// The send queue of one lane. See the [module](self).
 #[derive(Debug)]
@@ -73,32 +38,13 @@ pub(crate) struct SendQueue {
     entries: VecDeque<Entry>,
     load: Load,
     capacity: Load,
+    /// The packed size of all that has not left, and the size from which no large record is taken.
+    bytes: u64,
+    bytes_max: u64,
     /// The largest pack to send; 0 if the peer takes none.
     pack_bytes_max: u32,
     credit: Option<Credit>,
     is_stuck: bool,
-}
-
-impl Load {
-    fn of_packs(packs: usize, large: u32) -> Self {
-        Self { small: packs as u32 * SENT_RECORDS_MAX, small_bytes: (packs * SENT_BYTES_MAX) as u32, large }
-    }
-
-    #[inline]
-    fn add(&mut self, packed: usize, is_small: bool) {
-        if is_small {
-            self.small += 1;
-            self.small_bytes += packed as u32;
-        } else {
-            self.large += 1;
-        }
-    }
-
-    fn take(&mut self, other: Self) {
-        self.small -= other.small;
-        self.small_bytes -= other.small_bytes;
-        self.large -= other.large;
-    }
 }
 
 impl Default for SendQueue {
@@ -110,6 +56,8 @@ impl Default for SendQueue {
             entries: VecDeque::new(),
             load: Load::default(),
             capacity: Load::of_packs(PACKS_MAX, 1),
+            bytes: 0,
+            bytes_max: u64::MAX,
             pack_bytes_max: 0,
             credit: None,
             is_stuck: false,
@@ -136,6 +84,12 @@ impl SendQueue {
         }
     }
 
+    /// Bounds the queue in bytes. Small records count only their own bytes, so that they get in behind an upload.
+    pub(crate) fn bound(&mut self, bytes_max: u64) {
+        self.bytes_max = bytes_max;
+        self.capacity.small_bytes = u64::from(self.capacity.small_bytes).min(bytes_max) as u32;
+    }
+
     #[inline]
     pub(crate) fn credit(&self) -> Option<&Credit> {
         self.credit.as_ref()
@@ -157,11 +111,23 @@ impl SendQueue {
     /// Returns whether the queue takes a record of this packed size.
     #[inline]
     pub(crate) fn has_room(&self, packed: usize) -> bool {
-        if self.is_small(packed) {
-            self.load.small < self.capacity.small && self.load.small_bytes < self.capacity.small_bytes
-        } else {
-            self.load.large < self.capacity.large
-        }
+        if self.is_small(packed) { self.takes_small() } else { self.takes_large() }
+    }
+
+    /// Returns whether the queue would refuse a record of some size.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        !(self.takes_small() && self.takes_large())
+    }
+
+    #[inline]
+    fn takes_small(&self) -> bool {
+        self.load.small < self.capacity.small && self.load.small_bytes < self.capacity.small_bytes
+    }
+
+    #[inline]
+    fn takes_large(&self) -> bool {
+        self.load.large < self.capacity.large && self.bytes < self.bytes_max
     }
 
     /// Returns whether the queue is at most half full, so that a refused host can send more than one record.
@@ -170,6 +136,7 @@ impl SendQueue {
         load.small <= capacity.small / 2
             && load.small_bytes <= capacity.small_bytes / 2
             && load.large <= capacity.large / 2
+            && self.bytes <= self.bytes_max / 2
     }
 
     pub(crate) fn has_payload(&self) -> bool {
@@ -183,7 +150,7 @@ impl SendQueue {
 
     /// Returns the bytes of the payload that waits.
     pub(crate) fn bytes(&self) -> u64 {
-        self.entries.iter().map(|entry| entry.rest().len() as u64).sum()
+        self.bytes
     }
 
     /// Returns whether a record of this packed size joins a pack.
@@ -209,15 +176,37 @@ impl SendQueue {
         })
     }
 
-    /// Copies a record of this packed size into the queue. The caller has checked that there is room.
+    /// Copies a record of this packed size into the queue. `serial` counts the records of the lane.
     #[inline]
-    pub(crate) fn push(&mut self, head: &[u8], parts: &[&[u8]], packed: usize, buffers: &mut Buffers) {
-        debug_assert!(self.has_room(packed));
+    pub(crate) fn push(
+        &mut self,
+        serial: u64,
+        head: &[u8],
+        parts: &[&[u8]],
+        packed: usize,
+        buffers: &mut Buffers,
+    ) {
         if !self.joins(packed) {
-            let (bytes, is_pack) = (buffers.take(), self.packs(packed));
-            self.entries.push_back(Entry { bytes, at: FIRST_AT, records: 0, load: Load::default(), is_pack });
+            let mut bytes = buffers.take_for(FIRST_AT + packed);
+            bytes.reserve_exact(FIRST_AT + packed);
+            self.entries.push_back(Entry::new(bytes, serial, self.packs(packed)));
         }
         self.append(packed, |pack| pack::put(pack, head, parts));
+    }
+
+    /// Removes a request, unless it has begun to leave. Returns whether it did.
+    pub(crate) fn withdraw(&mut self, serial: u64, correlation: Correlation, buffers: &mut Buffers) -> bool {
+        let Some(at) = self.entries.partition_point(|entry| entry.serial <= serial).checked_sub(1) else {
+            return false;
+        };
+        let Some(packed) = self.entries[at].withdraw(correlation) else { return false };
+        let mut load = Load::default();
+        load.add(packed, self.is_small(packed));
+        self.entries[at].load.take(load);
+        self.load.take(load);
+        self.bytes -= packed as u64;
+        self.remove_if_empty(at, buffers);
+        true
     }
 
     /// Lets `write` add a record of this packed size to the last pack, which it [joins](Self::joins).
@@ -229,6 +218,7 @@ impl SendQueue {
         last.records += 1;
         last.load.add(packed, is_small);
         self.load.add(packed, is_small);
+        self.bytes += packed as u64;
     }
 
     /// Sends a plain record without a copy into the queue, if nothing waits and credit allows. Returns whether
@@ -264,7 +254,15 @@ impl SendQueue {
                 self.send_payload(buffers, &mut transmit)?;
             }
             while let Some(kind) = self.controls.first(deferred) {
-                transmit(Outgoing::Control(kind))?;
+                if kind == Control::Release {
+                    // A sender with waiting payload needs all its credit.
+                    let spare =
+                        self.credit.filter(|_| !self.has_payload()).map_or(0, |credit| credit.spare());
+                    transmit(Outgoing::Release(spare))?;
+                    self.spend(spare);
+                } else {
+                    transmit(Outgoing::Control(kind))?;
+                }
                 self.controls.remove(kind);
                 if kind == Control::Greeting {
                     // The greeting contained everything that the update would say.
@@ -279,7 +277,7 @@ impl SendQueue {
 
     /// Drops the payload that waits. It is never sent.
     pub(crate) fn drop_payload(&mut self) {
-        (self.entries, self.load) = (VecDeque::new(), Load::default());
+        (self.entries, self.load, self.bytes) = (VecDeque::new(), Load::default(), 0);
     }
 
     /// Drops everything that waits.
@@ -305,103 +303,23 @@ impl SendQueue {
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         while let Some(entry) = self.entries.front_mut() {
+            let before = entry.rest().len();
             let Some(cost) = entry.send(self.credit.as_ref(), transmit)? else { break };
-            if entry.rest().is_empty() {
-                self.load.take(entry.load);
-                buffers.give_back(std::mem::take(&mut entry.bytes));
-                self.entries.pop_front();
-            }
+            self.bytes -= (before - entry.rest().len()) as u64;
+            self.remove_if_empty(0, buffers);
             self.spend(cost);
         }
         Ok(())
     }
-}
 
-impl Entry {
-    fn rest(&self) -> &[u8] {
-        &self.bytes[self.at..]
-    }
-
-    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit.
-    fn send(
-        &mut self,
-        credit: Option<&Credit>,
-        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
-    ) -> Result<Option<u64>, Refusal> {
-        let (mut end, mut records) = (self.bytes.len(), self.records);
-        if let Some(credit) = credit {
-            let cost = frame_cost(end - self.at, records);
-            let is_in_pieces = !self.is_pack && self.at > FIRST_AT;
-            if is_in_pieces || cost > credit.frame_cost_max() {
-                // A large part of a pack leaves at once, because unused credit is missing on a long link.
-                let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
-                if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
-                    return Ok(None);
-                }
-                if !self.is_pack {
-                    return self.send_piece(credit, transmit);
-                }
-                (end, records) = self.fitting(credit.frame_cost_max());
-            }
+    #[inline]
+    fn remove_if_empty(&mut self, at: usize, buffers: &mut Buffers) {
+        if !self.entries[at].rest().is_empty() {
+            return;
         }
-        if records == 0 {
-            return Ok(None);
+        if let Some(entry) = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) } {
+            self.load.take(entry.load);
+            buffers.give_back(entry.bytes);
         }
-        if self.is_pack {
-            // The bytes before `at` have left, so the beginning of a pack can take their place.
-            let frame = &mut self.bytes[self.at - FIRST_AT..end];
-            frame[..FIRST_AT].copy_from_slice(&pack::BEGINNING);
-            transmit(Outgoing::Payload(frame, &[]))?;
-        } else {
-            let record = self.record_at(self.at);
-            let parts: SmallVec<[&[u8]; 8]> = record.each_part().collect();
-            transmit(Outgoing::Payload(record.head, &parts))?;
-        }
-        let cost = frame_cost(end - self.at, records);
-        (self.at, self.records) = (end, self.records - records);
-        Ok(Some(cost))
     }
-
-    fn send_piece(
-        &mut self,
-        credit: &Credit,
-        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
-    ) -> Result<Option<u64>, Refusal> {
-        let piece_cost = |bytes: usize| credit::cost(PIECE_HEAD.len() + bytes, 1) + FRAME_CHARGE;
-        let rest = self.rest();
-        let bytes = if self.at == FIRST_AT {
-            rest.len() - self.record_at(FIRST_AT).parts.len()
-        } else {
-            let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
-            let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
-            rest.len().min((quarter - piece_cost(0)) as usize)
-        };
-        if piece_cost(bytes) > credit.available() {
-            return Ok(None);
-        }
-        transmit(Outgoing::Payload(&PIECE_HEAD, &[&rest[..bytes]]))?;
-        self.at += bytes;
-        Ok(Some(piece_cost(bytes)))
-    }
-
-    /// Returns the end and the number of the next records that this much credit pays for.
-    fn fitting(&self, available: u64) -> (usize, u32) {
-        let (mut end, mut records) = (self.at, 0);
-        while records < self.records {
-            let next = self.record_at(end).end;
-            if frame_cost(next - self.at, records + 1) > available {
-                break;
-            }
-            (end, records) = (next, records + 1);
-        }
-        (end, records)
-    }
-
-    fn record_at(&self, at: usize) -> pack::Packed<'_> {
-        pack::cut(&self.bytes, at).expect("`push` wrote a whole record here")
-    }
-}
-
-fn frame_cost(packed: usize, records: u32) -> u64 {
-    credit::cost_of_packed(packed as u64, records) + FRAME_CHARGE
 }

@@ -30,6 +30,22 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
     records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
 }
 
+fn window(ceiling: u32) -> Window {
+    let mut window = Window::new();
+    (window.ceiling, window.tenure) = (ceiling, Tenure::Returnable);
+    window.open(WINDOW_MIN, ClockTime::START);
+    window
+}
+
+/// Lets the sender use its whole credit, and grants more.
+fn use_up(window: &mut Window, budget: &mut Budget) {
+    let moment = Watch::start(ClockTime::START).moment();
+    let (limit, consumed) = window.grant(&moment, false, budget);
+    window.receive(limit - consumed, budget).unwrap();
+    window.consume(limit - consumed);
+    window.grant(&moment, false, budget);
+}
+
 struct Link {
     queue: SendQueue,
     buffers: Buffers,
@@ -41,7 +57,10 @@ struct Link {
     expected: VecDeque<Parts>,
     wire: VecDeque<Frame>,
     slots: usize,
+    round_trip: Duration,
     is_grant_due: bool,
+    /// The credit that the sender has released, and the number of frames on the wire before that record.
+    released: Option<(u64, usize)>,
 }
 
 impl Link {
@@ -54,14 +73,16 @@ impl Link {
         Self {
             queue,
             buffers: Buffers::default(),
-            window: Window::new(WINDOW_MIN, ClockTime::START),
-            budget: Budget::new(crate::config::Tuning::default().window_bytes_max, BUDGET),
+            window: window(crate::config::WINDOW_TCP_DEFAULT),
+            budget: Budget::new(BUDGET),
             watch: Watch::start(ClockTime::START),
             assembly: None,
             expected: VecDeque::new(),
             wire: VecDeque::new(),
             slots: usize::MAX,
+            round_trip: Duration::ZERO,
             is_grant_due: false,
+            released: None,
         }
     }
 
@@ -77,7 +98,7 @@ impl Link {
             Ok(())
         };
         if self.queue.packs(packed) || !self.queue.pass(packed, transmit).unwrap() {
-            self.queue.push(&HEAD, &slices, packed, &mut self.buffers);
+            self.queue.push(0, &HEAD, &slices, packed, &mut self.buffers);
         }
         self.expected.push_back(parts);
         true
@@ -90,6 +111,10 @@ impl Link {
                 self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
                 match outgoing {
                     Outgoing::Control(kind) => waiting.remove(kind),
+                    Outgoing::Release(cost) => {
+                        waiting.remove(Control::Release);
+                        self.released = Some((cost, self.wire.len()));
+                    }
                     Outgoing::Payload(head, parts) => {
                         assert!(waiting.is_empty(), "payload took the slot of {waiting:?}");
                         self.wire.push_back(decode(head, parts));
@@ -118,6 +143,7 @@ impl Link {
                             Vec::new(),
                             &parts[0],
                             pack::read_preamble(&parts[0]).unwrap().2,
+                            false,
                         ));
                     }
                 }
@@ -131,6 +157,7 @@ impl Link {
     fn grant(&mut self) -> Option<Grant> {
         std::mem::take(&mut self.is_grant_due).then(|| {
             let (limit, consumed) = self.window.grant(&self.watch.moment(), false, &mut self.budget);
+            self.window.watch_ceiling(self.watch.moment().now, self.round_trip);
             Grant { limit, consumed, ..Grant::default() }
         })
     }
@@ -139,8 +166,18 @@ impl Link {
         self.watch.advance(self.watch.moment().now.plus(time));
     }
 
+    fn reclaim(&mut self) {
+        if self.window.is_reclaimable() && self.window.reclaims(self.watch.moment().now, Duration::ZERO) {
+            self.queue.controls.insert(Control::Release);
+        }
+    }
+
     fn carry_one(&mut self) {
-        if let Some(frame) = self.wire.pop_front() {
+        if let Some((cost, _)) = self.released.take_if(|(_, ahead)| *ahead == 0) {
+            assert!(self.window.take_back(cost, self.watch.moment().now, &mut self.budget));
+            self.is_grant_due = true;
+        } else if let Some(frame) = self.wire.pop_front() {
+            self.released.iter_mut().for_each(|(_, ahead)| *ahead -= 1);
             self.receive(frame);
         }
         if let Some(grant) = self.grant() {
@@ -187,7 +224,7 @@ fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
         let mut below = |bound: usize| draws.next() as usize % bound;
         link.slots = 0;
         for step in 0..400_u32 {
-            match below(10) {
+            match below(12) {
                 0..=3 => {
                     let most = [20, 20, 300, 5_000, 30_000, 150_000][below(6)];
                     link.send((0..=below(3)).map(|_| vec![step as u8; below(most)]).collect());
@@ -196,16 +233,18 @@ fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
                 5 => link.slots += below(8),
                 6 => link.flush(),
                 7 => link.pass(MILLI * below(900) as u32),
+                8 => link.reclaim(),
                 _ => link.carry_one(),
             }
         }
         link.slots = usize::MAX;
         link.flush();
-        while !link.wire.is_empty() {
+        while !link.wire.is_empty() || link.released.is_some() {
             link.carry_one();
             link.flush();
         }
-        assert!(link.expected.is_empty() && link.queue.is_writable(), "seed {seed} ends in a deadlock");
+        assert!(link.expected.is_empty() && link.queue.bytes() == 0, "seed {seed} ends in a deadlock");
+        assert!(link.queue.is_writable());
         link.window.release(&mut link.budget);
         assert_eq!(link.budget.free(), BUDGET);
     }
@@ -251,14 +290,10 @@ fn a_probe_passes_the_largest_window_in_time_if_a_fast_link_falls_to_100_kb() {
 
 #[test]
 fn all_windows_together_stay_within_the_budget() {
-    let (mut budget, moment) = (Budget::new(4 << 20, 8 << 20), Watch::start(ClockTime::START).moment());
-    let mut windows: Vec<_> = (0..1_000).map(|_| Window::new(WINDOW_MIN, moment.now)).collect();
+    let mut budget = Budget::new(8 << 20);
+    let mut windows: Vec<_> = (0..1_000).map(|_| window(4 << 20)).collect();
     for window in &mut windows {
-        for _ in 0..8 {
-            window.receive(window.size(), &mut budget).unwrap();
-            window.consume(window.size());
-            window.grant(&moment, false, &mut budget);
-        }
+        (0..8).for_each(|_| use_up(window, &mut budget));
     }
     let grown: u64 = windows.iter().map(|window| window.size() - u64::from(WINDOW_MIN)).sum();
     assert!((7 << 20..=8 << 20).contains(&grown), "{grown}");
@@ -266,7 +301,7 @@ fn all_windows_together_stay_within_the_budget() {
 
 #[test]
 fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
-    let (mut window, mut budget) = (Window::new(0, ClockTime::START), Budget::new(4 << 20, 1 << 20));
+    let (mut window, mut budget) = (Window::new(), Budget::new(1 << 20));
     assert_eq!(window.receive(1, &mut budget), Err(Overrun::Limit));
     window.is_closing = true;
     assert_eq!(window.receive(CLOSING_ALLOWANCE + 1, &mut budget), Err(Overrun::Limit));
@@ -277,8 +312,8 @@ fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
 
 #[test]
 fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
-    let (mut budget, moment) = (Budget::new(4 << 20, BUDGET), Watch::start(ClockTime::START).moment());
-    let mut window = Window::new(WINDOW_MIN, moment.now);
+    let (mut budget, moment) = (Budget::new(BUDGET), Watch::start(ClockTime::START).moment());
+    let mut window = window(4 << 20);
     for _ in 0..8 {
         assert!(!window.has_news(), "{window:?}");
         window.receive(window.size(), &mut budget).unwrap();
@@ -289,4 +324,56 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
         window.grant(&moment, false, &mut budget);
     }
     assert_eq!(window.size(), 4 << 20);
+}
+
+#[test]
+fn busy_windows_shrink_until_a_newcomer_has_as_much() {
+    let mut budget = Budget::new(BUDGET);
+    let mut windows: Vec<_> = (0..31).map(|_| window(16 << 20)).collect();
+    for busy in [30, 31] {
+        for _ in 0..300 {
+            windows[..busy].iter_mut().for_each(|window| use_up(window, &mut budget));
+        }
+    }
+    let sizes: Vec<_> = windows.iter().map(|window| window.size() >> 20).collect();
+    assert!(sizes.iter().all(|size| (6..=8).contains(size)), "{sizes:?}");
+}
+
+#[test]
+fn windows_that_cannot_be_reclaimed_leave_half_of_the_budget() {
+    let mut budget = Budget::new(BUDGET);
+    for _ in 0..1_000 {
+        let mut lasting = window(896 << 10);
+        lasting.tenure = Tenure::Lasting;
+        (0..8).for_each(|_| use_up(&mut lasting, &mut budget));
+        assert!(!lasting.is_reclaimable());
+    }
+    assert!((BUDGET / 2..BUDGET / 2 + 1_024).contains(&budget.free()), "{budget:?}");
+}
+
+#[test]
+fn a_ceiling_counts_as_the_limit_only_if_the_link_has_room() {
+    for (bytes_a_milli, round_trip, is_limited) in
+        [(125_000, 50, true), (12_500, 2, false), (12_500, 30, false)]
+    {
+        let mut link = Link::new(true);
+        link.round_trip = MILLI * round_trip;
+        link.flood(20_000, bytes_a_milli, round_trip.into(), 4_000);
+        assert_eq!(link.window.is_limited, is_limited, "{bytes_a_milli} KB/s, {round_trip} ms");
+    }
+}
+
+#[test]
+fn buffers_that_were_not_needed_between_two_trims_are_freed() {
+    let mut buffers = Buffers::default();
+    for bytes in [1 << 20, 2 << 20, 100] {
+        buffers.give_back(Vec::with_capacity(bytes));
+    }
+    buffers.trim();
+    let needed = buffers.take_for(1 << 20);
+    assert_eq!(needed.capacity(), 2 << 20);
+    buffers.give_back(needed);
+    buffers.trim();
+    assert!(buffers.has_excess());
+    assert_eq!([1 << 20, 1 << 20, 0].map(|bytes| buffers.take_for(bytes).capacity()), [2 << 20, 0, 0]);
 }

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use super::buffers::{BULK_WINDOW, raise_trim_threshold};
+use super::budget::{Budget, Tenure};
+use super::ceiling::CeilingWatch;
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
@@ -14,26 +15,6 @@ const SIZE_MIN: u64 = WINDOW_MIN as u64;
 const GROW_WITHIN: Duration = Duration::from_millis(500);
 /// A window halves if consuming it took longer than this.
 const SHRINK_AFTER: Duration = Duration::from_millis(1_500);
-/// One step of growth takes at most this part of the free budget, so that later connections can grow, too.
-const BUDGET_PARTS: u64 = 16;
-
-/// The memory that all windows of an engine may promise beyond their smallest size.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    window_max: u64,
-    free: u64,
-}
-
-impl Budget {
-    pub(crate) fn new(window_max: u32, bytes: u64) -> Self {
-        Self { window_max: window_max.into(), free: bytes }
-    }
-
-    #[cfg(test)]
-    pub(super) fn free(&self) -> u64 {
-        self.free
-    }
-}
 
 /// Why a frame is not held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +29,11 @@ pub(crate) enum Overrun {
 /// The window of one lane. `limit`, `received`, `consumed` and `due` are costs since the start of the
 /// connection.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Window {
     size: u64,
+    pub(crate) ceiling: u32,
+    pub(crate) tenure: Tenure,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -59,28 +43,46 @@ pub(crate) struct Window {
     reserved: u64,
     /// When the running measurement began, and how much was consumed then.
     epoch: (ClockTime, u64),
+    /// When the sender last needed more than the smallest window, and how much was received then.
+    used: (ClockTime, u64),
+    /// Whether the peer was asked for its unused credit, and has not answered.
+    is_reclaiming: bool,
     /// Whether the peer has said that it closes.
     pub(crate) is_closing: bool,
     is_cut_off: bool,
-    /// The frames that were received. Their own charges return out of order.
-    frames: u64,
+    /// The costs that return out of order: the charges of frames, and released credit.
+    overhead: u64,
+    at_ceiling: Option<CeilingWatch>,
+    /// Whether the ceiling has limited the lane for seconds.
+    pub(crate) is_limited: bool,
 }
 
 impl Window {
-    /// Makes the window that an admission with this first limit opens.
-    pub(crate) fn new(limit: u32, now: ClockTime) -> Self {
+    /// Makes a window without credit.
+    pub(crate) fn new() -> Self {
         Self {
             size: SIZE_MIN,
-            limit: limit.into(),
+            ceiling: WINDOW_MIN,
+            tenure: Tenure::Lasting,
+            limit: 0,
             received: 0,
             consumed: 0,
             due: Self::step(SIZE_MIN),
             reserved: 0,
-            epoch: (now, 0),
+            epoch: (ClockTime::START, 0),
+            used: (ClockTime::START, 0),
+            is_reclaiming: false,
             is_closing: false,
             is_cut_off: false,
-            frames: 0,
+            overhead: 0,
+            at_ceiling: None,
+            is_limited: false,
         }
+    }
+
+    /// Sets the first limit, which the admission announces.
+    pub(crate) fn open(&mut self, limit: u32, now: ClockTime) {
+        (self.limit, self.epoch, self.used) = (limit.into(), (now, 0), (now, 0));
     }
 
     /// Counts a frame that was read.
@@ -92,13 +94,13 @@ impl Window {
                 return Err(Overrun::Limit);
             }
             let held = received - self.consumed;
-            self.is_cut_off |= held > SIZE_MIN + self.reserved + budget.free;
+            self.is_cut_off |= held > SIZE_MIN + self.reserved + budget.free();
             if self.is_cut_off {
                 return Err(Overrun::Budget);
             }
             self.reserve(held.max(self.size), budget);
         }
-        (self.received, self.frames) = (received, self.frames + 1);
+        (self.received, self.overhead) = (received, self.overhead + FRAME_CHARGE);
         Ok(())
     }
 
@@ -120,7 +122,7 @@ impl Window {
             self.resize(moment, budget);
             self.limit = self.limit.max(self.consumed + self.size);
         }
-        self.reserve(self.size.max(self.limit.max(self.received) - self.consumed), budget);
+        self.reserve_promised(budget);
         self.due = self.consumed + Self::step(self.size);
         (self.limit, self.consumed)
     }
@@ -134,28 +136,75 @@ impl Window {
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         let (began, consumed) = self.epoch;
         let took = moment.now.since(began).saturating_sub(moment.gap.min(WATCH_STEP));
-        if took > SHRINK_AFTER {
-            self.size = SIZE_MIN.max(self.size / 2);
+        let wanted = if took > SHRINK_AFTER {
+            SIZE_MIN.max(self.size / 2)
         } else if self.consumed - consumed < self.size * 3 / 4 {
             return;
         } else if took <= GROW_WITHIN * 3 / 4 {
-            self.size = budget.window_max.min(self.size + self.size.min(budget.free / BUDGET_PARTS));
-        }
+            (2 * self.size).min(self.ceiling.into())
+        } else {
+            self.size
+        };
+        self.size = wanted.min(SIZE_MIN + budget.share(self.reserved, self.tenure));
         self.epoch = (moment.now, self.consumed);
-        if self.size >= BULK_WINDOW {
-            raise_trim_threshold();
+    }
+
+    /// Notes that a grant has left. Returns true once, when the ceiling has limited the lane for seconds.
+    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, round_trip: Duration) -> bool {
+        if self.is_limited || self.size < self.ceiling.into() {
+            self.at_ceiling = None;
+            return false;
         }
+        let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, self.consumed));
+        self.is_limited = watch.note(now, self.consumed, self.size, round_trip);
+        self.is_limited
+    }
+
+    /// Returns whether the sender has credit that it would give back if it were asked.
+    pub(crate) fn is_reclaimable(&self) -> bool {
+        self.tenure == Tenure::Returnable
+            && self.limit > self.received + SIZE_MIN
+            && !(self.is_reclaiming || self.is_closing)
+    }
+
+    /// Returns whether to ask for the unused credit now: the smallest window has been ample for `patience`.
+    pub(crate) fn reclaims(&mut self, now: ClockTime, patience: Duration) -> bool {
+        if self.received - self.used.1 >= SIZE_MIN / 2 {
+            self.used = (now, self.received);
+        }
+        self.is_reclaiming = now.since(self.used.0) >= patience;
+        self.is_reclaiming
+    }
+
+    /// Takes back credit that the sender has released. Returns false if it was not asked, or does not have it.
+    pub(crate) fn take_back(&mut self, cost: u64, now: ClockTime, budget: &mut Budget) -> bool {
+        if !std::mem::take(&mut self.is_reclaiming) || cost > self.limit.saturating_sub(self.received) {
+            return false;
+        }
+        self.received += cost;
+        self.consumed += cost;
+        self.overhead += cost;
+        self.used = (now, self.received);
+        if cost > 0 {
+            (self.size, self.epoch) = (SIZE_MIN, (now, self.consumed));
+            self.reserve_promised(budget);
+        }
+        true
     }
 
     /// Returns the window's part of the budget, at the end of the connection.
     pub(crate) fn release(&mut self, budget: &mut Budget) {
+        self.size = SIZE_MIN;
         self.reserve(SIZE_MIN, budget);
     }
 
+    fn reserve_promised(&mut self, budget: &mut Budget) {
+        self.reserve(self.size.max(self.limit.max(self.received) - self.consumed), budget);
+    }
+
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {
-        let wanted = bytes - SIZE_MIN;
-        budget.free = budget.free + self.reserved - wanted;
-        self.reserved = wanted;
+        let before = std::mem::replace(&mut self.reserved, bytes - SIZE_MIN);
+        budget.rebook(before, self.reserved, self.tenure);
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -178,6 +227,6 @@ impl Window {
 
     /// Returns the cost of the records that were consumed, which is a place in their stream.
     pub(crate) fn place(&self) -> u64 {
-        self.consumed.saturating_sub(self.frames * FRAME_CHARGE)
+        self.consumed.saturating_sub(self.overhead)
     }
 }

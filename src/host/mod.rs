@@ -249,9 +249,9 @@ pub enum Event<'a> {
 /// request. The reason is `NotConfigured` if the host tried no answer, and `InternalFailure` if an answer was
 /// tried and refused. Such a request does not count towards the limit on unanswered requests.
 ///
-/// The engine tries to decline a request only once. If the queue to the caller is full, the caller learns
-/// nothing and waits for its own time-out. After `WouldBlock` this is likely. So claim the token then, and
-/// try again at [`Event::Writable`].
+/// A caller with flow control always has a place for this answer. Any other caller's queue can be full. It then
+/// learns nothing and waits for its own time-out. So after `WouldBlock`, claim the token, and try again at
+/// [`Event::Writable`].
 pub struct Unclaimed<'a> {
     slot: &'a Slot,
 }

@@ -11,7 +11,7 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, TopologyName, Weight};
 use crate::protocol::half_close;
 use crate::protocol::{
-    self, calls, credit, deadlines, flushing, host_state, intake, lifecycle, parting, session,
+    self, calls, deadlines, flushing, host_state, intake, lifecycle, parting, pressure, session,
 };
 use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
@@ -97,6 +97,8 @@ impl<'a> Outbox<'a> {
     /// Answers a request with 0 to 255 parts. An error returns the right to answer, and [`ReplyError`] says
     /// what to do with it.
     ///
+    /// Within the request's own handler, a reply to a caller with flow control never meets `WouldBlock`.
+    ///
     /// Success does not mean that the caller still waits. [`Outbox::request_status`] tells that.
     /// The caller's engine drops a late answer.
     ///
@@ -147,8 +149,8 @@ impl<'a> Outbox<'a> {
         self.core.replies.take(&token).is_some() || session::calls::forget(self.core, &token)
     }
 
-    /// Cancels a request. The request ends now, and a late reply is dropped. The next turn tells the peer.
-    /// Returns whether the request was still pending.
+    /// Cancels a request. The request ends now, and a late reply is dropped. If it has not begun to leave, it
+    /// never does. Otherwise the next turn tells the peer. Returns whether the request was still pending.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         if self.core.sessions.requests.cancel(request).is_some() {
             self.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
@@ -495,7 +497,8 @@ impl<'a> Outbox<'a> {
 
     /// Sets whether the host takes application records now (contract §9). The last call counts, for every present
     /// and future connection of a server, a client or a mesh node. Published records are still delivered.
-    /// Replies of mesh nodes are still delivered, too, because they have a lane of their own.
+    /// Replies of mesh nodes are still delivered, too, because they have a lane of their own. The replies
+    /// of servers are held back, so a host that also calls should [pause only its front](Self::set_registration_pressure).
     ///
     /// A pause withholds credit. Between peers with flow control it costs no connection and no record.
     ///
@@ -504,10 +507,21 @@ impl<'a> Outbox<'a> {
     /// engine stops reading that listening endpoint, and loses all peers there.
     /// [`Server::require_flow_control`](crate::Server::require_flow_control) refuses such peers.
     pub fn set_pressure(&mut self, pressure: Pressure) {
-        self.core.set_pressure(pressure);
-        if pressure == Pressure::Running {
-            credit::resume(self.core);
-        }
+        pressure::set(self.core, None, pressure);
+    }
+
+    /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front, and still get the
+    /// replies of its back. A registration is paused while this pressure or that of [`Outbox::set_pressure`] says so.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for a publisher or a subscriber.
+    pub fn set_registration_pressure(
+        &mut self,
+        end: &Registration,
+        pressure: Pressure,
+    ) -> Result<(), RegisterError> {
+        registration::set_pressure(self.core, end, pressure)
     }
 
     /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to

@@ -7,8 +7,10 @@ use crate::config::Config;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level};
 use crate::name::{ChannelName, TopologyName};
+use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
+use crate::state::connection::loopback::Loopback;
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
@@ -32,7 +34,7 @@ pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> 
         .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) });
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes)?;
-    send_payload(core, connection, &record, parts, bytes)
+    send_payload(core, connection, &record, parts, bytes, false)
 }
 
 /// Sends a request to one peer. The request is pending from now on.
@@ -60,13 +62,14 @@ pub(crate) fn send_request(
     let picked = core.table.get(connection).ok_or(LOST)?;
     // A request at the peer's limit has no room for its time.
     let is_timed = picked.calls.is_extended && check_size(picked, size(&record(1, true)?, parts)).is_ok();
-    let number = picked.ledger.accepted + 1;
+    let serial = picked.ledger.accepted + 1;
+    let place = Place { serial, number: serial - picked.ledger.withdrawn.applied };
     let deadline = core.clock_now().plus(timeout);
     let request =
         core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
-    core.requests.sent_as(request, number);
+    core.requests.set_place(request, place);
     let sent = record(request.correlation(), is_timed)
-        .and_then(|record| send_payload(core, connection, &record, parts, size(&record, parts)));
+        .and_then(|record| send_payload(core, connection, &record, parts, size(&record, parts), false));
     if sent.is_err() {
         core.requests.abandon(request);
     }
@@ -114,7 +117,7 @@ pub(crate) fn send_reply(
         return Err(LOST);
     }
     let record = Record::Reply { correlation, outcome };
-    send_payload(core, reply_lane(core, index), &record, parts, size(&record, parts))?;
+    send_answer(core, reply_lane(core, index), &record, parts, core.replies.is_in_handler(token))?;
     core.replies.take(token);
     Ok(())
 }
@@ -141,8 +144,8 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
     }
 }
 
-/// Declines a request for the host. If the queue to the caller is full, the answer is dropped. The caller's own
-/// time-out then ends the request.
+/// Declines the request that is being handled. If the queue to a caller without credit is full, the answer is
+/// dropped. The caller's own time-out then ends the request.
 pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correlation, kind: DeclineReason) {
     let (lane, record) =
         (reply_lane(core, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
@@ -150,11 +153,28 @@ pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correla
     let is_open =
         |each: &&mut Connection| !each.has_ended() && each.parting.is_none_or(|it| !it.says_stopped);
     let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
-    if connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
-        let _ = send_payload(core, lane, &record, &[], record.head_bytes());
+    if connection.has_credit() || connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
+        let _ = send_answer(core, lane, &record, &[], true);
     } else {
         connection.sent.queue_full += 1;
     }
+}
+
+/// Sends an answer. A peer with credit has a place for the answer to the request that is being handled, because
+/// its next request waits while answers fill the queue.
+#[inline]
+fn send_answer(
+    core: &mut Core,
+    lane: ConnectionIx,
+    record: &Record<'_>,
+    parts: &[&[u8]],
+    is_in_handler: bool,
+) -> Result<(), SendError> {
+    send_payload(core, lane, record, parts, size(record, parts), is_in_handler)?;
+    if core.table.get(lane).is_some_and(|it| it.queue.is_full() && it.has_credit()) {
+        egress::back_up(core, lane);
+    }
+    Ok(())
 }
 
 /// Selects the connection for a call.
@@ -179,7 +199,7 @@ fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Resul
     }
     let packed = pack::packed_bytes(bytes, parts.len());
     match selection::select(topologies, table, requests, to, |member| {
-        has_room(member, packed, loopback.calls(), config)
+        has_room(member, packed, loopback, config)
     })? {
         Destination::Connection(connection) => Ok(connection),
         Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes)),
@@ -233,18 +253,21 @@ pub(crate) fn emit_writable_loopbacks(core: &mut Core) {
 
 fn is_writable(core: &Core, connection: &Connection) -> bool {
     match connection.side {
-        Side::Loopback => has_room(connection, 0, 2 * core.loopback.calls(), &core.config),
+        Side::Loopback => 2 * core.loopback.calls(connection.id.index()) < own_calls_max(&core.config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
     }
 }
 
-/// `own_calls` is the number of calls that wait in the queue from this engine's nodes to themselves.
 #[inline]
-fn has_room(connection: &Connection, packed: usize, own_calls: usize, config: &Config) -> bool {
+fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
     match connection.side {
-        Side::Loopback => own_calls < LOOPBACK_FRAMES * usize::from(config.queue_frames_max),
+        Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
     }
+}
+
+fn own_calls_max(config: &Config) -> usize {
+    LOOPBACK_FRAMES * usize::from(config.queue_frames_max)
 }
 
 /// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
@@ -255,14 +278,17 @@ fn send_payload(
     record: &Record<'_>,
     parts: &[&[u8]],
     bytes: usize,
+    is_in_handler: bool,
 ) -> Result<(), SendError> {
     let mut connection = core.table.get_mut(index).ok_or(LOST)?;
     check_size(connection, bytes)?;
     let packed = pack::packed_bytes(bytes, parts.len());
-    // A node's reply to itself always has room, because the number of open requests is bounded.
-    let own_calls = if record.carries_new_work() { core.loopback.calls() } else { 0 };
-    if !has_room(connection, packed, own_calls, &core.config) {
-        return Err(would_block(connection));
+    if !has_room(connection, packed, &core.loopback, &core.config) {
+        // A node's reply to itself always has room, because the number of open requests is bounded.
+        let is_own_reply = matches!(connection.side, Side::Loopback) && !record.carries_new_work();
+        if !(is_own_reply || is_in_handler && connection.has_credit()) {
+            return Err(would_block(connection));
+        }
     }
     if connection.queue.joins(packed) {
         connection.queue.append(

@@ -4,26 +4,28 @@ use std::time::Duration;
 
 use super::egress;
 use crate::clock::ClockTime;
-use crate::flow::{Control, Overrun};
+use crate::flow::{Control, Overrun, Tenure};
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
-use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
-use crate::wire::{Admission, PairLane, RejectReason, pack};
+use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WINDOW_MIN};
+use crate::wire::{Admission, PairLane, RejectReason, limit, pack};
 
 /// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
 
-/// Returns the extensions of this node's admission. `bytes_max` is the topology's limit on records.
-pub(crate) fn extensions(core: &Core, bytes_max: u32) -> Vec<(u8, Box<[u8]>)> {
+/// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
+pub(crate) fn extensions(core: &Core, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
     let mut extensions = vec![pack::announce(bytes_max)];
     if core.tuning.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
-        extensions.push((CALLS_EXTENSION, Box::default()));
+        extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
     }
+    extensions.extend(limit::announce(bytes_max).filter(|_| is_mesh));
+    extensions.sort_unstable();
     extensions
 }
 
@@ -39,11 +41,17 @@ pub(super) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
 pub(super) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
     let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
     let (Some(terms), Some(connection)) = (terms, core.table.get_mut(index)) else { return };
-    let carries_replies = connection.pair_lane == PairLane::Completion
-        || matches!(core.topologies.get(connection.topology).end, TopologyEnd::Server { .. });
+    let Topology { end, policy, .. } = core.topologies.get(connection.topology);
+    let carries_replies =
+        connection.pair_lane == PairLane::Completion || matches!(end, TopologyEnd::Server { .. });
     connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
-    connection.calls.is_extended =
-        greeting.extensions().any(|(id, content)| id == CALLS_EXTENSION && content.is_empty());
+    if policy.queue_bytes_max > 0 {
+        connection.queue.bound(policy.queue_bytes_max);
+    }
+    let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
+    connection.calls.is_extended = has(CALLS_EXTENSION);
+    connection.window.tenure = if has(RECLAIM_EXTENSION) { Tenure::Returnable } else { Tenure::Lasting };
+    connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
     core.rotation.set_credit(connection.account, true);
 }
 
@@ -104,12 +112,24 @@ pub(crate) fn confirm(core: &mut Core, now: ClockTime) {
 }
 
 /// Grants the credit that a pause has withheld.
-pub(crate) fn resume(core: &mut Core) {
-    while let Some(id) = core.sending.withheld.pop() {
-        let Some(connection) = core.table.find_mut(id) else { continue };
-        connection.listed.withheld = false;
-        grant_soon(&mut core.sending, connection);
-    }
+pub(super) fn resume(core: &mut Core) {
+    let mut withheld = std::mem::take(&mut core.sending.withheld);
+    withheld.retain(|&id| {
+        let is_paused = core.table.find(id).is_some_and(|connection| egress::is_paused(core, connection));
+        if let Some(connection) = core.table.find_mut(id).filter(|_| !is_paused) {
+            connection.listed.withheld = false;
+            grant_soon(&mut core.sending, connection);
+        }
+        is_paused
+    });
+    core.sending.withheld = withheld;
+}
+
+/// Takes back the credit that a peer has released, and grants the smaller window. Returns whether that is valid.
+pub(super) fn take_back(core: &mut Core, index: ConnectionIx, cost: u64) -> bool {
+    let Some(connection) = core.table.get_mut(index) else { return true };
+    grant_soon(&mut core.sending, connection);
+    connection.window.take_back(cost, core.watch.moment().now, &mut core.budget)
 }
 
 /// Applies a grant of the peer. Returns whether it is valid.

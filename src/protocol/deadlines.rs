@@ -13,20 +13,39 @@ use crate::state::ids::ConnectionIx;
 use crate::wire::calls::{GivenUp, time_left};
 use crate::wire::{Correlation, DeclineReason};
 
+/// A connection lists this many withdrawn requests more than it has pending ones, before it renumbers those.
+const RECENT_WITHDRAWALS: usize = 64;
+
 /// Ends a request of this host that was cancelled or has timed out. Returns whether it was pending.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
-    let (Some(record), Some(owner)) = (core.requests.record_of(request), core.requests.cancel(request))
+    let (Some((owner, place)), Some(_)) = (core.requests.place_of(request), core.requests.cancel(request))
     else {
         return false;
     };
     core.end_unanswered(request, owner, why);
-    let (index, entry) = (ConnectionIx::of_number(owner), GivenUp::new(record, why == Unanswered::TimedOut));
+    let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
+    let number = place.number - connection.ledger.withdrawn.before(place.serial);
+    let entry = GivenUp::new(number, why == Unanswered::TimedOut);
     if let Side::Loopback = connection.side {
         given_up(core, index, &entry.to_bytes());
         return true;
     }
     connection.calls.timed_out += u32::from(entry.has_timed_out());
+    let may_withdraw = place.serial > connection.ledger.announced;
+    if Correlation::new(request.correlation()).is_some_and(|correlation| {
+        may_withdraw && connection.queue.withdraw(place.serial, correlation, &mut core.sending.buffers)
+    }) {
+        let withdrawn = &mut connection.ledger.withdrawn;
+        withdrawn.add(place.serial);
+        if withdrawn.recent() > core.requests.count(owner) as usize + RECENT_WITHDRAWALS {
+            core.requests.renumber(owner, |serial| withdrawn.before(serial));
+            withdrawn.mark_applied();
+        }
+        // What waited behind the request may leave now.
+        egress::flush_soon(&mut core.sending, connection);
+        return true;
+    }
     let waiting = &mut connection.control.given_up;
     if connection.calls.is_extended && waiting.len() < 8 * GIVEN_UP_MAX {
         if waiting.is_empty() {

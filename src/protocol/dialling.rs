@@ -324,11 +324,12 @@ fn dial_lane(
     let id = core.table.next_id();
     let (lane_key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
     let attached = Attached::Dialled { connection: id.index() };
-    core.add_lane(LaneEntry { id: lane_id, key: lane_key, attached, traffic });
+    core.add_lane(LaneEntry { id: lane_id, key: lane_key, attached, traffic }, Some(topology));
     let side = Side::Dialled { intent };
     let mut connection = Connection::new(id, topology, lane, side, Phase::Dialling, account);
     (connection.pair_lane, connection.bound_as, connection.pair) = (pair_lane, bound_as, pair);
     (connection.key, connection.dialled_at) = (key, Some(core.watch.moment().now));
+    connection.is_ipc = endpoint.is_ipc();
     core.table.insert(connection);
     core.timers.handshake(&core.watch.moment(), id);
     Some(id.index())

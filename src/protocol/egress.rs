@@ -4,11 +4,12 @@
 use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
 use crate::io::SendRefused;
+use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, PendingControl, Side};
-use crate::state::events::{HostEvent, Pressure};
+use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::topology::Topology;
 use crate::wire::calls::CANCELS_MAX;
@@ -31,7 +32,13 @@ pub(super) fn accept(
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
-    connection.queue.push(&core.head, parts, packed, &mut core.sending.buffers);
+    connection.queue.push(
+        connection.ledger.accepted + 1,
+        &core.head,
+        parts,
+        packed,
+        &mut core.sending.buffers,
+    );
     flush_soon(&mut core.sending, connection);
     Ok(())
 }
@@ -101,6 +108,11 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
         Outgoing::Payload(head, parts) => {
             io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
         }
+        Outgoing::Release(cost) => {
+            head.clear();
+            Record::Release(cost).emit(head);
+            io.send(lane, to, head, &[]).map_err(refusal)
+        }
         Outgoing::Control(kind) => {
             writer.write(kind, head).ok_or(Refusal::Lost)?;
             io.send(lane, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
@@ -133,6 +145,9 @@ fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused:
             flush_soon(sending, connection);
         }
     }
+    if left.contains(Control::LastCall) {
+        connection.ledger.announced = connection.ledger.accepted;
+    }
     let has_withheld = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
     if has_withheld && !std::mem::replace(&mut connection.listed.withheld, true) {
         sending.withheld.push(connection.id);
@@ -143,8 +158,59 @@ fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused:
     }
     sending.is_starved |= is_blocked;
     connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
-    if connection.wants_room && connection.queue.is_writable() {
+    if (connection.wants_room || connection.is_backed_up) && connection.queue.is_writable() {
+        if connection.is_backed_up
+            && (connection.partner.is_none() || connection.pair_lane == PairLane::Completion)
+        {
+            let_requests_pass(core, index);
+        }
         emit_writable(core, index);
+    }
+    if left.contains(Control::Grant) {
+        note_granted(core, index);
+    }
+}
+
+/// Follows a window after each grant: lists it if it has grown, and tells the host if its ceiling is too low.
+fn note_granted(core: &mut Core, index: ConnectionIx) {
+    let now = core.watch.moment().now;
+    let application = core.table.get(core.table.application_lane_of(index));
+    let round_trip = application.and_then(|it| it.round_trips.shortest).unwrap_or_default();
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if connection.window.is_reclaimable() && !std::mem::replace(&mut connection.listed.grown, true) {
+        if core.sending.grown.is_empty() {
+            core.sending.reclaimed_at = now;
+        }
+        core.sending.grown.push(connection.id);
+    }
+    if connection.window.watch_ceiling(now, round_trip) {
+        let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
+        core.logs.line(
+            now,
+            About::Connection,
+            Level::Warn,
+            format_args!("{name}: window_bytes_max ({bytes} bytes) limits how fast a peer can send"),
+        );
+    }
+}
+
+/// Lets the requests of a peer wait, because replies have filled the queue of this lane.
+#[cold]
+pub(super) fn back_up(core: &mut Core, reply_lane: ConnectionIx) {
+    for lane in core.table.pair(reply_lane) {
+        if let Some(connection) = core.table.get_mut(lane) {
+            connection.is_backed_up = true;
+        }
+    }
+}
+
+/// Lets the requests of a peer go on: their replies have room again, or are not needed any more.
+pub(super) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
+    for lane in core.table.pair(index) {
+        if let Some(connection) = core.table.get_mut(lane) {
+            connection.is_backed_up = false;
+            core.rotation.unstall(connection.account);
+        }
     }
 }
 
@@ -161,7 +227,7 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
 /// Returns whether the host's pause applies to this lane.
 #[inline]
 pub(super) fn is_paused(core: &Core, connection: &Connection) -> bool {
-    core.pressure == Pressure::Paused && connection.pair_lane == PairLane::Application
+    core.is_paused(connection.topology) && connection.pair_lane == PairLane::Application
 }
 
 /// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
@@ -239,7 +305,7 @@ impl ControlWriter<'_> {
         match kind {
             Control::Greeting => {
                 let limit = if self.is_paused { 0 } else { WINDOW_MIN };
-                *self.window = Window::new(limit, self.moment.now);
+                self.window.open(limit, self.moment.now);
                 body.set_extension(CREDIT_EXTENSION, &Terms::own(limit, self.topology.bytes_max).to_bytes());
                 body.emit(self.greeting, lane, pair, out);
             }
@@ -253,12 +319,16 @@ impl ControlWriter<'_> {
                 Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
             }
             Control::LastCall => {
-                Record::LastCall { revision: self.control.noticed, records: self.ledger.accepted }.emit(out);
+                let records = self.ledger.accepted - self.ledger.withdrawn.total();
+                Record::LastCall { revision: self.control.noticed, records }.emit(out);
             }
             Control::Cancel => {
                 Record::Cancel(self.control.given_up.chunks(8 * CANCELS_MAX).next()?).emit(out);
             }
             Control::Closing => Record::Closing.emit(out),
+            Control::Reclaim => Record::Reclaim.emit(out),
+            // The queue knows the amount, and passes it as `Outgoing::Release`.
+            Control::Release => return None,
         }
         Some(())
     }

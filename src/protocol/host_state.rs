@@ -6,7 +6,7 @@ use super::session::closing;
 use super::{flushing, lifecycle, mesh, notice, parting, publishing, teardown};
 use crate::clock::ClockTime;
 use crate::error::StateError;
-use crate::flow::Control;
+use crate::flow::{Buffers, Control};
 use crate::io::ORDERLY;
 use crate::logs::{About, Level};
 use crate::state::connection::Connection;
@@ -129,6 +129,7 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
     // Clear the timers only now, because the sweep adds reminders and retries.
     core.timers.clear();
     core.sending = Sending::default();
+    core.sessions.buffers = Buffers::default();
     core.half_closed.clear();
     core.parting.clear();
     core.verdicts_left = false;
@@ -258,7 +259,7 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
     let mut noticed = core.noticed.iter().filter_map(|&id| core.table.find(id));
     let is_finished = core.unfinished() == Unfinished::default()
         && core.events.is_empty()
-        && !core.loopback.has_work(core.pressure)
+        && !core.loopback.has_work()
         && !noticed.any(|connection| notice::is_awaited(core, connection));
     Some(if is_finished { until.min(quiet_since.plus(LEAVING_QUIET)) } else { until })
 }

@@ -223,7 +223,8 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
         let record = walk.record();
         let Some(connection) = core.table.get(index) else { return };
         let (account, bytes) = (connection.account, record.bytes as u64);
-        let can_take = H::HAS_HOST && !egress::is_paused(core, connection);
+        let can_take =
+            H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(record.head);
         let offered = if is_first {
             core.rotation.offer(account, bytes, can_take)
         } else {

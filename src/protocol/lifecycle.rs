@@ -310,6 +310,7 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
 /// Takes an admitted connection out of use, but still delivers its remaining records.
 pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     withdraw(core, index);
+    egress::let_requests_pass(core, index);
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
     // libzmq holds at most `queue_frames_max` frames of a connection. The rest is a margin.

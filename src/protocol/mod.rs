@@ -12,6 +12,8 @@ pub(crate) mod flushing;
 pub(crate) mod intake;
 pub(crate) mod notice;
 pub(crate) mod parting;
+pub(crate) mod pressure;
+pub(crate) mod reclaim;
 
 pub(crate) mod egress;
 pub(crate) mod fanout;

@@ -11,7 +11,6 @@ use crate::state::connection::phase::{HalfClosed, Phase};
 use crate::state::connection::{Connection, Route, Side};
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Traffic;
-use crate::state::topology::TopologyEnd;
 use crate::wire::{PairLane, Record, RejectReason};
 
 /// The most rejects sent in one `REJECT_INTERVAL` to peers without a place. Any further peer waits until its
@@ -80,12 +79,9 @@ pub(crate) fn note_key(core: &mut Core, index: ConnectionIx, inbound: &mut Inbou
 /// Stores the address of a new connection. On a path, the peer could name any.
 pub(crate) fn note_address(core: &mut Core, index: ConnectionIx, inbound: &mut Inbound) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let bound = match &core.topologies.get(connection.topology).end {
-        TopologyEnd::Server { bound, .. } => Some(bound),
-        TopologyEnd::Mesh(mesh) => mesh.listening.as_ref().map(|at| &at.bound.application),
-        _ => None,
-    };
-    connection.remote = bound.and_then(BindEndpoint::socket_addr).and_then(|_| inbound.address());
+    let bound = core.topologies.get(connection.topology).end.bound(connection.pair_lane);
+    connection.is_ipc = bound.and_then(BindEndpoint::socket_addr).is_none();
+    connection.remote = if connection.is_ipc { None } else { inbound.address() };
 }
 
 /// Returns whether a frame on a known route comes from another client than before. Such a client can take

@@ -2,8 +2,8 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
-use super::{calls, client_server, credit, deadlines, lifecycle, mesh, notice, replacement};
-use crate::flow::{Assembly, Control};
+use super::{calls, client_server, credit, deadlines, egress, lifecycle, mesh, notice, replacement};
+use crate::flow::{Assembly, Control, Tenure};
 use crate::io::Received;
 use crate::logs::{About, Level};
 use crate::requests::incoming::ReplyToken;
@@ -152,6 +152,8 @@ fn is_allowed(core: &Core, connection: &Connection, record: &Record<'_>) -> bool
         && (!record.needs_credit() || connection.has_credit())
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
             || connection.calls.is_extended)
+        && (!matches!(record, Record::Reclaim | Record::Release(_))
+            || connection.window.tenure == Tenure::Returnable)
 }
 
 /// Handles a record on a connection in use, or on a half-closed one.
@@ -172,6 +174,13 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         Record::LivenessAck(id) => answered(core, index, id.get()),
         Record::Grant(ref grant) => {
             return credit::apply(core, index, grant).then_some(Step::Done).ok_or(Violation);
+        }
+        Record::Reclaim => {
+            connection.queue.controls.insert(Control::Release);
+            egress::flush_soon(&mut core.sending, connection);
+        }
+        Record::Release(cost) => {
+            return credit::take_back(core, index, cost).then_some(Step::Done).ok_or(Violation);
         }
         Record::Closing if connection.window.is_closing => {}
         Record::Closing => {
@@ -260,7 +269,8 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
         if !fits || !record.carries_payload() || !is_allowed(core, connection, &record) {
             return Err(Violation);
         }
-        begun = Some(Assembly::begin(core.sending.buffers.take(), bytes, size));
+        let buffer = core.sending.buffers.take_for(size.saturating_add(bytes.len()));
+        begun = Some(Assembly::begin(buffer, bytes, size, record.request().is_some()));
     }
     let connection = core.table.get_mut(index).ok_or(Violation)?;
     // No other application record may come between the pieces, so none may skip the check for that.

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::keys::ClientKind;
+use super::queues::{FrameBound, sizes_its_queues};
 use super::{intents, keys, registry};
-use crate::config::MESSAGE_BYTES_MIN;
+use crate::config::{MESSAGE_BYTES_MIN, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
@@ -24,7 +25,7 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Balancing;
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
-use crate::wire::{AdmissionBody, HEAD_BYTES_MAX, HostState, Identity, PairLane, Service};
+use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
 const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
@@ -136,8 +137,9 @@ macro_rules! says_of_itself {
 }
 
 says_of_itself!(Server);
-
 says_of_itself!(Client);
+sizes_its_queues!(Server);
+sizes_its_queues!(Client);
 
 impl Server {
     /// Creates a server that listens at `bind`. It has weight 100, a random generation, and no limit on
@@ -258,7 +260,7 @@ impl Client {
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {
     let Server { channel, node, bind, advertised, weight, allowed, policy } = server;
-    check(core, &node)?;
+    check(core, &node, &policy)?;
     if core.topologies.is_server(&channel) {
         return Err(RegisterError::SecondServer { channel });
     }
@@ -274,7 +276,8 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
             kind,
             &bind,
             lane.number(),
-            listener_frame_bytes_max(core, node.bytes_max, node.secret.is_some() || policy.requires_credit),
+            FrameBound { bytes_max: node.bytes_max, has_secret: node.secret.is_some(), policy }
+                .at(&bind, &core.tuning),
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
         )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
@@ -289,14 +292,14 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         Topology::new(topology, body, bytes_max, None, end).under(keys, node.secret).with_allowed(allowed);
     core.add_topology(index, Topology { policy, ..topology });
     let attached = Attached::Listener(Listener::new(index));
-    core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application });
+    core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application }, None);
     Ok(bound)
 }
 
 /// Registers a client. Its first attempts to connect are due at once.
 pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterError> {
     let Client { channel, node, servers, descriptors, policy } = client;
-    check(core, &node)?;
+    check(core, &node, &policy)?;
     if core.topologies.client(&channel).is_some() {
         return Err(RegisterError::SecondClient { channel });
     }
@@ -410,27 +413,13 @@ fn is_wanted_by(client: TopologyIx, intent: &Intent) -> bool {
     intent.topology == client && intent.phase != IntentPhase::Retired
 }
 
-/// Checks that the host has not stopped, and that the limit on records is valid.
-fn check(core: &Core, node: &Node) -> Result<(), RegisterError> {
+/// Checks that the host has not stopped, and that the limits are valid.
+fn check(core: &Core, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
+    check_window(policy.window_bytes_max)?;
     check_limit(node.bytes_max)
-}
-
-/// Returns the largest frame of a listener with this limit (0: none). Nothing else bounds what libzmq stores of a
-/// stranger's handshake.
-///
-/// A guarded listener has a secret or requires flow control. So its peers are recent enough to send large records in
-/// pieces that fit its window. Any other listener may have peers that send them whole.
-pub(super) fn listener_frame_bytes_max(core: &Core, bytes_max: u32, is_guarded: bool) -> u32 {
-    match bytes_max {
-        0 if is_guarded && core.tuning.flow_control => {
-            2 * core.tuning.window_bytes_max.max(HEAD_BYTES_MAX as u32)
-        }
-        0 => u32::MAX,
-        bytes => bytes,
-    }
 }
 
 /// Refuses a limit on records that is too small.
@@ -455,6 +444,6 @@ fn body(
         security: node.security.clone(),
         endpoint,
     };
-    AdmissionBody::new(identity, core.host_state, channels, credit::extensions(core, node.bytes_max))
+    AdmissionBody::new(identity, core.host_state, channels, credit::extensions(core, node.bytes_max, false))
         .expect("one channel always fits an admission")
 }

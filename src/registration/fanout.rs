@@ -290,7 +290,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
         )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let key = core.rotation.add_shared(lane.number());
-    core.add_lane(LaneEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published });
+    core.add_lane(LaneEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published }, None);
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::keys::ClientKind;
+use super::queues::{FrameBound, sizes_its_queues};
 use super::{client_server, intents, keys, registry, verify};
-use crate::config::SERVES_MAX;
+use crate::config::{SERVES_MAX, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::{Linger, Listen, Mechanism};
@@ -89,6 +90,8 @@ pub struct NodeEndpoint {
     /// The RID that the node must have. `None` accepts any node.
     pub rid: Option<Rid>,
 }
+
+sizes_its_queues!(MeshNode);
 
 impl MeshNode {
     /// Creates a node with a random generation. It does not listen, serves no channel, dials no peer, and has
@@ -252,11 +255,11 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
             core,
             bind,
             index,
-            client_server::listener_frame_bytes_max(
-                core,
-                limit::frame_bytes_max(node.bytes_max),
-                node.secret.is_some() || node.policy.requires_credit,
-            ),
+            FrameBound {
+                bytes_max: limit::frame_bytes_max(node.bytes_max),
+                has_secret: node.secret.is_some(),
+                policy: node.policy,
+            },
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
         )?),
         None => None,
@@ -275,8 +278,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         security: node.security.clone(),
         endpoint,
     };
-    let mut extensions = credit::extensions(core, node.bytes_max);
-    extensions.extend(limit::announce(node.bytes_max));
+    let extensions = credit::extensions(core, node.bytes_max, true);
     let body = AdmissionBody::new(identity, core.host_state, node.serves.clone(), extensions)
         .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
@@ -288,6 +290,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         .under(keys, node.secret)
         .with_allowed(allowed);
     core.add_topology(index, Topology { policy: node.policy, ..topology });
+    core.loopback.set_node(loopback, core.is_paused(index));
     core.add_intents(index, wanted, false);
     Ok(bound)
 }
@@ -300,6 +303,7 @@ fn check(core: &Core, node: &MeshNode) -> Result<(), RegisterError> {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
     client_server::check_limit(node.bytes_max)?;
+    check_window(node.policy.window_bytes_max)?;
     if node.serves.len() > SERVES_MAX {
         return Err(RegisterError::TooManyChannels { channels: node.serves.len() });
     }
@@ -328,7 +332,7 @@ fn listen(
     core: &mut Core,
     bind: &Lanes<BindEndpoint>,
     topology: TopologyIx,
-    frame_bytes_max: u32,
+    frames: FrameBound,
     mechanism: Mechanism<'_>,
 ) -> Result<Listening, RegisterError> {
     let mut opened = Vec::new();
@@ -338,7 +342,7 @@ fn listen(
     {
         let lane = core.table.next_lane();
         let kind = Listen::Router { identity: pair_lane.bound_identity() };
-        match core.io.listen(kind, endpoint, lane.number(), frame_bytes_max, mechanism) {
+        match core.io.listen(kind, endpoint, lane.number(), frames.at(endpoint, &core.tuning), mechanism) {
             Ok((id, at)) => {
                 let key = core.rotation.add_shared(lane.number());
                 let attached = Attached::Listener(Listener::new(topology));
@@ -347,7 +351,7 @@ fn listen(
                 } else {
                     Traffic::Completion
                 };
-                core.add_lane(LaneEntry { id, key, attached, traffic });
+                core.add_lane(LaneEntry { id, key, attached, traffic }, None);
                 opened.push(lane);
                 bound.push(at);
             }

@@ -6,6 +6,7 @@ pub(crate) mod fanout;
 pub(crate) mod intents;
 mod keys;
 pub(crate) mod mesh;
+mod queues;
 pub(crate) mod registry;
 pub(crate) mod session;
 mod verify;
@@ -15,9 +16,10 @@ use std::fmt;
 use crate::error::RegisterError;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName};
-use crate::protocol::host_state;
+use crate::protocol::{host_state, pressure};
 use crate::secret::Secret;
 use crate::state::Core;
+use crate::state::events::Pressure;
 use crate::state::ids::TopologyIx;
 use crate::state::topology::allowed::AllowedKey;
 use crate::wire::HostState;
@@ -78,6 +80,19 @@ pub(crate) fn set_keys(core: &mut Core, end: &Registration, own: KeyPair) -> Res
 pub(crate) fn set_secret(core: &mut Core, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
     let index = registered(core, end)?;
     keys::set_secret(core, index, secret)
+}
+
+pub(crate) fn set_pressure(
+    core: &mut Core,
+    end: &Registration,
+    pressure: Pressure,
+) -> Result<(), RegisterError> {
+    let index = registered(core, end)?;
+    if matches!(end, Registration::Publisher(_) | Registration::Subscriber(_)) {
+        return Err(RegisterError::NotApplicable);
+    }
+    pressure::set(core, Some(index), pressure);
+    Ok(())
 }
 
 fn registered(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {

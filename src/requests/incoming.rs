@@ -30,14 +30,14 @@ pub struct ReplyToken {
 ///
 /// | `error` | what to do with `token` |
 /// |---|---|
-/// | `WouldBlock` | keep the token and the parts, and try again after a turn; an [`Unclaimed`](crate::Unclaimed) must be claimed to be kept |
+/// | `WouldBlock` | keep the token and the parts, and try again at [`Event::Writable`](crate::Event::Writable); an [`Unclaimed`](crate::Unclaimed) must be claimed to be kept |
 /// | `RouteNotConnected` | drop it: the caller no longer waits |
 /// | `RequestGone` | if another engine made the token, use it there; otherwise drop it: the caller no longer waits |
 /// | `TooLarge`, `TooManyParts` | send another answer, decline, or give it to [`Outbox::forget`](crate::Outbox::forget) |
 ///
-/// If an [`Unclaimed`](crate::Unclaimed) is dropped, the engine tries once to decline its request. After
-/// `WouldBlock` this is likely to fail, and the caller then waits for its own time-out. If a [`ReplyToken`]
-/// is dropped, its request keeps its place.
+/// An answer from within the request's own handler meets `WouldBlock` only if the caller has no flow control, or is
+/// a session. If an [`Unclaimed`](crate::Unclaimed) is dropped, the engine tries once to decline its request. If a
+/// [`ReplyToken`] is dropped, its request keeps its place.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
 pub struct ReplyError<T = ReplyToken> {
@@ -53,13 +53,15 @@ pub(crate) struct Replies {
     /// The correlations that the callers sent. Only the callers know their meaning.
     pending: Pending<(u64, Option<Asked>)>,
     engine: EngineNumber,
+    /// The request that the host is handling now.
+    in_handler: Option<Key>,
 }
 
 impl Replies {
     /// Allows `most` unanswered requests at a time. [`Quota::ThirdOfFree`] limits how many places one
     /// connection can take.
     pub(crate) const fn new(most: u32, engine: EngineNumber) -> Self {
-        Self { pending: Pending::new(most, Quota::ThirdOfFree), engine }
+        Self { pending: Pending::new(most, Quota::ThirdOfFree), engine, in_handler: None }
     }
 
     /// Adds a request from connection `owner`.
@@ -88,6 +90,15 @@ impl Replies {
 
     pub(crate) fn oldest(&self, owner: u32) -> Option<Asked> {
         self.pending.oldest(owner)?.1
+    }
+
+    /// Notes which request the host is handling, if any.
+    pub(crate) fn set_in_handler(&mut self, token: Option<&ReplyToken>) {
+        self.in_handler = token.map(|token| token.key);
+    }
+
+    pub(crate) fn is_in_handler(&self, token: &ReplyToken) -> bool {
+        self.in_handler == Some(token.key)
     }
 
     /// Returns whether a token was made here.

@@ -36,11 +36,20 @@ impl RequestId {
     }
 }
 
+/// The place of a request among the records of its lane.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Place {
+    /// Among all accepted records.
+    pub(crate) serial: u64,
+    /// Without the withdrawn ones, as far as they were applied.
+    pub(crate) number: u64,
+}
+
 /// The pending requests of this host.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    /// The value is the number of the request among the records of its lane, and its deadline.
-    pending: Pending<(u64, ClockTime)>,
+    /// The value is the place of the request, and its deadline.
+    pending: Pending<(Place, ClockTime)>,
     /// The deadline of each pending request, the earliest on top. Deadlines of ended requests can remain
     /// below the top.
     deadlines: BinaryHeap<Reverse<(ClockTime, Key)>>,
@@ -56,7 +65,7 @@ impl Requests {
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
-        let key = self.pending.add(owner, (0, deadline))?;
+        let key = self.pending.add(owner, (Place::default(), deadline))?;
         self.deadlines.push(Reverse((deadline, key)));
         Ok(self.id(key))
     }
@@ -124,16 +133,24 @@ impl Requests {
         self.pending.count(owner)
     }
 
-    /// Notes as which record of its lane a request was sent.
-    pub(crate) fn sent_as(&mut self, id: RequestId, record: u64) {
+    /// Notes as which record of its lane a request was accepted.
+    pub(crate) fn set_place(&mut self, id: RequestId, place: Place) {
         if let Some((known, _)) = self.pending.get_mut(id.key) {
-            *known = record;
+            *known = place;
         }
     }
 
-    /// Returns as which record a pending request was sent.
-    pub(crate) fn record_of(&self, id: RequestId) -> Option<u64> {
-        self.pending.get(id.key).map(|(_, (record, _))| *record)
+    /// Returns the connection and the place of a pending request.
+    pub(crate) fn place_of(&self, id: RequestId) -> Option<(u32, Place)> {
+        self.pending
+            .get(id.key)
+            .filter(|_| id.engine == self.engine)
+            .map(|(owner, (place, _))| (owner, *place))
+    }
+
+    /// Lowers the number of each request of a connection by what `withdrawn_before` returns for its serial.
+    pub(crate) fn renumber(&mut self, owner: u32, withdrawn_before: impl Fn(u64) -> u64) {
+        self.pending.visit(owner, |(place, _)| place.number -= withdrawn_before(place.serial));
     }
 
     /// Returns the deadline of the pending request with this number on the wire.

@@ -97,6 +97,15 @@ impl<T> Pending<T> {
         self.get(self.chains.get(owner as usize)?.oldest?).map(|(_, value)| value)
     }
 
+    /// Visits the entries of `owner`, from the oldest to the newest.
+    pub(super) fn visit(&mut self, owner: u32, mut visit: impl FnMut(&mut T)) {
+        let mut next = self.chains.get(owner as usize).and_then(|chain| chain.oldest);
+        while let Some(entry) = next.and_then(|key| self.slots.get_mut(key)) {
+            visit(&mut entry.value);
+            next = entry.newer;
+        }
+    }
+
     pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         self.slots.get_mut(key).map(|entry| &mut entry.value)
     }

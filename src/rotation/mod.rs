@@ -220,11 +220,22 @@ impl<R> Rotation<R> {
         let (index, load, limited) = (peer.lane, peer.load(), peer.limited_load());
         let Some(hold) = peer.hold.take() else { return Some(0) };
         let lane = &mut self.lanes[index];
-        lane.held.remove(&mut self.peers, key.index());
+        if !std::mem::take(&mut peer.is_stalled) {
+            lane.held.remove(&mut self.peers, key.index());
+        }
         lane.rebook(limited, Load::default(), self.hold_limits);
         self.recycle(hold);
         self.settle(index);
         Some(load.records)
+    }
+
+    /// Serves the hold of a peer again, if [`next_held_unless`](Self::next_held_unless) has stalled it.
+    pub(crate) fn unstall(&mut self, key: AccountKey) {
+        let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.is_stalled) else { return };
+        peer.is_stalled = false;
+        let index = peer.lane;
+        self.lanes[index].held.push(&mut self.peers, key.index());
+        self.settle(index);
     }
 
     /// Notes that the lane's socket may have unread input. A lane that was not ready joins the end of the

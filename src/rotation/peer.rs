@@ -134,6 +134,10 @@ impl<R> Hold<R> {
         is_added
     }
 
+    pub(super) fn first(&self) -> Option<&R> {
+        self.pieces.front()?.content.as_ref()
+    }
+
     /// Lends the first piece, so that the caller can handle its first record. The piece still counts as held
     /// until it is [removed](Self::pop).
     pub(super) fn lend(&mut self) -> Option<(R, u64)> {
@@ -212,7 +216,7 @@ pub(super) struct PeerAccount<R> {
     /// After a record of this peer, the clock is read if at least this many records were handled since the
     /// last reading. Records of all peers count. 1 until the peer is known to be fast.
     pub(super) stride: u8,
-    /// Links a lane's peers that have a hold. This peer is linked exactly while it has a hold.
+    /// Links a lane's peers that have a hold. This peer is linked exactly while it has a hold and is not stalled.
     pub(super) link: Link,
     pub(super) share: Share,
     /// The read numbers of this peer's last two records, older first. A record's read number is the lane's
@@ -224,6 +228,8 @@ pub(super) struct PeerAccount<R> {
     pub(super) counters: AccountCounters,
     /// Credit bounds this peer's hold. So the hold counts against no limit of the lane, and never stops the reading.
     pub(super) has_credit: bool,
+    /// The first held record cannot be handled now. So the hold is passed over, and makes no rotation due.
+    pub(super) is_stalled: bool,
 }
 
 impl<R> PeerAccount<R> {
@@ -238,6 +244,7 @@ impl<R> PeerAccount<R> {
             hold: None,
             counters: AccountCounters::default(),
             has_credit: false,
+            is_stalled: false,
         }
     }
 }

@@ -214,12 +214,30 @@ impl<R> Rotation<R> {
     /// Returns the next held record of the lane being served, or `None` when reading may begin. Call
     /// [`done`](Self::done) after each record.
     pub(crate) fn next_held(&mut self) -> Option<Held<R>> {
+        self.next_held_unless(|_, _| false)
+    }
+
+    /// Does the same as [`next_held`](Self::next_held). But if `must_wait` is true of a peer's number and its first
+    /// held piece, that peer is stalled until [`unstall`](Self::unstall). Only a peer with credit may be stalled,
+    /// because any other hold could stop the reading of its lane.
+    #[inline]
+    pub(crate) fn next_held_unless(&mut self, must_wait: impl Fn(u32, &R) -> bool) -> Option<Held<R>> {
         if self.serving.as_ref()?.reading {
             return None;
         }
-        let Some(index) = self.next_held_peer() else {
-            self.begin_reading();
-            return None;
+        let index = loop {
+            let Some(index) = self.next_held_peer() else {
+                self.begin_reading();
+                return None;
+            };
+            let peer = &mut self.peers[index];
+            if !peer.hold.as_ref().and_then(|hold| hold.first()).is_some_and(|it| must_wait(peer.owner, it)) {
+                break index;
+            }
+            peer.is_stalled = true;
+            let lane = peer.lane;
+            self.lanes[lane].held.remove(&mut self.peers, index);
+            self.settle(lane);
         };
         let held = self.lend_held(index)?;
         self.lent = Some(held.peer);
@@ -409,7 +427,7 @@ impl<R> Rotation<R> {
             // reading would only fill this peer's hold.
             peer.share.spent(self.number).filter(|_| !lane.is_paused())
         };
-        if !peer.link.is_in() {
+        if !peer.link.is_in() && !peer.is_stalled {
             lane.held.push(&mut self.peers, key.index());
         }
         if let Some(cap) = spent {

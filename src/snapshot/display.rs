@@ -53,8 +53,11 @@ impl fmt::Display for LossStatus {
 
 impl fmt::Display for TopologyStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { registration, state, ready, late, not_connected, not_required } = self;
+        let Self { registration, state, ready, late, not_connected, not_required, pressure } = self;
         write!(f, "{registration}: {state}, {ready} ready")?;
+        if *pressure == Pressure::Paused {
+            f.write_str(", paused")?;
+        }
         let parts = [(late, "late"), (not_connected, "not connected"), (not_required, "not required")];
         for (count, what) in parts {
             if *count > 0 {
@@ -97,6 +100,9 @@ impl fmt::Display for ConnectionStatus {
         if self.flow.queued > 0 {
             let FlowStatus { queued, in_flight, send_window, .. } = self.flow;
             write!(f, ", {queued} bytes queued, {in_flight} of {send_window} in flight")?;
+        }
+        if let Some(setting) = self.flow.limited_by {
+            write!(f, ", its rate was limited by this host's {setting}")?;
         }
         if !self.blocked.is_zero() {
             write!(f, ", blocked for {:.1?}", self.blocked)?;

@@ -79,6 +79,8 @@ pub struct Snapshot {
     pub replies: usize,
     /// The number of ZeroMQ contexts. The engine opens them on demand, and each runs two threads.
     pub contexts: usize,
+    /// The part of [`EngineBuilder::window_budget_bytes`](crate::EngineBuilder::window_budget_bytes) that no window has.
+    pub window_budget_free: u64,
     /// Totals since the engine was made.
     pub counters: Counters,
     /// The number of entries that each list leaves out.
@@ -157,6 +159,8 @@ pub struct TopologyStatus {
     /// The number of wanted endpoints that need no connection. Either the peer said so, or another ready
     /// connection leads to the same peer.
     pub not_required: usize,
+    /// The pressure that the host has set for this registration alone.
+    pub pressure: Pressure,
 }
 
 /// The state of a topology. It is independent of other topologies and does not change the state of the host.
@@ -393,6 +397,9 @@ pub struct FlowStatus {
     pub receive_window: u64,
     /// What was received, and is not handled yet.
     pub unhandled: u64,
+    /// The name of the setting of this host that has limited the peer's rate for seconds: `window_bytes_max`. It stays
+    /// for the life of the connection.
+    pub limited_by: Option<&'static str>,
 }
 
 /// A number of records, and their size with their heads.
@@ -476,6 +483,7 @@ impl Default for Snapshot {
             requests: 0,
             replies: 0,
             contexts: 0,
+            window_budget_free: 0,
             counters: Counters::default(),
             left_out: LeftOut::default(),
             session_groups: Vec::new(),

@@ -42,7 +42,7 @@ impl Snapshot {
             core.file_descriptors.exhausted_since().map(|since| now.since(since));
         (self.requests, self.replies, self.contexts) =
             (core.unfinished().requests, core.unfinished().replies, core.io.contexts());
-        self.counters = core.counters;
+        (self.counters, self.window_budget_free) = (core.counters, core.budget.free());
         self.left_out = LeftOut::default();
         refill(&mut self.last_stalls, watch.recent_stalls().map(|stall| stall_status(stall, now)));
         refill(&mut self.losses, core.losses.iter().rev().map(|loss| loss_status(loss, now)));
@@ -106,6 +106,7 @@ impl Snapshot {
                 late: 0,
                 not_connected: 0,
                 not_required: 0,
+                pressure: topology.pressure,
             });
         }
     }
@@ -376,6 +377,7 @@ impl FlowStatus {
             self.in_flight += credit.in_flight();
             self.receive_window += lane.window.size();
             self.unhandled += lane.window.held();
+            self.limited_by = self.limited_by.or(lane.window.is_limited.then_some("window_bytes_max"));
         }
     }
 }

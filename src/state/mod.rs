@@ -162,7 +162,7 @@ impl Core {
             turns: Histogram::default(),
             file_descriptors: FileDescriptors::new(now),
             sending: Sending::default(),
-            budget: Budget::new(tuning.window_bytes_max, tuning.window_budget_bytes),
+            budget: Budget::new(tuning.window_budget_bytes),
             records: Records::default(),
             sessions: Sessions::new(&config),
             parting: Vec::new(),
@@ -254,27 +254,17 @@ impl Core {
         self.clock.now().as_clock().max(self.watch.moment().now)
     }
 
-    /// Sets the host's pressure, and pauses or resumes all application lanes.
-    pub(crate) fn set_pressure(&mut self, pressure: Pressure) {
-        let before = std::mem::replace(&mut self.pressure, pressure);
-        if before != pressure {
-            self.log(About::Host, Level::Debug, format_args!("pressure: {pressure:?}"));
-        }
-        let pausable = |lane: &LaneEntry| lane.traffic == Traffic::Application;
-        for (_, LaneEntry { key, .. }) in self.table.lanes().filter(|(_, lane)| pausable(lane)) {
-            match pressure {
-                Pressure::Running => self.rotation.resume(*key),
-                Pressure::Paused => self.rotation.pause(*key, self.config.pause_limits()),
-            }
-        }
-        if before == Pressure::Paused && pressure == Pressure::Running {
-            self.rotation.begin_with_longest_wait();
-        }
+    /// Returns whether the host has paused a topology, alone or with all others.
+    #[inline]
+    pub(crate) fn is_paused(&self, topology: TopologyIx) -> bool {
+        self.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
     }
 
-    /// Adds a lane. If the host is paused, the lane is paused before any peer can use it.
-    pub(crate) fn add_lane(&mut self, entry: LaneEntry) -> LaneIx {
-        if self.pressure == Pressure::Paused && entry.traffic == Traffic::Application {
+    /// Adds a lane. If the host is paused, the lane is paused before any peer can use it. A new registration has
+    /// no pressure of its own yet, so it passes no `topology`.
+    pub(crate) fn add_lane(&mut self, entry: LaneEntry, topology: Option<TopologyIx>) -> LaneIx {
+        let is_paused = topology.map_or(self.pressure == Pressure::Paused, |it| self.is_paused(it));
+        if is_paused && entry.traffic == Traffic::Application {
             self.rotation.pause(entry.key, self.config.pause_limits());
         }
         self.table.insert_lane(entry)
@@ -434,6 +424,6 @@ impl Core {
             || self.handlers == Handlers::JustPrepared
             || !self.events.is_empty()
             || !self.closing.is_empty()
-            || self.loopback.has_work(self.pressure)
+            || self.loopback.has_work()
     }
 }

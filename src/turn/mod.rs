@@ -15,7 +15,9 @@ use crate::host::Host;
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
-use crate::protocol::{authentication, calls, credit, flushing, notice, parting, publishing, session};
+use crate::protocol::{
+    authentication, calls, credit, flushing, notice, parting, publishing, reclaim, session,
+};
 use crate::protocol::{host_state, monitor, teardown};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
@@ -116,6 +118,8 @@ pub enum DueReason {
     Closing,
     /// A ping, a dial or a time limit of a STREAM session is due.
     Session,
+    /// It is time to look for credit and buffers that a burst has left unused.
+    Reclaim,
 }
 
 /// Buffers that every turn reuses.
@@ -156,6 +160,7 @@ pub(crate) fn run<H: Host + ?Sized>(
     timers::time_outs(core, &moment);
     session::timers::run(core);
     credit::confirm(core, moment.now);
+    reclaim::run(core, moment.now);
     flushing::flush_open(core);
     notice::expire(core);
     parting::advance(core, moment.now);
@@ -240,6 +245,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
         session::timers::due_at(core).map(|at| (at, DueReason::Session)),
         publishing::settles_at(core).map(|at| (at, DueReason::Probe)),
         parting::due_at(core).map(|at| (at, DueReason::Closing)),
+        reclaim::due_at(core).map(|at| (at, DueReason::Reclaim)),
         host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
     ]
     .into_iter()

@@ -12,7 +12,6 @@ use crate::protocol::records::{self, Step};
 use crate::protocol::{calls, deadlines, flushing, half_close};
 use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
-use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::Peer;
 use crate::state::sessions::FIRST_OWNER;
@@ -44,7 +43,7 @@ pub(super) fn run<H: Host + ?Sized>(
     host: &mut H,
 ) -> RotationReport {
     intake::mark_readable(core);
-    if !core.rotation.work_left() && !core.loopback.has_work(core.pressure) {
+    if !core.rotation.work_left() && !core.loopback.has_work() {
         half_close::finish_half_closed(core, begun);
         return RotationReport::default();
     }
@@ -90,16 +89,15 @@ pub(super) fn run<H: Host + ?Sized>(
 /// peer.
 fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationReport {
     let mut taken = RotationReport::default();
-    let before = core.pressure;
     let yields = std::mem::take(&mut core.loopback.yields) && core.rotation.work_left();
-    if !core.loopback.has_work(before) {
+    if !core.loopback.has_work() {
         return taken;
     }
+    let paused_before = core.loopback.paused_nodes();
     let (clock, caps) = (core.clock, core.config.caps());
     let end = clock.now().plus(caps.time.min(caps.turn_time));
     while taken.records < COUNT_CAP.into() && taken.bytes < caps.bytes && clock.now() < end {
-        let pressure = if yields { Pressure::Paused } else { core.pressure };
-        let Some((index, record)) = core.loopback.next(pressure) else { break };
+        let Some((index, record)) = core.loopback.next(!yields) else { break };
         let received = record.look();
         taken.records += 1;
         taken.bytes += received.bytes as u64;
@@ -108,8 +106,8 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
     }
     flushing::flush_open(core);
     calls::emit_writable_loopbacks(core);
-    core.loopback.yields = !yields && before != core.pressure;
-    if core.loopback.has_work(core.pressure) {
+    core.loopback.yields = !yields && paused_before != core.loopback.paused_nodes();
+    if core.loopback.has_work() {
         taken.end = RotationEnd::Round;
     }
     taken
@@ -127,7 +125,7 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
     {
         super::published::serve(core, id, connection, records, host);
     } else {
-        while let Some(held) = core.rotation.next_held() {
+        while let Some(held) = next_held(core) {
             serve_held(core, held, records, host);
             step_done(core);
         }
@@ -138,6 +136,15 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
     }
     let clock = core.clock;
     core.rotation.leave(|| clock.now());
+}
+
+/// Returns the next held piece, but none that begins with a request whose reply would find no place.
+#[inline]
+fn next_held(core: &mut Core) -> Option<Held<Inbound>> {
+    core.rotation.next_held_unless(|owner, piece| {
+        let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
+        connection.is_some_and(|it| it.holds_back(piece.walk().record().head))
+    })
 }
 
 /// Handles one held piece: a record, or the rest of a pack. If the peer's share ends within the pack, the
@@ -154,7 +161,8 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
         if !serve_like_messages(core, index, &mut walk, host) {
             return records.give_back(piece);
         }
-        if !core.rotation.may_go_on(walk.record().bytes as u64) {
+        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record().head));
+        if must_wait || !core.rotation.may_go_on(walk.record().bytes as u64) {
             break;
         }
     }
@@ -172,8 +180,9 @@ fn serve_like_messages<H: Host + ?Sized>(
     host: &mut H,
 ) -> bool {
     let head = walk.record().head;
-    let is_usual = core.table.get(index).is_some_and(|connection| connection.is_usual_head(head));
-    let Some(peer) = is_usual.then(|| core.peer_of(index)).flatten() else { return true };
+    let usual = core.table.get(index).filter(|connection| connection.is_usual_head(head));
+    let Some(topology) = usual.map(|connection| connection.topology) else { return true };
+    let Some(peer) = core.peer_of(index) else { return true };
     let channel = channel_name(&peer, Record::channel_of(head));
     let mut has_more = true;
     loop {
@@ -181,7 +190,7 @@ fn serve_like_messages<H: Host + ?Sized>(
         while has_more && run.records < most.records && run.bytes < most.bytes {
             let received = walk.record();
             if !core.events.is_empty()
-                || core.pressure == Pressure::Paused
+                || core.is_paused(topology)
                 || !records::take_usual(core, index, &received)
             {
                 break;
@@ -264,12 +273,14 @@ fn deliver<H: Host + ?Sized>(
     match token {
         None => host.on_event(Event::Message { peer: &peer, channel, parts }, &mut Outbox::in_turn(core)),
         Some(token) => {
+            core.replies.set_in_handler(Some(&token));
             let slot = Slot::new(
                 deadlines::status(core, &token, core.watch.moment().now).unwrap_or_default(),
                 token,
             );
             let event = Event::Request { peer: &peer, channel, parts, token: Unclaimed::new(&slot) };
             host.on_event(event, &mut Outbox::in_turn(core));
+            core.replies.set_in_handler(None);
             if let Some((token, reason)) = slot.left() {
                 calls::decline_unclaimed(core, &token, reason);
             }

@@ -8,6 +8,8 @@ pub(crate) use super::grant::Grant;
 
 /// The id of the admission extension that announces credit.
 pub(crate) const CREDIT_EXTENSION: u8 = 2;
+/// The id of the admission extension by which a node takes part in reclaiming credit. It has no content.
+pub(crate) const RECLAIM_EXTENSION: u8 = 5;
 /// What each record costs besides its packed size.
 pub(crate) const RECORD_CHARGE: u64 = 32;
 /// What each ZeroMQ message with payload costs besides its records. It bounds the number of reads between a

@@ -38,6 +38,10 @@ pub(crate) enum Record<'a> {
     LivenessAck(ProbeId),
     /// More credit for this lane, and what the receiver has handled.
     Grant(Grant),
+    /// The receiver asks for the credit that the sender does not need.
+    Reclaim,
+    /// The answer: the sender gives up this much credit.
+    Release(u64),
     /// The next bytes of a large record.
     Piece,
     /// The sender is about to close the connection.
@@ -92,6 +96,8 @@ impl<'a> Record<'a> {
             Command::LivenessProbe => Self::LivenessProbe(probe_id(&mut body)?),
             Command::LivenessAck => Self::LivenessAck(probe_id(&mut body)?),
             Command::Grant => Self::Grant(Grant::read(&mut body)?),
+            Command::Reclaim => Self::Reclaim,
+            Command::Release => Self::Release(body.u64("cost")?),
             Command::Piece => Self::Piece,
             Command::Cancel => {
                 Self::Cancel(body.take("requests", ((head.len() - BODY_AT) / 8).clamp(1, CANCELS_MAX) * 8)?)
@@ -124,6 +130,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn channel_of(head: &[u8]) -> Option<Name<'_>> {
         head.get(BODY_AT + 1..).map(Name::understood)
+    }
+
+    /// Returns whether a head has the command of a request. Checks nothing else.
+    pub(crate) fn is_request(head: &[u8]) -> bool {
+        let command = head.get(3).and_then(|number| Command::from_number(*number));
+        matches!(command, Some(Command::NodeRequest | Command::ChannelRequest | Command::TimedRequest))
     }
 
     /// Never inlined: parsing an application record should not pay for the size of an admission.
@@ -167,7 +179,8 @@ impl<'a> Record<'a> {
                 out.extend_from_slice(&revision.to_be_bytes());
                 out.extend_from_slice(&records.to_be_bytes());
             }
-            Self::NodeSend | Self::Piece | Self::Closing => {}
+            Self::Release(cost) => out.extend_from_slice(&cost.to_be_bytes()),
+            Self::NodeSend | Self::Piece | Self::Closing | Self::Reclaim => {}
             Self::NodeRequest { correlation } => out.extend_from_slice(&correlation.get().to_be_bytes()),
             Self::ChannelSend { channel } => put_bytes8(out, channel.as_bytes()),
             Self::ChannelRequest { correlation, channel } => {
@@ -192,6 +205,8 @@ impl<'a> Record<'a> {
             Self::LivenessProbe(_) => Command::LivenessProbe,
             Self::LivenessAck(_) => Command::LivenessAck,
             Self::Grant(_) => Command::Grant,
+            Self::Reclaim => Command::Reclaim,
+            Self::Release(_) => Command::Release,
             Self::Piece => Command::Piece,
             Self::Cancel(_) => Command::Cancel,
             Self::TimedRequest { .. } => Command::TimedRequest,
@@ -253,7 +268,15 @@ impl<'a> Record<'a> {
 
     /// Returns whether only a peer with credit may send this record.
     pub(crate) const fn needs_credit(&self) -> bool {
-        matches!(self, Self::Grant(_) | Self::Piece | Self::Closing | Self::LastCall { .. })
+        matches!(
+            self,
+            Self::Grant(_)
+                | Self::Reclaim
+                | Self::Release(_)
+                | Self::Piece
+                | Self::Closing
+                | Self::LastCall { .. }
+        )
     }
 
     /// Returns how many payload parts may follow this head.

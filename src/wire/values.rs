@@ -54,6 +54,8 @@ numbered! {
         Closing = 10,
         LastCall = 11,
         Cancel = 12,
+        Reclaim = 13,
+        Release = 14,
         NodeSend = 16,
         NodeRequest = 17,
         ChannelSend = 18,

@@ -103,6 +103,8 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["abstract"] => crate::listening::beside_a_file(),
         ["link-local"] => crate::listening::link_local(),
         ["fork"] => fork::play(),
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        ["allocator", kind] => crate::memory::play(kind == "mesh"),
         ["secret"] => crate::secret::play(),
         ["noise"] => log_volume::play(),
         ["price"] => descriptor_counts::say(),

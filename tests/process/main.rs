@@ -17,6 +17,8 @@ mod leaks;
 mod listening;
 mod log_volume;
 mod logs;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod memory;
 mod metrics_example;
 mod node;
 mod scarcity;

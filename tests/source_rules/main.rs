@@ -85,6 +85,8 @@ const FILES: [(&str, &[&[&str]]); 4] = [
         &[
             &["egress"],
             &["credit"],
+            &["pressure"],
+            &["reclaim"],
             &["notice"],
             &["lifecycle"],
             &["calls"],
@@ -111,7 +113,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
     (
         "registration",
         &[
-            &["intents", "registry", "verify"],
+            &["intents", "queues", "registry", "verify"],
             &["keys"],
             &["client_server"],
             &["mesh"],

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     BindEndpoint, Client, Completion, Config, ConnectionId, ConnectionStatus, Delivery, Endpoint, Engine,
-    Event, Host, Lanes, LostReason, NodeEndpoint, Outbox, ReplyToken, SendError, Server, Target,
+    Event, Host, Lanes, LostReason, MeshNode, NodeEndpoint, Outbox, ReplyToken, RequestId, SendError, Server,
+    Target,
 };
 
 use crate::mesh::{mesh, plain, weight};
@@ -36,11 +37,13 @@ pub struct Tally {
     pub has_stopped: bool,
     /// The real time that each message takes.
     pub cost: Duration,
+    /// If set, each request is answered in its handler with this many bytes.
+    pub reply_bytes: Option<usize>,
     last: HashMap<ConnectionId, u64>,
 }
 
 impl Host for Tally {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
             Event::Message { peer, parts, .. } => {
                 let (begin, part) = (Instant::now(), parts.get(0).unwrap());
@@ -53,7 +56,10 @@ impl Host for Tally {
                 (self.messages, self.bytes) = (self.messages + 1, self.bytes + part.len());
                 while begin.elapsed() < self.cost {}
             }
-            Event::Request { token, .. } => self.tokens.push(token.claim()),
+            Event::Request { token, .. } => match self.reply_bytes {
+                Some(bytes) => outbox.reply(token, &[&vec![0; bytes]]).unwrap(),
+                None => self.tokens.push(token.claim()),
+            },
             Event::Completed { outcome: Completion::Reply(_), .. } => self.replies += 1,
             Event::Completed { .. } => self.failed += 1,
             Event::Ready { .. } => self.ready += 1,
@@ -108,25 +114,46 @@ impl Way {
 }
 
 impl End {
-    pub fn listening(mut self) -> (Self, Endpoint) {
+    pub fn listening(self) -> (Self, Endpoint) {
+        self.listening_as(|server| server, |node| node)
+    }
+
+    /// Listens with the settings that one of the two functions adds.
+    pub fn listening_as(
+        mut self,
+        server: fn(Server) -> Server,
+        node: fn(MeshNode) -> MeshNode,
+    ) -> (Self, Endpoint) {
         let bound = if self.way.is_mesh {
             let lanes = Lanes { application: self.way.bind(), completion: self.way.bind() };
             self.engine
-                .join(plain(&unique()).listen(lanes).serve(channel(), weight(100)))
+                .join(node(plain(&unique()).listen(lanes).serve(channel(), weight(100))))
                 .unwrap()
                 .unwrap()
                 .application
         } else {
-            self.engine.serve(Server::new(channel(), rid(&unique()), self.way.bind())).unwrap()
+            self.engine.serve(server(Server::new(channel(), rid(&unique()), self.way.bind()))).unwrap()
         };
         (self, Endpoint::try_from(&bound).unwrap())
     }
 
-    pub fn dialling(mut self, to: &[Endpoint]) -> Self {
+    pub fn dialling(self, to: &[Endpoint]) -> Self {
+        self.dialling_as(to, |client| client, |node| node)
+    }
+
+    /// Dials with the settings that one of the two functions adds.
+    pub fn dialling_as(
+        mut self,
+        to: &[Endpoint],
+        client: fn(Client) -> Client,
+        node: fn(MeshNode) -> MeshNode,
+    ) -> Self {
         if self.way.is_mesh {
-            self.engine.join(plain(&unique())).unwrap();
+            self.engine.join(node(plain(&unique()))).unwrap();
         } else {
-            self.engine.connect(Client::new(channel(), rid(&unique())).server(to[0].clone())).unwrap();
+            self.engine
+                .connect(client(Client::new(channel(), rid(&unique())).server(to[0].clone())))
+                .unwrap();
         }
         self.set_list(to);
         self
@@ -142,7 +169,8 @@ impl End {
         .unwrap();
     }
 
-    fn call<T>(&mut self, call: impl FnOnce(&mut Engine, Target<'_>) -> T) -> T {
+    /// Makes a call to the usual channel.
+    pub fn call<T>(&mut self, call: impl FnOnce(&mut Engine, Target<'_>) -> T) -> T {
         let (mesh, channel) = (mesh(), channel());
         call(&mut self.engine, if self.way.is_mesh { (&mesh, &channel).into() } else { (&channel).into() })
     }
@@ -163,8 +191,12 @@ impl End {
 
     pub fn ask(&mut self, count: usize) {
         for _ in 0..count {
-            self.call(|engine, to| engine.request(to, &[b"?"], s(600))).unwrap();
+            self.request(1, s(600)).unwrap();
         }
+    }
+
+    pub fn request(&mut self, bytes: usize, timeout: Duration) -> Result<RequestId, SendError> {
+        self.call(|engine, to| engine.request(to, &[&vec![b'?'; bytes]], timeout))
     }
 
     /// Answers requests until `WouldBlock`.
@@ -188,13 +220,14 @@ impl End {
 
 /// Turns all ends until `done`. Virtual time passes only if `done` lets it.
 #[track_caller]
-pub fn run<const N: usize>(ends: &mut [End; N], mut done: impl FnMut(&mut [End; N]) -> bool) {
+pub fn run<E: AsMut<[End]> + ?Sized>(ends: &mut E, mut done: impl FnMut(&mut E) -> bool) {
     let begin = Instant::now();
     while !done(ends) {
+        let ends = ends.as_mut();
         assert!(
             begin.elapsed() < s(60),
             "not in 60 s: {:#?}",
-            ends.each_ref().map(|end| end.engine.snapshot().to_string())
+            ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
         );
         if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {
             ends[0].engine.wait(Some(ms(1))).unwrap();
@@ -204,9 +237,9 @@ pub fn run<const N: usize>(ends: &mut [End; N], mut done: impl FnMut(&mut [End; 
 }
 
 /// Waits until the first end is connected to all others.
-pub fn ready<const N: usize>(mut ends: [End; N]) -> [End; N] {
-    run(&mut ends, |ends| {
-        ends.iter().map(|end| end.host.ready).sum::<usize>() == 2 * (N - 1) && is_answered(ends)
+pub fn ready<E: AsMut<[End]>>(mut ends: E) -> E {
+    run(ends.as_mut(), |ends| {
+        ends.iter().map(|end| end.host.ready).sum::<usize>() == 2 * (ends.len() - 1) && is_answered(ends)
     });
     ends
 }
@@ -218,7 +251,7 @@ pub fn pass(ends: &mut [End], time: Duration) {
 }
 
 /// Lets whole seconds pass, and waits for the answer to each probe.
-pub fn pass_seconds<const N: usize>(ends: &mut [End; N], seconds: u32) {
+pub fn pass_seconds(ends: &mut [End], seconds: u32) {
     for _ in 0..seconds {
         pass(ends, s(1));
         ends.iter_mut().for_each(End::turn);

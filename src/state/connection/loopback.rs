@@ -8,63 +8,99 @@
 use std::collections::VecDeque;
 
 use crate::io::Inbound;
-use crate::state::events::Pressure;
 use crate::state::ids::ConnectionIx;
 
 /// Records from nodes of this engine to themselves, each with the node's connection to itself. As on the
 /// wire, replies never wait behind data.
 #[derive(Debug, Default)]
 pub(crate) struct Loopback {
-    application: VecDeque<(ConnectionIx, Inbound)>,
-    completion: VecDeque<(ConnectionIx, Inbound)>,
+    /// The first node is served next.
+    nodes: VecDeque<Calls>,
+    replies: VecDeque<(ConnectionIx, Inbound)>,
     spares: Vec<Inbound>,
-    /// While the node's own records were handled in the last turn, the host paused or resumed. So the next
+    /// While a node's own records were handled in the last turn, the host paused or resumed. So the next
     /// turn begins with the records of peers.
     pub(crate) yields: bool,
 }
 
+/// The messages and requests of one node to itself.
+#[derive(Debug)]
+struct Calls {
+    owner: ConnectionIx,
+    is_paused: bool,
+    waiting: VecDeque<Inbound>,
+}
+
+impl Calls {
+    fn has_work(&self) -> bool {
+        !self.is_paused && !self.waiting.is_empty()
+    }
+}
+
 impl Loopback {
-    /// Returns whether a waiting record may be handled now.
-    pub(crate) fn has_work(&self, pressure: Pressure) -> bool {
-        !self.completion.is_empty() || (pressure == Pressure::Running && !self.application.is_empty())
+    /// Adds a node if it is new, and sets whether its calls are held back.
+    pub(crate) fn set_node(&mut self, owner: ConnectionIx, is_paused: bool) {
+        match self.nodes.iter_mut().find(|node| node.owner == owner) {
+            Some(node) => node.is_paused = is_paused,
+            None => self.nodes.push_back(Calls { owner, is_paused, waiting: VecDeque::new() }),
+        }
     }
 
-    /// Returns how many messages and requests wait.
-    pub(crate) fn calls(&self) -> usize {
-        self.application.len()
+    pub(crate) fn paused_nodes(&self) -> usize {
+        self.nodes.iter().filter(|node| node.is_paused).count()
+    }
+
+    /// Returns whether a waiting record may be handled now.
+    #[inline]
+    pub(crate) fn has_work(&self) -> bool {
+        !self.nodes.is_empty() && (!self.replies.is_empty() || self.nodes.iter().any(Calls::has_work))
+    }
+
+    /// Returns how many messages and requests of a node wait.
+    pub(crate) fn calls(&self, owner: ConnectionIx) -> usize {
+        self.nodes.iter().find(|node| node.owner == owner).map_or(0, |node| node.waiting.len())
     }
 
     /// Queues a record from a node to itself.
     pub(crate) fn push(&mut self, owner: ConnectionIx, head: &[u8], parts: &[&[u8]], is_reply: bool) {
-        let queue = if is_reply { &mut self.completion } else { &mut self.application };
+        let Some(node) = self.nodes.iter_mut().find(|node| node.owner == owner) else { return };
         let mut record = self.spares.pop().unwrap_or_default();
         record.copy(head, parts);
-        queue.push_back((owner, record));
+        if is_reply {
+            self.replies.push_back((owner, record));
+        } else {
+            node.waiting.push_back(record);
+        }
     }
 
-    /// Removes the next record to handle, and returns it with its connection.
-    pub(crate) fn next(&mut self, pressure: Pressure) -> Option<(ConnectionIx, Inbound)> {
-        let reply = self.completion.pop_front();
-        reply.or_else(|| if pressure == Pressure::Running { self.application.pop_front() } else { None })
+    /// Removes the next record to handle, and returns it with its connection. The nodes take turns.
+    pub(crate) fn next(&mut self, takes_calls: bool) -> Option<(ConnectionIx, Inbound)> {
+        self.replies.pop_front().or_else(|| {
+            let at = self.nodes.iter().position(Calls::has_work).filter(|_| takes_calls)?;
+            self.nodes.rotate_left(at + 1);
+            let node = self.nodes.back_mut()?;
+            Some((node.owner, node.waiting.pop_front()?))
+        })
     }
 
     /// Takes back a handled record, so that its buffers can be used again.
     pub(crate) fn give_back(&mut self, mut record: Inbound) {
         record.clear();
-        if self.spares.len() < self.application.len() + self.completion.len() + 1 {
+        let calls = self.nodes.iter().map(|node| node.waiting.len()).sum::<usize>();
+        if self.spares.len() <= calls + self.replies.len() {
             self.spares.push(record);
         }
     }
 
-    /// Drops all records of a node that is being unregistered.
+    /// Removes a node that stops, with all its records.
     pub(crate) fn forget(&mut self, owner: ConnectionIx) {
-        self.application.retain(|(of, _)| *of != owner);
-        self.completion.retain(|(of, _)| *of != owner);
+        self.nodes.retain(|node| node.owner != owner);
+        self.replies.retain(|(of, _)| *of != owner);
     }
 
     /// Drops all records, because no node receives them any more.
     pub(crate) fn clear(&mut self) {
-        self.application.clear();
-        self.completion.clear();
+        self.nodes.clear();
+        self.replies.clear();
     }
 }

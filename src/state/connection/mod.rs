@@ -24,7 +24,7 @@ use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
 use crate::rotation::AccountKey;
-use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId};
+use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record};
 
 /// The routing id that ZeroMQ gave an accepted connection: five bytes, unless a foreign client chose its own.
 pub(crate) type Route = SmallVec<[u8; 8]>;
@@ -154,6 +154,9 @@ pub(crate) struct Connection {
     pub(crate) listed: Listed,
     /// Whether a call to this peer was refused, and the host waits for room.
     pub(crate) wants_room: bool,
+    /// Whether replies have filled the queue to this peer, so that its further requests wait. Both lanes of a pair
+    /// have the same value.
+    pub(crate) is_backed_up: bool,
     /// Only a connection with credit uses its window.
     pub(crate) window: Window,
     pub(crate) assembly: Option<Assembly>,
@@ -163,6 +166,8 @@ pub(crate) struct Connection {
     pub(crate) run: Option<u64>,
     /// The address that an accepted connection comes from.
     pub(crate) remote: Option<IpAddr>,
+    /// Whether its lane is an `ipc://` link.
+    pub(crate) is_ipc: bool,
     /// Both lanes of a pair have the same value.
     pub(crate) parting: Option<Parting>,
     pub(crate) notice: Option<Box<Notice>>,
@@ -227,11 +232,13 @@ impl Connection {
             queue: SendQueue::default(),
             listed: Listed::default(),
             wants_room: false,
-            window: Window::new(0, ClockTime::START),
+            is_backed_up: false,
+            window: Window::new(),
             assembly: None,
             ledger: Ledger::default(),
             calls: Calls::default(),
             remote: None,
+            is_ipc: false,
             run: None,
             parting: None,
             notice: None,
@@ -288,6 +295,13 @@ impl Connection {
                 half_closed.held_back_until = None;
             }
         }
+    }
+
+    /// Returns whether the record with this head must wait for a place for its reply.
+    #[inline]
+    pub(crate) fn holds_back(&self, head: &[u8]) -> bool {
+        self.is_backed_up
+            && (Record::is_request(head) || self.assembly.as_ref().is_some_and(|it| it.is_request))
     }
 
     /// Returns whether the last message had this head.

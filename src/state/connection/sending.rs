@@ -25,6 +25,11 @@ pub(crate) struct Sending {
     pub(crate) looked_at: RealTime,
     /// Connections that get their credit when the host's pause ends.
     pub(crate) withheld: Vec<ConnectionId>,
+    /// Connections whose senders have credit that they could give back.
+    pub(crate) grown: Vec<ConnectionId>,
+    /// When the engine last looked for unused credit, and when for unused buffers.
+    pub(crate) reclaimed_at: ClockTime,
+    pub(crate) trimmed_at: ClockTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.
     pub(crate) confirmations: VecDeque<(ClockTime, ConnectionId)>,
     /// Channels on which a call was refused, because no member had room.
@@ -48,6 +53,9 @@ impl Default for Sending {
             is_starved: false,
             looked_at: RealTime::START,
             withheld: Vec::new(),
+            grown: Vec::new(),
+            reclaimed_at: ClockTime::START,
+            trimmed_at: ClockTime::START,
             confirmations: VecDeque::new(),
             full_channels: Vec::new(),
             cancelling: Vec::new(),
@@ -65,5 +73,6 @@ pub(crate) struct Listed {
     pub(crate) open: bool,
     pub(crate) stuck: bool,
     pub(crate) withheld: bool,
+    pub(crate) grown: bool,
     pub(crate) confirmations: bool,
 }

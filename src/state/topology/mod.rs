@@ -18,6 +18,7 @@ use self::publishing::Publishing;
 use self::registry::Registry;
 use self::routing::{Balancing, Selector};
 use self::subscribing::Subscribing;
+use super::events::Pressure;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::endpoint::{BindEndpoint, Lanes};
@@ -27,7 +28,7 @@ use crate::keys::{KeyPair, PublicKey};
 use crate::liveness::CheckKey;
 use crate::name::{ChannelName, MeshName, TopologyName};
 use crate::secret::Secret;
-use crate::wire::{AdmissionBody, Name, Revision};
+use crate::wire::{AdmissionBody, Name, PairLane, Revision};
 
 /// A registered topology: a server, a client, a publisher, a subscriber, or a mesh node.
 #[derive(Debug)]
@@ -50,6 +51,8 @@ pub(crate) struct Topology {
     pub(crate) policy: Policy,
     /// A topology with keys has none.
     pub(crate) secret: Option<Secret>,
+    /// The pressure that the host has set for this registration alone.
+    pub(crate) pressure: Pressure,
 }
 
 /// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
@@ -59,6 +62,8 @@ pub(crate) struct Policy {
     pub(crate) balancing: Balancing,
     pub(crate) skips_expired: bool,
     pub(crate) request_wait_max: Option<Duration>,
+    pub(crate) window_bytes_max: Option<u32>,
+    pub(crate) queue_bytes_max: u64,
 }
 
 impl Topology {
@@ -80,6 +85,7 @@ impl Topology {
             allowed: None,
             policy: Policy::default(),
             secret: None,
+            pressure: Pressure::Running,
         }
     }
 
@@ -165,6 +171,16 @@ impl TopologyEnd {
             Self::Subscriber(_) => "subscriber",
             Self::Mesh(_) => "node",
             Self::Unregistered => "nothing",
+        }
+    }
+
+    /// Returns the endpoint at which a server or a mesh node accepts this lane.
+    pub(crate) fn bound(&self, lane: PairLane) -> Option<&BindEndpoint> {
+        match (self, lane) {
+            (Self::Server { bound, .. }, _) => Some(bound),
+            (Self::Mesh(mesh), PairLane::Application) => Some(&mesh.listening.as_ref()?.bound.application),
+            (Self::Mesh(mesh), PairLane::Completion) => Some(&mesh.listening.as_ref()?.bound.completion),
+            _ => None,
         }
     }
 

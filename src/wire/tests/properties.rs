@@ -109,6 +109,8 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
                     millis: reason,
                     channel: (reason % 2 == 0).then_some(channel),
                 },
+                Command::Reclaim => Record::Reclaim,
+                Command::Release => Record::Release(id.get()),
                 Command::Piece => Record::Piece,
                 Command::Closing => Record::Closing,
                 Command::LastCall => Record::LastCall { revision: correlation.get(), records: id.get() },

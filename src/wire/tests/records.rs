@@ -123,7 +123,7 @@ fn a_fault_in_the_first_five_bytes_is_reported_with_its_position() {
 #[test]
 fn a_reserved_or_unimplemented_command_is_refused() {
     let built: Vec<u8> = Command::ALL.iter().map(|command| command.number()).collect();
-    assert_eq!(built, [1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 52]);
+    assert_eq!(built, [1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14, 16, 17, 18, 19, 20, 52]);
     for command in (0..=255).filter(|command| !built.contains(command)) {
         let error = fault(&[0x5A, 0x4D, 1, command, 0], 1);
         assert_eq!(error, DecodeError { at: 3, fault: Fault::Command { command } });

@@ -8,6 +8,8 @@ use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, until};
 
 const GRANT: u8 = 8;
 const PIECE: u8 = 9;
+const RECLAIM: u8 = 13;
+const RELEASE: u8 = 14;
 
 fn server() -> (Node, Endpoint) {
     let mut node = Node::new();
@@ -67,6 +69,8 @@ fn a_peer_that_breaks_a_rule_of_credit_is_lost_alone() {
         ("a lower limit", vec![(grant([1, 0, 0, 0]), None)]),
         ("more consumed than sent", vec![(grant([1 << 20, 1, 0, 0]), None)]),
         ("more handled than sent", vec![(grant([1 << 20, 0, u64::MAX, 1]), None)]),
+        ("a reclaim without its extension", vec![(head(RECLAIM, &[]), None)]),
+        ("a release without its extension", vec![(head(RELEASE, &[0; 8]), None)]),
         ("announced beyond the limit", vec![piece(preamble(&send, 100_000))]),
         ("no preamble", vec![piece(vec![9; 40])]),
         ("a piece in pieces", vec![piece(preamble(&head(PIECE, &[]), 4))]),
@@ -83,6 +87,36 @@ fn a_peer_that_breaks_a_rule_of_credit_is_lost_alone() {
         neighbour.sync(&mut node);
         assert_eq!(kinds(&node.events()), [LostReason::Protocol.name()], "{name}");
     }
+}
+
+/// Joins with the extension for reclaiming, and uses credit until the window has doubled. Returns the unused credit.
+fn join_and_grow(name: &str, at: &Endpoint, node: &mut Node) -> (Raw, u64) {
+    let mut raw = Raw::client(name, at);
+    raw.admission.extensions = vec![2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0, 5, 0, 0, 0, 0];
+    raw.greet(node);
+    raw.send(&channel_send(CHANNEL), &[&vec![0; 60_000 - (512 + 32 + 3 + 4 + 12)]]);
+    assert_eq!(raw.wait(node, GRANT).frames, [grant([60_000 + 131_072, 60_000, 1, 0])]);
+    node.events();
+    (raw, 131_072)
+}
+
+#[test]
+fn an_idle_sender_is_asked_for_its_credit_and_may_release_no_more_than_it_has() {
+    let (mut node, at) = server();
+    let whole = node.engine.snapshot().window_budget_free;
+    let (mut unasked, _) = join_and_grow("unasked", &at, &mut node);
+    unasked.send(&head(RELEASE, &[0; 8]), &[]);
+    unasked.wait(&mut node, REJECT);
+    let [(mut honest, unused), (mut greedy, _)] =
+        ["honest", "greedy"].map(|it| join_and_grow(it, &at, &mut node));
+    (0..6).for_each(|_| _ = node.pass(ms(1_000)));
+    for (raw, cost) in [(&mut honest, unused - 65_536), (&mut greedy, unused + 1)] {
+        assert_eq!(raw.wait(&mut node, RECLAIM).frames, [head(RECLAIM, &[])]);
+        raw.send(&head(RELEASE, &cost.to_be_bytes()), &[]);
+    }
+    greedy.wait(&mut node, REJECT);
+    assert_eq!(honest.wait(&mut node, GRANT).frames, [grant([60_000 + 131_072, 60_000 + 65_536, 1, 0])]);
+    assert_eq!(node.engine.snapshot().window_budget_free, whole);
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_server_that_stood_still_skips_and_counts_expired_requests() {
 }
 
 #[test]
-fn cancellations_pass_requests_that_wait_for_credit() {
+fn cancelled_requests_that_wait_for_credit_never_leave() {
     for kind in KINDS {
         let (mut caller, mut server) = kind.pair(Policy::SkipExpired);
         let to = peer(&caller, "server");
@@ -76,7 +76,7 @@ fn cancellations_pass_requests_that_wait_for_credit() {
         for token in await_tokens(&mut [&mut server, &mut caller], 500) {
             assert_eq!(server.engine.request_status(&token).unwrap().time_left, Some(s(2)));
         }
-        assert_eq!(server.engine.snapshot().counters.requests_expired, 500);
+        assert_eq!(server.engine.snapshot().counters.requests_expired, 0);
     }
 }
 

@@ -366,6 +366,7 @@ fn each_admission_announces_the_largest_pack() {
             &[2, 0, 0, 0, 8, 0, 1, 0, 0],
             &under_credit.to_be_bytes(),
             &[3, 0, 0, 0, 0],
+            &[5, 0, 0, 0, 0],
         ]
         .concat()
     };

@@ -488,6 +488,8 @@ fn cpu() -> Duration {
 fn a_drain_waits_for_the_records_that_found_no_slot() {
     for digits in [1, LARGE] {
         let (mut server, mut client, sent) = full(digits);
+        // The quiet time of a drain counts from the real clock, unless virtual time is ahead of it.
+        client.now = Instant::now();
         client.engine.drain(client.now + s(10)).unwrap();
         for _ in 0..20 {
             let _ = client.pass(ms(100));

@@ -1,0 +1,56 @@
+//! The memory that all receive windows of an engine may promise beyond their smallest size.
+
+/// One step of growth takes at most this part of what is left, so that later connections can grow, too.
+const STEP_PARTS: u64 = 16;
+/// No window grows into this part of the budget. It stays for the last records of closing peers.
+const CLOSING_PARTS: u64 = 16;
+/// A window has at most this many times what it leaves to others. So busy windows shrink for a newcomer.
+const OWN_TO_LEFT: u64 = 4;
+
+/// Whether the sender of a window gives unused credit back when it is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tenure {
+    Returnable,
+    /// Such windows together grow into at most half of the budget.
+    Lasting,
+}
+
+#[derive(Debug)]
+pub(crate) struct Budget {
+    total: u64,
+    free: u64,
+    /// What the lasting windows have.
+    lasting: u64,
+}
+
+impl Budget {
+    pub(crate) fn new(bytes: u64) -> Self {
+        Self { total: bytes, free: bytes, lasting: 0 }
+    }
+
+    pub(crate) fn free(&self) -> u64 {
+        self.free
+    }
+
+    /// Returns whether so little is free that unused credit should come back at once.
+    pub(crate) fn is_short(&self) -> bool {
+        self.free < self.total / 4
+    }
+
+    /// Returns the most that a window may have after its next step, if it has `own` now.
+    pub(super) fn share(&self, own: u64, tenure: Tenure) -> u64 {
+        let mut left = self.free.saturating_sub(self.total / CLOSING_PARTS);
+        if tenure == Tenure::Lasting {
+            left = left.min((self.total / 2).saturating_sub(self.lasting));
+        }
+        (own + left / STEP_PARTS).min((own + left) * OWN_TO_LEFT / (OWN_TO_LEFT + 1))
+    }
+
+    /// Changes the part of one window.
+    pub(super) fn rebook(&mut self, before: u64, after: u64, tenure: Tenure) {
+        self.free = self.free + before - after;
+        if tenure == Tenure::Lasting {
+            self.lasting = self.lasting + after - before;
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! An entry of a send queue: a pack or one large record, and how it leaves in frames that fit the credit.
+
+use smallvec::SmallVec;
+
+use super::control::Control;
+use super::credit::Credit;
+use crate::wire::credit::{self, FRAME_CHARGE, PIECE_HEAD, WINDOW_MIN};
+use crate::wire::pack::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
+use crate::wire::{Correlation, Record};
+
+/// What a queue gives to the transport.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Outgoing<'a> {
+    Control(Control),
+    /// The record that gives this much credit back.
+    Release(u64),
+    /// The head and the parts of a plain record or a piece, or a pack without parts.
+    Payload(&'a [u8], &'a [&'a [u8]]),
+}
+
+/// Why the transport took nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    NoSlot,
+    Lost,
+}
+
+/// An amount of waiting payload.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Load {
+    pub(super) small: u32,
+    pub(super) small_bytes: u32,
+    pub(super) large: u32,
+}
+
+/// Records in the layout of a pack. A record that may not be packed is alone in its entry.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) bytes: Vec<u8>,
+    /// The first byte that has not left.
+    at: usize,
+    /// The records that have not left.
+    pub(super) records: u32,
+    /// How many records the lane had accepted with the first one of this entry.
+    pub(super) serial: u64,
+    pub(super) load: Load,
+    pub(super) is_pack: bool,
+}
+
+impl Load {
+    pub(super) fn of_packs(packs: usize, large: u32) -> Self {
+        Self { small: packs as u32 * SENT_RECORDS_MAX, small_bytes: (packs * SENT_BYTES_MAX) as u32, large }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, packed: usize, is_small: bool) {
+        if is_small {
+            self.small += 1;
+            self.small_bytes += packed as u32;
+        } else {
+            self.large += 1;
+        }
+    }
+
+    pub(super) fn take(&mut self, other: Self) {
+        self.small -= other.small;
+        self.small_bytes -= other.small_bytes;
+        self.large -= other.large;
+    }
+}
+
+impl Entry {
+    pub(super) fn new(bytes: Vec<u8>, serial: u64, is_pack: bool) -> Self {
+        Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_pack }
+    }
+
+    /// Removes the request with this correlation, unless it has begun to leave. Returns its packed size.
+    pub(super) fn withdraw(&mut self, correlation: Correlation) -> Option<usize> {
+        let mut at = Some(self.at).filter(|at| self.is_pack || *at == FIRST_AT)?;
+        loop {
+            let record = pack::cut(&self.bytes, at)?;
+            let (end, parsed) = (record.end, Record::parse(record.head, record.each_part().count()));
+            if parsed.ok().and_then(|it| it.request()).is_some_and(|(found, ..)| found == correlation) {
+                self.bytes.drain(at..end);
+                self.records -= 1;
+                return Some(end - at);
+            }
+            at = end;
+        }
+    }
+
+    pub(super) fn rest(&self) -> &[u8] {
+        &self.bytes[self.at..]
+    }
+
+    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit.
+    pub(super) fn send(
+        &mut self,
+        credit: Option<&Credit>,
+        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<Option<u64>, Refusal> {
+        let (mut end, mut records) = (self.bytes.len(), self.records);
+        if let Some(credit) = credit {
+            let cost = frame_cost(end - self.at, records);
+            let is_in_pieces = !self.is_pack && self.at > FIRST_AT;
+            if is_in_pieces || cost > credit.frame_cost_max() {
+                // A large part of a pack leaves at once, because unused credit is missing on a long link.
+                let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
+                if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
+                    return Ok(None);
+                }
+                if !self.is_pack {
+                    return self.send_piece(credit, transmit);
+                }
+                (end, records) = self.fitting(credit.frame_cost_max());
+            }
+        }
+        if records == 0 {
+            return Ok(None);
+        }
+        if self.is_pack {
+            // The bytes before `at` have left, so the beginning of a pack can take their place.
+            let frame = &mut self.bytes[self.at - FIRST_AT..end];
+            frame[..FIRST_AT].copy_from_slice(&pack::BEGINNING);
+            transmit(Outgoing::Payload(frame, &[]))?;
+        } else {
+            let record = self.record_at(self.at);
+            let parts: SmallVec<[&[u8]; 8]> = record.each_part().collect();
+            transmit(Outgoing::Payload(record.head, &parts))?;
+        }
+        let cost = frame_cost(end - self.at, records);
+        (self.at, self.records) = (end, self.records - records);
+        Ok(Some(cost))
+    }
+
+    fn send_piece(
+        &mut self,
+        credit: &Credit,
+        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<Option<u64>, Refusal> {
+        let piece_cost = |bytes: usize| credit::cost(PIECE_HEAD.len() + bytes, 1) + FRAME_CHARGE;
+        let rest = self.rest();
+        let bytes = if self.at == FIRST_AT {
+            rest.len() - self.record_at(FIRST_AT).parts.len()
+        } else {
+            let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
+            let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
+            rest.len().min((quarter - piece_cost(0)) as usize)
+        };
+        if piece_cost(bytes) > credit.available() {
+            return Ok(None);
+        }
+        transmit(Outgoing::Payload(&PIECE_HEAD, &[&rest[..bytes]]))?;
+        self.at += bytes;
+        Ok(Some(piece_cost(bytes)))
+    }
+
+    /// Returns the end and the number of the next records that this much credit pays for.
+    fn fitting(&self, available: u64) -> (usize, u32) {
+        let (mut end, mut records) = (self.at, 0);
+        while records < self.records {
+            let next = self.record_at(end).end;
+            if frame_cost(next - self.at, records + 1) > available {
+                break;
+            }
+            (end, records) = (next, records + 1);
+        }
+        (end, records)
+    }
+
+    fn record_at(&self, at: usize) -> pack::Packed<'_> {
+        pack::cut(&self.bytes, at).expect("`push` wrote a whole record here")
+    }
+}
+
+pub(super) fn frame_cost(packed: usize, records: u32) -> u64 {
+    credit::cost_of_packed(packed as u64, records) + FRAME_CHARGE
+}

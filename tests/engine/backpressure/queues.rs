@@ -1,0 +1,137 @@
+//! What a send queue keeps: no ended request, and no more bytes than the host allows.
+
+use std::time::Duration;
+
+use wakeful::{Config, Engine, Pressure, RequestId, SendError};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run};
+use wakeful_testkit::{Dice, ms, s};
+
+/// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
+/// the real clock decides no time-out.
+fn without_credit_yet(way: Way, sender: impl FnOnce(End, &[wakeful::Endpoint]) -> End) -> [End; 2] {
+    let (mut receiver, at) = way.receiver();
+    receiver.engine.set_pressure(Pressure::Paused);
+    let mut ends = [receiver, sender(way.end(Engine::new(Config::default()).unwrap()), &[at])];
+    pass(&mut ends, s(3_600));
+    ready(ends)
+}
+
+#[test]
+fn requests_that_time_out_before_a_slow_link_never_leave() {
+    for way in TCP {
+        let (receiver, at) = way.receiver();
+        let proxy = Proxy::to(&at);
+        let mut ends = [receiver, way.sender(std::slice::from_ref(&proxy.endpoint))];
+        pass(&mut ends, s(3_600));
+        let mut ends = ready(ends);
+        proxy.throttle();
+        (0..100).for_each(|_| _ = ends[1].request(1 << 20, ms(500)).unwrap());
+        pass(&mut ends, ms(500));
+        run(&mut ends, |[_, sender]| sender.host.failed == 100);
+        ends[1].ask(1);
+        // This is enough for the one request that had begun to leave.
+        proxy.allow(1_200_000);
+        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 2);
+        let End { engine, host, .. } = &mut ends[0];
+        let expired = host.tokens.iter().map(|token| engine.request_status(token).unwrap().is_expired());
+        assert_eq!(expired.collect::<Vec<_>>(), [true, false]);
+        assert_eq!(ends[1].status().flow.queued, 0);
+    }
+}
+
+#[test]
+fn cancelling_a_full_queue_makes_room_and_says_so() {
+    for way in TCP {
+        let mut ends = without_credit_yet(way, End::dialling);
+        let all: Vec<_> = std::iter::from_fn(|| ends[1].request(10_000, s(600)).ok()).collect();
+        assert_eq!(all.len(), 128);
+        assert!(all.into_iter().all(|request| ends[1].engine.cancel(request)));
+        run(&mut ends, |[_, sender]| sender.host.writable == 1);
+        assert_eq!(ends[1].status().flow.queued, 0);
+    }
+}
+
+#[test]
+fn a_cancel_names_the_right_request_after_any_withdrawals() {
+    for (way, seed) in TCP.into_iter().flat_map(|way| (0..3).map(move |seed| (way, seed))) {
+        let (mut ends, mut dice) = (without_credit_yet(way, End::dialling), Dice(seed));
+        // Each time-out is the name of its request at the receiver.
+        let mut kept: Vec<(RequestId, Duration)> = Vec::new();
+        for number in 0..3_000 {
+            let timeout = s(1_000 + number);
+            match dice.roll(10) {
+                0 => drop(ends[1].send(8)),
+                1..=4 if !kept.is_empty() => {
+                    assert!(ends[1].engine.cancel(kept.remove(dice.index(kept.len())).0))
+                }
+                _ => {
+                    let bytes = dice.pick(&[1, 1, 1, 1, 300, 5_000, 30_000]).unwrap();
+                    kept.extend(ends[1].request(bytes, timeout).map(|request| (request, timeout)));
+                }
+            }
+        }
+        ends[0].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |[receiver, sender]| {
+            receiver.host.tokens.len() >= kept.len() && receiver.host.messages == sender.sent
+        });
+        assert!(kept.iter().step_by(2).all(|(request, _)| ends[1].engine.cancel(*request)));
+        let wanted: Vec<_> = kept.iter().enumerate().map(|(at, it)| (Some(it.1), at % 2 == 0)).collect();
+        run(&mut ends, |[End { engine, host, .. }, _]| {
+            let all = host.tokens.iter().map(|token| engine.request_status(token).unwrap());
+            all.map(|it| (it.time_left, it.is_cancelled)).eq(wanted.iter().copied())
+        });
+    }
+}
+
+#[test]
+fn a_drain_waits_for_exactly_the_calls_that_still_come() {
+    for way in TCP {
+        let mut ends = without_credit_yet(way, End::dialling);
+        let [before, after] = [(); 2].map(|()| [(); 5].map(|()| ends[1].request(1, s(600)).unwrap()));
+        ends[1].send(8).unwrap();
+        assert!(before.into_iter().all(|request| ends[1].engine.cancel(request)));
+        let deadline = ends[0].now + s(60);
+        ends[0].engine.drain(deadline).unwrap();
+        run(&mut ends, |[_, sender]| sender.status().host_state == wakeful::HostState::Draining);
+        assert!(after.into_iter().all(|request| ends[1].engine.cancel(request)));
+        ends[0].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |[receiver, _]| receiver.host.messages == 1);
+        assert_eq!(ends[0].engine.snapshot().counters.work_refused, 5);
+        pass(&mut ends, ms(200));
+        run(&mut ends, |[receiver, _]| receiver.host.has_stopped);
+    }
+}
+
+#[test]
+fn a_host_bounds_its_queue_in_bytes_and_small_calls_still_get_in() {
+    for way in TCP {
+        let mut ends = without_credit_yet(way, |end, to| {
+            end.dialling_as(to, |it| it.queue_bytes_max(8 << 20), |it| it.queue_bytes_max(8 << 20))
+        });
+        ends[1].fill(u64::MAX, 4 << 20);
+        assert_eq!((ends[1].sent, ends[1].send(5_000)), (2, Err(SendError::WouldBlock)));
+        ends[1].ask(1);
+        ends[0].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |[_, sender]| sender.host.writable == 1);
+        assert!(ends[1].status().flow.queued <= 4 << 20);
+        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+        assert_no_loss(&ends);
+    }
+}
+
+#[test]
+fn one_record_always_fits_the_bound() {
+    for way in TCP {
+        let mut ends = without_credit_yet(way, |end, to| {
+            end.dialling_as(to, |it| it.queue_bytes_max(1), |it| it.queue_bytes_max(1))
+        });
+        ends[1].fill(u64::MAX, 1 << 20);
+        assert_eq!(ends[1].sent, 1);
+        ends[0].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |[receiver, sender]| {
+            sender.fill(100, [8, 100_000][sender.sent as usize % 2]);
+            receiver.host.messages == 100
+        });
+    }
+}
