@@ -9,7 +9,7 @@
 //! | `state` | push, in each step | `{"tick":7,"players":[[number,x,y]]}` |
 //!
 //! The accounts node and some bots run on other threads. When its time is over, or on Ctrl-C or SIGTERM, the
-//! gateway drains.
+//! gateway drains its sessions, and then the rest.
 // ci: --seconds 2
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
@@ -71,7 +71,8 @@ fn main() -> Result<()> {
         engine.turn(&mut gateway).polled()?;
     }
 
-    let listener = SessionListener::new("players".parse()?, flags.bind).sessions_max(PLAYERS_MAX);
+    let front: ChannelName = "players".parse()?;
+    let listener = SessionListener::new(front.clone(), flags.bind).sessions_max(PLAYERS_MAX);
     let bound = engine.listen_sessions(listener)?;
     start_bots(&bound, flags.bots)?;
     println!("listening {bound}");
@@ -85,7 +86,8 @@ fn main() -> Result<()> {
         thread::sleep(next_step.saturating_duration_since(Instant::now()));
     }
 
-    engine.drain(Instant::now() + PATIENCE)?;
+    // A draining host makes no calls. So the front closes first, and the accounts node still gets each accepted join.
+    engine.drain_sessions(&front, Instant::now() + PATIENCE)?;
     while !gateway.has_stopped {
         engine.wait(None)?;
         engine.turn(&mut gateway).polled()?;
@@ -131,6 +133,7 @@ impl Host for Gateway {
                 self.take_move(session.id(), packet.payload(), outbox);
             }
             Event::Session(SessionEvent::Closed { session, .. }) => drop(self.players.remove(&session.id())),
+            Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(Instant::now() + PATIENCE)),
             Event::Ready { .. } => self.has_accounts = true,
             Event::Stopped { .. } => self.has_stopped = true,
             _ => {}

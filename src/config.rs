@@ -129,6 +129,9 @@ pub struct Config {
     /// returns, all its peers are connected again within this time plus the time that connecting takes. This
     /// takes up to 5 s longer if packets to the absent node vanished without an error.
     ///
+    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
+    /// or 100 ms if that is more.
+    ///
     /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
     /// period of this length, at a random point of the period. With the default, a fifth of the clients try
     /// in any one second. A smaller value finds peers sooner.

@@ -324,6 +324,7 @@ impl Engine {
         }
         let polled = self.poll_own(limit.map(|limit| limit.saturating_sub(spun)));
         self.polled = (self.core.clock.now(), true);
+        self.core.sending.steps.waited = self.polled.0.since(begun);
         polled
     }
 
@@ -364,7 +365,8 @@ impl Engine {
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        while (!self.core.parting.is_empty() || !self.core.sessions.is_unused()) && !std::thread::panicking()
+        while (!self.core.leavers.parting.is_empty() || !self.core.sessions.is_unused())
+            && !std::thread::panicking()
         {
             let begun = self.core.clock.now();
             let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));

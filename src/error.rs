@@ -268,8 +268,8 @@ pub enum SendError {
     /// No ready connection leads to the target (contract §6).
     #[error("route not connected: {0}")]
     RouteNotConnected(NoRoute),
-    /// The queue to the peer is full; for a call by channel, the queue to each member. Nothing was sent. Try
-    /// again at [`Event::Writable`](crate::Event::Writable).
+    /// The queue to the peer is full; for a call by channel, the queue to each member. Or a key has moved, and
+    /// [waits for its old owner](crate::Client::keep_key_order). Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
     #[error("the queue to the peer is full; try again later")]
     WouldBlock,
     /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.

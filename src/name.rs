@@ -370,6 +370,36 @@ impl fmt::Display for Weight {
     }
 }
 
+/// A registered end of an engine. [`Engine::unregister`](crate::Engine::unregister) takes one to remove that
+/// end.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Registration {
+    /// The server of a channel.
+    Server(ChannelName),
+    /// The client of a channel.
+    Client(ChannelName),
+    /// The node of a mesh.
+    MeshNode(MeshName),
+    /// The publisher of a channel.
+    Publisher(ChannelName),
+    /// The subscriber of a channel.
+    Subscriber(ChannelName),
+}
+
+impl fmt::Display for Registration {
+    /// Writes the kind and the name, such as `client of orders`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (end, name) = match self {
+            Self::Server(channel) => ("server", channel.as_str()),
+            Self::Client(channel) => ("client", channel.as_str()),
+            Self::MeshNode(mesh) => ("node", mesh.as_str()),
+            Self::Publisher(channel) => ("publisher", channel.as_str()),
+            Self::Subscriber(channel) => ("subscriber", channel.as_str()),
+        };
+        write!(f, "{end} of {name}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ mod blocked;
 mod burst;
 mod crowd;
 mod idle;
+mod leaving;
 mod pick;
 mod sessions;
 mod wire;
@@ -33,7 +34,10 @@ fn main() {
             ("burst", _) => say_numbers("row", &burst::serve(count)),
             ("echoers", endpoint) => burst::echo(count, endpoint),
             ("senders", endpoint) => blocked::send(count, endpoint),
-            ("clients", endpoint) => crowd::dial(count, endpoint),
+            ("drain", _) => say_numbers("row", &leaving::drain(count)),
+            ("filters", _) => say_numbers("row", &leaving::filters(count)),
+            ("clients", endpoint) => crowd::dial(count, endpoint, false),
+            ("leavers", endpoint) => crowd::dial(count, endpoint, true),
             ("sessions", endpoint) => sessions::dial(count, endpoint),
             ("servers", _) => crowd::serve(count),
             _ => unreachable!(),
@@ -66,6 +70,16 @@ fn main() {
     table("burst", &["clients that echo 2 MiB; MiB", "server before", "at the peak", "3 s later"], || {
         let count = full_or(150, 2);
         row(&whole(count), measure::<3>("burst", count, ""));
+    });
+    table("drain", &["clients of a drain", "in turns, ms", "turns"], || {
+        for &count in full_or(&[500, 5_000][..], &[3]) {
+            row(&whole(count), measure::<2>("drain", count, ""));
+        }
+    });
+    table("filters", &["filters", "added, ms", "removed, ms"], || {
+        for &count in full_or(&[2_000, 20_000][..], &[3]) {
+            row(&whole(count), measure::<2>("filters", count, ""));
+        }
     });
     table(
         "churn",

@@ -2,8 +2,11 @@
 
 pub const HELLO: u8 = 1;
 pub const ADMIT: u8 = 2;
+pub const UPDATE: u8 = 4;
 pub const PROBE: u8 = 5;
 pub const ACK: u8 = 6;
+const LAST_CALL: u8 = 11;
+const STOPPED: u8 = 4;
 
 /// Builds a head: magic, major version, command, no flags, and the body.
 pub fn head(command: u8, body: &[u8]) -> Vec<u8> {
@@ -24,19 +27,33 @@ pub fn ack(probe: &[u8]) -> Vec<u8> {
     head(ACK, &probe[5..])
 }
 
-pub fn hello(channel: &str, rid: &str) -> Vec<u8> {
+pub fn hello(channel: &str, rid: &str, has_credit: bool) -> Vec<u8> {
     // Topology ClientServer, application lane, role client, state serving. Then no endpoints, no size limit,
-    // no memberships and no extensions.
+    // no memberships, and at most the extension for credit.
     let mut bytes = admission(HELLO, 1, channel, rid, 1);
-    bytes.extend([0; 2 + 2 + 4 + 2 + 4]);
+    let extensions: &[u8] = if has_credit { &[2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0] } else { &[] };
+    bytes.extend([0; 2 + 2 + 4 + 2]);
+    bytes.extend((extensions.len() as u32).to_be_bytes());
+    bytes.extend(extensions);
     bytes
+}
+
+/// Builds the answer of a client that has sent nothing to an update, unless its state is `stopped`.
+pub fn last_call(update: &[u8]) -> Option<Vec<u8>> {
+    let revision = after_names(update) + 8;
+    (update[8] != STOPPED).then(|| head(LAST_CALL, &[&update[revision..revision + 8], &[0; 8]].concat()))
+}
+
+/// Returns the position of the generation in an admission.
+fn after_names(admission: &[u8]) -> usize {
+    let after_name = 5 + 4 + 1 + usize::from(admission[9]);
+    after_name + 1 + usize::from(admission[after_name])
 }
 
 /// Builds the answer to a client's hello, from a server that listens at `endpoint`.
 pub fn admit(channel: &str, rid: &str, endpoint: &str, hello: &[u8]) -> Vec<u8> {
     // The pair number follows two texts, the generation and the revision.
-    let after_name = 5 + 4 + 1 + usize::from(hello[9]);
-    let at = after_name + 1 + usize::from(hello[after_name]) + 8 + 8;
+    let at = after_names(hello) + 8 + 8;
     let pair = u64::from_be_bytes(hello[at..at + 8].try_into().unwrap());
     let mut bytes = admission(ADMIT, 2, channel, rid, pair);
     bytes.extend((endpoint.len() as u16).to_be_bytes());

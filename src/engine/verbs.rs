@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::Engine;
 use crate::endpoint::Endpoint;
 use crate::error::{RegisterError, SendError, StateError};
-use crate::flow::Delivery;
+use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName, TopologyName, Weight};
@@ -17,7 +17,7 @@ use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::secret::Secret;
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::Pressure;
-use crate::state::peer::ConnectionId;
+use crate::state::peer::{ConnectionId, Peer, Receipt};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::routing::Target;
@@ -50,6 +50,19 @@ impl Engine {
     /// ```
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         self.outbox().send(to, parts)
+    }
+
+    /// Sends a message and returns where it went, as [`Outbox::send_with_receipt`](crate::Outbox::send_with_receipt).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::send_with_receipt`](crate::Outbox::send_with_receipt).
+    pub fn send_with_receipt<'t>(
+        &mut self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+    ) -> Result<Receipt, SendError> {
+        self.outbox().send_with_receipt(to, parts)
     }
 
     /// Sends a request to one peer, as [`Outbox::request`](crate::Outbox::request).
@@ -142,6 +155,41 @@ impl Engine {
     /// The errors of [`Outbox::relocate`](crate::Outbox::relocate).
     pub fn relocate(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         self.outbox().relocate(deadline)
+    }
+
+    /// Drains one server or mesh node, as [`Outbox::drain_registration`](crate::Outbox::drain_registration).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::drain_registration`](crate::Outbox::drain_registration).
+    pub fn drain_registration(
+        &mut self,
+        end: &Registration,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        self.outbox().drain_registration(end, deadline)
+    }
+
+    /// Ends the drain of one registration, as [`Outbox::resume_registration`](crate::Outbox::resume_registration).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::resume_registration`](crate::Outbox::resume_registration).
+    pub fn resume_registration(&mut self, end: &Registration) -> Result<(), RegisterError> {
+        self.outbox().resume_registration(end)
+    }
+
+    /// Drains one listener of sessions, as [`Outbox::drain_sessions`](crate::Outbox::drain_sessions).
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::drain_sessions`](crate::Outbox::drain_sessions).
+    pub fn drain_sessions(
+        &mut self,
+        channel: &ChannelName,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        self.outbox().drain_sessions(channel, deadline)
     }
 
     /// Enters the state `Error`, as [`Outbox::fail`](crate::Outbox::fail).
@@ -334,6 +382,16 @@ impl Engine {
 
     /// Returns what is known of the messages to one peer, as [`Outbox::delivery_to`](crate::Outbox::delivery_to).
     pub fn delivery_to(&self, connection: ConnectionId) -> Option<Delivery> {
-        self.core.delivery_to(connection)
+        Some(self.core.ledger(connection)?.delivery())
+    }
+
+    /// Returns which messages a peer has confirmed, as [`Outbox::confirmed`](crate::Outbox::confirmed).
+    pub fn confirmed(&self, connection: ConnectionId) -> Option<Confirmed> {
+        Some(self.core.ledger(connection)?.confirmed)
+    }
+
+    /// Returns the peer of a pending request, as [`Outbox::peer_of_request`](crate::Outbox::peer_of_request).
+    pub fn peer_of_request(&self, request: RequestId) -> Option<&Peer> {
+        self.core.peer_of_request(request)
     }
 }

@@ -1,7 +1,7 @@
 //! Notices that the ceiling of a window sets the rate of its lane, and not the link, the handler or the sender.
 //!
 //! Such a lane carries about one window in each cycle. A cycle is a round trip on the idle link, or the step of a
-//! host that turns at a fixed rate, which shows as a rest between two grants.
+//! host that turns at a fixed rate.
 
 use std::time::Duration;
 
@@ -10,40 +10,69 @@ use crate::clock::ClockTime;
 const PERIOD: Duration = Duration::from_secs(1);
 /// The ceiling must limit the lane in this many periods in a row.
 const PERIODS: u8 = 2;
-/// The shortest rest between two grants that ends a cycle.
-const REST: Duration = Duration::from_millis(2);
+/// The shortest time between two turns that is a step of the host.
+const STEP_MIN: Duration = Duration::from_millis(2);
 /// Fewer cycles in a period are single bursts of the sender.
 const CYCLES_MIN: u32 = 8;
+
+/// Counts the steps of a host: its absences between two turns in which it did not wait for input.
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    pub(crate) count: u64,
+    /// How long the last wait for input took.
+    pub(crate) waited: Duration,
+}
+
+impl Steps {
+    /// Notes the time since the last turn. The waits of a host with its own poller are unknown, so it has no steps.
+    #[inline]
+    pub(crate) fn note(&mut self, gap: Duration, has_own_poller: impl FnOnce() -> bool) {
+        if gap >= STEP_MIN {
+            let away = gap.saturating_sub(std::mem::take(&mut self.waited));
+            self.count += u64::from(away >= STEP_MIN && !has_own_poller());
+        }
+    }
+}
+
+/// What a lane has carried since its start, and the count of the host's steps.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Carried {
+    pub(super) cost: u64,
+    pub(super) frames: u64,
+    pub(super) steps: u64,
+}
 
 /// Watches the grants of a window that has reached its ceiling.
 #[derive(Debug)]
 pub(super) struct CeilingWatch {
-    /// When the period began, and how much was consumed then.
-    began: (ClockTime, u64),
-    granted_at: ClockTime,
-    rests: u32,
+    /// When the period began, and how much had been carried then.
+    began: (ClockTime, Carried),
     periods: u8,
 }
 
 impl CeilingWatch {
-    pub(super) fn new(now: ClockTime, consumed: u64) -> Self {
-        Self { began: (now, consumed), granted_at: now, rests: 0, periods: 0 }
+    pub(super) fn new(now: ClockTime, carried: Carried) -> Self {
+        Self { began: (now, carried), periods: 0 }
     }
 
     /// Notes a grant. `round_trip` is the shortest one of the connection. Returns whether the ceiling has limited
     /// the lane for long enough.
-    pub(super) fn note(&mut self, now: ClockTime, consumed: u64, size: u64, round_trip: Duration) -> bool {
-        self.rests += u32::from(now.since(std::mem::replace(&mut self.granted_at, now)) >= REST);
-        let (took, carried) = (now.since(self.began.0), consumed - self.began.1);
+    pub(super) fn note(&mut self, now: ClockTime, carried: Carried, size: u64, round_trip: Duration) -> bool {
+        let (began, before) = self.began;
+        let (took, cost, frames) =
+            (now.since(began), carried.cost - before.cost, carried.frames - before.frames);
         if took < PERIOD {
             return false;
         }
         let trips = took.as_nanos().checked_div(round_trip.as_nanos()).unwrap_or(0) as u64;
+        // One record in each cycle has waited for no credit, however large it is.
         let carries_a_window = |cycles: u64| {
-            cycles >= CYCLES_MIN.into() && (size * 2 / 3..size * 4).contains(&(carried / cycles))
+            cycles >= CYCLES_MIN.into()
+                && 2 * frames >= 3 * cycles
+                && (size * 2 / 3..size * 4).contains(&(cost / cycles))
         };
-        let is_limited = carries_a_window(self.rests.into()) || carries_a_window(trips);
-        *self = Self { periods: if is_limited { self.periods + 1 } else { 0 }, ..Self::new(now, consumed) };
+        let is_limited = carries_a_window(carried.steps - before.steps) || carries_a_window(trips);
+        *self = Self { periods: if is_limited { self.periods + 1 } else { 0 }, ..Self::new(now, carried) };
         self.periods >= PERIODS
     }
 }

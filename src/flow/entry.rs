@@ -79,8 +79,8 @@ impl Entry {
         let mut at = Some(self.at).filter(|at| self.is_pack || *at == FIRST_AT)?;
         loop {
             let record = pack::cut(&self.bytes, at)?;
-            let (end, parsed) = (record.end, Record::parse(record.head, record.each_part().count()));
-            if parsed.ok().and_then(|it| it.request()).is_some_and(|(found, ..)| found == correlation) {
+            let end = record.end;
+            if Record::is_request_with(record.head, correlation) {
                 self.bytes.drain(at..end);
                 self.records -= 1;
                 return Some(end - at);

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::wire::Record;
 use crate::wire::credit::Grant;
+use crate::wire::{Record, pack};
 
 /// What is known of the one-way messages that this host has sent. Requests are not counted, because each ends
 /// with an event of its own.
@@ -36,18 +36,43 @@ impl Delivery {
     }
 }
 
+/// What a peer has confirmed of the messages on one connection. They are numbered from 1, as in a
+/// [`Receipt`](crate::Receipt).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Confirmed {
+    count: u64,
+    /// The peer discarded no message outside these numbers: the first is excluded, the second included.
+    doubted: (u64, u64),
+}
+
+impl Confirmed {
+    /// Returns how many messages the peer has handled or discarded. These are the first ones. All later ones are
+    /// pending.
+    pub fn count(self) -> u64 {
+        self.count
+    }
+
+    /// Returns whether the peer's host is known to have got the message with this number.
+    ///
+    /// A peer reports only how many messages it has discarded. So this is false of all messages from the first report
+    /// with a discard to the last such report, although some of them may have been handled.
+    pub fn is_handled(self, number: u64) -> bool {
+        (1..=self.count).contains(&number) && !(self.doubted.0 < number && number <= self.doubted.1)
+    }
+}
+
 /// The counts of one lane since the start of the connection.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Application records that this engine accepted for sending, and the one-way messages among them.
     pub(crate) accepted: u64,
-    messages: u64,
+    pub(crate) messages: u64,
     /// Requests among them that were withdrawn from the queue.
     pub(crate) withdrawn: Withdrawn,
     /// How many records were accepted when the last `lastCall` left. The peer waits for all of them.
     pub(crate) announced: u64,
     /// The peer's last word on these messages.
-    peer_handled: u64,
+    pub(crate) confirmed: Confirmed,
     peer_discarded: u64,
     /// The id of the last probe, and how many records had left before it.
     probed: (u64, u64),
@@ -55,6 +80,14 @@ pub(crate) struct Ledger {
     acknowledged: u64,
     /// The number of the last record that is no request. A request needs no confirmation but its own end.
     last_one_way: u64,
+    /// Application records of the peer that were read, or have begun to arrive in pieces.
+    pub(crate) read: u64,
+    /// The bytes of the last of them that are still to be read.
+    pieces_missing: usize,
+    /// How many records the peer has promised in a `lastCall`.
+    pub(crate) promised: u64,
+    /// Messages that were discarded because this host had stopped.
+    pub(crate) too_late: u64,
     /// Application records of the peer that were handled or discarded here.
     pub(crate) taken: u64,
     /// One-way messages of the peer, by their fate.
@@ -76,25 +109,45 @@ impl Ledger {
 
     /// Applies a grant. Returns false if it takes something back, or confirms more than was accepted.
     pub(crate) fn apply(&mut self, grant: &Grant) -> bool {
-        let is_valid = grant.handled >= self.peer_handled
+        let is_valid = grant.handled >= self.confirmed.count - self.peer_discarded
             && grant.discarded >= self.peer_discarded
             && grant.handled.saturating_add(grant.discarded) <= self.messages;
         if is_valid {
-            (self.peer_handled, self.peer_discarded) = (grant.handled, grant.discarded);
+            self.confirm(grant.handled, grant.discarded);
         }
         is_valid
     }
 
     /// Confirms the messages of a node to itself.
     pub(crate) fn confirm_own(&mut self) {
-        (self.peer_handled, self.peer_discarded) = (self.handled, self.discarded);
+        self.confirm(self.handled, self.discarded);
+    }
+
+    fn confirm(&mut self, handled: u64, discarded: u64) {
+        let Confirmed { count, doubted } = &mut self.confirmed;
+        if discarded > self.peer_discarded {
+            *doubted = (if self.peer_discarded == 0 { *count } else { doubted.0 }, handled + discarded);
+        }
+        (*count, self.peer_discarded) = (handled + discarded, discarded);
+    }
+
+    /// Counts a piece that was read. The first piece of a record announces its size.
+    pub(crate) fn read_piece(&mut self, bytes: &[u8]) {
+        if self.pieces_missing == 0 {
+            self.read += 1;
+            self.pieces_missing = pack::read_preamble(bytes).map_or(0, |(.., size)| size);
+        } else {
+            self.pieces_missing = self.pieces_missing.saturating_sub(bytes.len());
+        }
+    }
+
+    /// Returns how many records of the peer are known, and have not reached the host or were too late for it.
+    pub(crate) fn unhandled(&self) -> u64 {
+        self.read.max(self.promised).saturating_sub(self.taken) + self.too_late
     }
 
     pub(crate) fn delivery(&self) -> Delivery {
-        Delivery {
-            pending: self.messages - self.peer_handled - self.peer_discarded,
-            discarded: self.peer_discarded,
-        }
+        Delivery { pending: self.messages - self.confirmed.count, discarded: self.peer_discarded }
     }
 
     /// Notes that a probe has left. Only the first probe with an id counts, because any of them may be the one
@@ -112,7 +165,12 @@ impl Ledger {
     /// Returns whether an ACK shows that the peer has read every message and reply. A peer without credit
     /// gives no better sign.
     pub(crate) fn is_acknowledged(&self) -> bool {
-        self.acknowledged >= self.last_one_way
+        self.is_acknowledged_until(self.accepted)
+    }
+
+    /// Returns the same for the records up to this serial.
+    pub(crate) fn is_acknowledged_until(&self, serial: u64) -> bool {
+        self.acknowledged >= self.last_one_way.min(serial)
     }
 }
 

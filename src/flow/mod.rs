@@ -15,11 +15,12 @@ mod queue;
 mod tests;
 mod window;
 
-pub use self::ledger::Delivery;
+pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
     assembly::Assembly,
     budget::{Budget, Tenure},
     buffers::Buffers,
+    ceiling::Steps,
     control::{Control, Controls},
     entry::{Outgoing, Refusal},
     ledger::Ledger,

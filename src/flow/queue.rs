@@ -132,11 +132,16 @@ impl SendQueue {
 
     /// Returns whether the queue is at most half full, so that a refused host can send more than one record.
     pub(crate) fn is_writable(&self) -> bool {
+        self.is_half_empty_for(usize::MAX)
+    }
+
+    /// Returns the same for one record of this packed size. The bound in bytes does not apply to a small one.
+    pub(crate) fn is_half_empty_for(&self, packed: usize) -> bool {
         let Self { load, capacity, .. } = self;
-        load.small <= capacity.small / 2
-            && load.small_bytes <= capacity.small_bytes / 2
+        let has_small = load.small <= capacity.small / 2 && load.small_bytes <= capacity.small_bytes / 2;
+        has_small
             && load.large <= capacity.large / 2
-            && self.bytes <= self.bytes_max / 2
+            && (self.is_small(packed) || self.bytes <= self.bytes_max / 2)
     }
 
     pub(crate) fn has_payload(&self) -> bool {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::budget::{Budget, Tenure};
-use super::ceiling::CeilingWatch;
+use super::ceiling::{Carried, CeilingWatch};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
@@ -150,21 +150,26 @@ impl Window {
     }
 
     /// Notes that a grant has left. Returns true once, when the ceiling has limited the lane for seconds.
-    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, round_trip: Duration) -> bool {
+    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, round_trip: Duration, steps: u64) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
         }
-        let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, self.consumed));
-        self.is_limited = watch.note(now, self.consumed, self.size, round_trip);
+        let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, steps };
+        let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
+        self.is_limited = watch.note(now, carried, self.size, round_trip);
         self.is_limited
     }
 
-    /// Returns whether the sender has credit that it would give back if it were asked.
+    /// Returns whether the window would shrink if an idle sender were asked for its credit.
     pub(crate) fn is_reclaimable(&self) -> bool {
         self.tenure == Tenure::Returnable
-            && self.limit > self.received + SIZE_MIN
+            && (self.has_spare_credit() || self.size > SIZE_MIN && self.held() == 0)
             && !(self.is_reclaiming || self.is_closing)
+    }
+
+    fn has_spare_credit(&self) -> bool {
+        self.limit > self.received + SIZE_MIN
     }
 
     /// Returns whether to ask for the unused credit now: the smallest window has been ample for `patience`.
@@ -185,7 +190,7 @@ impl Window {
         self.consumed += cost;
         self.overhead += cost;
         self.used = (now, self.received);
-        if cost > 0 {
+        if cost > 0 || !self.has_spare_credit() {
             (self.size, self.epoch) = (SIZE_MIN, (now, self.consumed));
             self.reserve_promised(budget);
         }
@@ -199,7 +204,12 @@ impl Window {
     }
 
     fn reserve_promised(&mut self, budget: &mut Budget) {
-        self.reserve(self.size.max(self.limit.max(self.received) - self.consumed), budget);
+        self.reserve(self.size.max(self.promised()), budget);
+    }
+
+    /// Returns the cost of what is held, and of what the sender may still send.
+    pub(crate) fn promised(&self) -> u64 {
+        self.limit.max(self.received) - self.consumed
     }
 
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {

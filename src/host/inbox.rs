@@ -7,7 +7,7 @@ use super::outbox::Outbox;
 use super::{Completion, Event, Host, OwnedSessionEvent};
 use crate::endpoint::Endpoint;
 use crate::io::Parts;
-use crate::name::{ChannelName, TopologyName};
+use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
@@ -126,6 +126,21 @@ pub enum OwnedEvent {
         channel: ChannelName,
         count: usize,
     },
+    #[non_exhaustive]
+    Disconnected {
+        peer: Peer,
+        reason: LostReason,
+        unhandled: u64,
+    },
+    #[non_exhaustive]
+    PublisherDisconnected {
+        publisher: PublisherInfo,
+    },
+    #[non_exhaustive]
+    Drained {
+        registration: Registration,
+        is_complete: bool,
+    },
 }
 
 impl Inbox {
@@ -189,6 +204,15 @@ impl From<Event<'_>> for OwnedEvent {
                 Self::Gap { publisher: publisher.clone(), topic: topic.to_vec(), missed }
             }
             Event::Subscribers { channel, count } => Self::Subscribers { channel: channel.clone(), count },
+            Event::Disconnected { peer, reason, unhandled } => {
+                Self::Disconnected { peer: peer.clone(), reason, unhandled }
+            }
+            Event::PublisherDisconnected { publisher } => {
+                Self::PublisherDisconnected { publisher: publisher.clone() }
+            }
+            Event::Drained { registration, is_complete } => {
+                Self::Drained { registration: registration.clone(), is_complete }
+            }
             Event::Session(event) => Self::Session(event.into()),
             Event::Stalled { unwatched } => Self::Stalled { unwatched },
             Event::Stopped { unfinished } => Self::Stopped { unfinished },

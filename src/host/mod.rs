@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
-use crate::name::{ChannelName, TopologyName};
+use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
@@ -231,14 +231,41 @@ pub enum Event<'a> {
         /// The number of records.
         missed: u64,
     },
-    /// The number of connected subscribers has changed. Only a publisher that
-    /// [asks](crate::Publisher::report_subscribers) gets this.
+    /// A subscriber has come or gone. Only a publisher that [asks](crate::Publisher::report_subscribers) gets this.
     #[non_exhaustive]
     Subscribers {
         /// The channel.
         channel: &'a ChannelName,
         /// The new number.
         count: usize,
+    },
+    /// A peer is gone, but records of it still wait for the host, which is slow or paused. The host gets them, and
+    /// then [`Event::Lost`]. Requests among them show as expired. [`Outbox::close`] gives them all up, so that the
+    /// peer's next run is admitted at once.
+    ///
+    /// If nothing waits, only [`Event::Lost`] comes.
+    #[non_exhaustive]
+    Disconnected {
+        /// The peer.
+        peer: &'a Peer,
+        /// Why the connection ended, as far as is known now.
+        reason: LostReason,
+        /// How many records wait. More may be unread.
+        unhandled: u64,
+    },
+    /// A ready publisher is gone, but records of it still wait. [`Event::PublisherLost`] follows them.
+    #[non_exhaustive]
+    PublisherDisconnected {
+        /// The publisher.
+        publisher: &'a PublisherInfo,
+    },
+    /// The [drain of one registration](Outbox::drain_registration) is done, or its deadline has come.
+    #[non_exhaustive]
+    Drained {
+        /// The server or mesh node.
+        registration: &'a Registration,
+        /// Whether the host has got all earlier calls, and has answered every request.
+        is_complete: bool,
     },
 }
 

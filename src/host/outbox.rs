@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use super::Answerable;
 use crate::endpoint::Endpoint;
-use crate::error::{RegisterError, SendError, StateError};
-use crate::flow::Delivery;
+use crate::error::{NoRoute, RegisterError, SendError, StateError};
+use crate::flow::{Confirmed, Delivery};
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, TopologyName, Weight};
 use crate::protocol::half_close;
 use crate::protocol::{
-    self, calls, deadlines, flushing, host_state, intake, lifecycle, parting, pressure, session,
+    self, calls, deadlines, drain, flushing, host_state, intake, lifecycle, parting, pressure, session,
+    writable,
 };
 use crate::registration::mesh::NodeEndpoint;
 use crate::registration::{self, Registration};
@@ -23,7 +24,7 @@ use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::{HostEvent, Pressure, SessionNews, Unanswered};
-use crate::state::peer::{ConnectionId, Evidence};
+use crate::state::peer::{ConnectionId, Evidence, Peer, Receipt};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::routing::Target;
@@ -71,7 +72,26 @@ impl<'a> Outbox<'a> {
     /// * `ShuttingDown` while this host drains or is in error, and after it has stopped. A relocating host
     ///   gets this error for calls by channel only.
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
-        calls::send_message(self.core, to.into(), parts).inspect_err(|error| self.note_refusal(*error))
+        calls::send_message(self.core, to.into(), parts)
+            .map(drop)
+            .inspect_err(|error| self.note_refusal(*error))
+    }
+
+    /// Sends a message as [`Outbox::send`] does, and returns where it went. Compare the receipt with
+    /// [`Outbox::confirmed`], and at the end of its connection with [`Peer::confirmed`].
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::send`].
+    pub fn send_with_receipt<'t>(
+        &mut self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+    ) -> Result<Receipt, SendError> {
+        let index = calls::send_message(self.core, to.into(), parts)
+            .inspect_err(|error| self.note_refusal(*error))?;
+        let connection = self.core.table.get(index).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
+        Ok(Receipt { connection: connection.id, number: connection.ledger.messages })
     }
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
@@ -146,7 +166,7 @@ impl<'a> Outbox<'a> {
     /// will not wait. Returns whether the token was still valid.
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
         let token = token.into();
-        self.core.replies.take(&token).is_some() || session::calls::forget(self.core, &token)
+        calls::forget(self.core, &token) || session::calls::forget(self.core, &token)
     }
 
     /// Cancels a request. The request ends now, and a late reply is dropped. If it has not begun to leave, it
@@ -221,7 +241,8 @@ impl<'a> Outbox<'a> {
     /// the deadline later, call this method again.
     ///
     /// While the host is paused, it gets no replies to the requests that it sent as a client. So end the
-    /// pause before you drain the host.
+    /// pause before you drain the host. [`Peer::unhandled`] counts what the deadline has cut off. A host that must
+    /// forward its accepted work first [drains its front](Outbox::drain_registration).
     ///
     /// # Errors
     ///
@@ -238,6 +259,51 @@ impl<'a> Outbox<'a> {
     /// The errors of [`Outbox::drain`].
     pub fn relocate(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         self.leave(HostState::Relocating, deadline.into())
+    }
+
+    /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`Outbox::drain`]. But
+    /// the host serves on, and may make calls, also in that mesh. So a gateway can forward what it has accepted.
+    ///
+    /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier calls, has answered every
+    /// request, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
+    /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for any other kind of registration.
+    pub fn drain_registration(
+        &mut self,
+        end: &Registration,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        registration::drain(self.core, end, until)
+    }
+
+    /// Ends the drain of one registration. Its peers see the state of the host again.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::drain_registration`].
+    pub fn resume_registration(&mut self, end: &Registration) -> Result<(), RegisterError> {
+        registration::resume(self.core, end)
+    }
+
+    /// Drains one listener of sessions, as [`Outbox::drain`] would: it refuses new sessions and requests, and closes each
+    /// session when its requests are answered. The host may still make calls.
+    /// [`SessionEvent::Drained`](crate::SessionEvent::Drained) comes once: after the last session, or at the deadline.
+    /// The listener drains until it is unregistered or stopped.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel` and `ShuttingDown`.
+    pub fn drain_sessions(
+        &mut self,
+        channel: &ChannelName,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        registration::session::drain(self.core, channel, until)
     }
 
     fn leave(&mut self, state: HostState, deadline: Option<Instant>) -> Result<(), StateError> {
@@ -265,7 +331,7 @@ impl<'a> Outbox<'a> {
         let body = self.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
             registration::mesh::own_weights_changed(self.core, index);
-            host_state::announce(self.core, index);
+            drain::announce(self.core, index);
         }
         true
     }
@@ -274,8 +340,11 @@ impl<'a> Outbox<'a> {
     /// this connection, and one event for its end. A client dials its server again after a back-off. Returns
     /// whether there was a connection to close.
     ///
+    /// After [`Event::Disconnected`](crate::Event::Disconnected), this gives up the records that still wait.
+    /// [`Peer::unhandled`] counts them.
+    ///
     /// Earlier records of this host still leave if the peer reads them within 200 ms. Records that find no
-    /// room in the transport are lost, and [`Peer::delivery`](crate::Peer::delivery) counts the unconfirmed
+    /// room in the transport are lost, and [`Peer::delivery`] counts the unconfirmed
     /// messages. In a mesh, the peer may also drop the last replies, because the notice of the end takes
     /// another lane.
     pub fn close(&mut self, connection: ConnectionId) -> bool {
@@ -537,14 +606,25 @@ impl<'a> Outbox<'a> {
     }
 
     /// Returns what is known of the messages that this host has sent on all its present connections. This walks
-    /// them all. For a connection that has ended, see [`Peer::delivery`](crate::Peer::delivery).
+    /// them all. For a connection that has ended, see [`Peer::delivery`].
     pub fn delivery(&self) -> Delivery {
         self.core.delivery()
     }
 
     /// Returns what is known of the messages that this host has sent on one connection; `None` after its end.
     pub fn delivery_to(&self, connection: ConnectionId) -> Option<Delivery> {
-        self.core.delivery_to(connection)
+        Some(self.core.ledger(connection)?.delivery())
+    }
+
+    /// Returns which messages the peer of a connection has confirmed; `None` after its end. A peer without flow control
+    /// confirms nothing.
+    pub fn confirmed(&self, connection: ConnectionId) -> Option<Confirmed> {
+        Some(self.core.ledger(connection)?.confirmed)
+    }
+
+    /// Returns the peer that a request went to; `None` once the request has ended.
+    pub fn peer_of_request(&self, request: RequestId) -> Option<&Peer> {
+        self.core.peer_of_request(request)
     }
 }
 
@@ -566,7 +646,7 @@ impl Outbox<'_> {
         if self.core.sending.is_starved {
             intake::catch_up(self.core);
         }
-        calls::emit_writable_channels(self.core);
+        writable::emit_channels(self.core);
         // A wake-up that nobody watches is free, and the check for input is a system call.
         if !self.core.io.is_watched()
             || self.core.io.has_work()
@@ -587,6 +667,7 @@ fn is_due_sooner(core: &Core) -> bool {
         flushing::retry_at(core),
         host_state::leaves_at(core),
         parting::due_at(core),
+        drain::due_at(core),
         session::timers::due_at(core),
     ];
     let due = due.into_iter().flatten().min();

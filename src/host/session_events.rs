@@ -79,6 +79,14 @@ pub enum SessionEvent<'a> {
         /// Why the attempt failed.
         failure: Failure,
     },
+    /// The [drain of a listener](Outbox::drain_sessions) is done, or its deadline has come.
+    #[non_exhaustive]
+    Drained {
+        /// The name of the listener.
+        channel: &'a ChannelName,
+        /// Whether all its sessions are closed.
+        is_complete: bool,
+    },
 }
 
 /// How the request of a session has ended. `P` is [`Packet`] or [`OwnedPacket`].
@@ -113,6 +121,9 @@ impl<'a> SessionEvent<'a> {
                 Self::Completed { request: *request, outcome: SessionOutcome::Unanswered(*why) }
             }
             SessionNews::Failed(channel, failure) => Self::Failed { channel, failure: *failure },
+            SessionNews::Drained { channel, is_complete } => {
+                Self::Drained { channel, is_complete: *is_complete }
+            }
         }
     }
 }
@@ -138,6 +149,8 @@ pub enum OwnedSessionEvent {
     Closed { session: Session, end: SessionEnd, text: String },
     #[non_exhaustive]
     Failed { channel: ChannelName, failure: Failure },
+    #[non_exhaustive]
+    Drained { channel: ChannelName, is_complete: bool },
 }
 
 impl From<SessionEvent<'_>> for OwnedSessionEvent {
@@ -163,6 +176,9 @@ impl From<SessionEvent<'_>> for OwnedSessionEvent {
                 Self::Closed { session: session.clone(), end, text: text.into() }
             }
             SessionEvent::Failed { channel, failure } => Self::Failed { channel: channel.clone(), failure },
+            SessionEvent::Drained { channel, is_complete } => {
+                Self::Drained { channel: channel.clone(), is_complete }
+            }
         }
     }
 }

@@ -422,6 +422,13 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| count(emit, row.totals.unconfirmed),
     ),
     engine(
+        counter(
+            "wakeful_unhandled_records",
+            "Records that had arrived, and that the end of their connection cut off",
+        ),
+        |all, emit| count(emit, all.snapshot.counters.unhandled),
+    ),
+    engine(
         counter("wakeful_requests_skipped", "Requests of peers that reached no handler, by reason"),
         |all, emit| {
             let counters = &all.snapshot.counters;

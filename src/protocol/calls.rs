@@ -2,32 +2,33 @@
 
 use std::time::Duration;
 
+use super::writable::{self, has_room};
 use super::{egress, lifecycle};
-use crate::config::Config;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level};
 use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
+use crate::rng::fnv1a;
 use crate::state::Core;
-use crate::state::connection::loopback::Loopback;
+use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
-use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::routing::{Destination, Target};
-use crate::state::topology::selection;
+use crate::state::topology::{Topology, handover, selection};
 use crate::wire::calls::millis;
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
 
-/// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
-/// allows. These records are never packed, so each needs a place of its own.
-const LOOPBACK_FRAMES: usize = 8;
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
-/// Sends a message to one peer.
+/// Sends a message to one peer. Returns its connection.
 #[inline(always)]
-pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-    let named = peer_channel(core, to, false)?;
+pub(crate) fn send_message(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+) -> Result<ConnectionIx, SendError> {
+    let named = peer_channel(core, to, parts, false)?;
     let record = to
         .channel()
         .or(named.as_ref())
@@ -35,6 +36,8 @@ pub(crate) fn send_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> 
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes)?;
     send_payload(core, connection, &record, parts, bytes, false)
+        .inspect_err(|error| note_refusal(core, to, connection, *error))?;
+    Ok(connection)
 }
 
 /// Sends a request to one peer. The request is pending from now on.
@@ -48,7 +51,7 @@ pub(crate) fn send_request(
     if core.requests.is_full() {
         return Err(SendError::TooManyRequests);
     }
-    let named = peer_channel(core, to, true)?;
+    let named = peer_channel(core, to, parts, true)?;
     let channel = to.channel().or(named.as_ref()).map(Name::from);
     let record = |number, is_timed| {
         let correlation = Correlation::new(number).ok_or(SendError::TooManyRequests)?;
@@ -70,8 +73,9 @@ pub(crate) fn send_request(
     core.requests.set_place(request, place);
     let sent = record(request.correlation(), is_timed)
         .and_then(|record| send_payload(core, connection, &record, parts, size(&record, parts), false));
-    if sent.is_err() {
+    if let Err(error) = sent {
         core.requests.abandon(request);
+        note_refusal(core, to, connection, error);
     }
     sent.map(|()| request)
 }
@@ -79,7 +83,12 @@ pub(crate) fn send_request(
 /// Returns the channel of a call to one peer of ClientServer. Refuses what a client cannot take. Messages to a
 /// client leave half of its queue to the replies.
 #[inline(always)]
-fn peer_channel(core: &mut Core, to: Target<'_>, is_request: bool) -> Result<Option<ChannelName>, SendError> {
+fn peer_channel(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+    is_request: bool,
+) -> Result<Option<ChannelName>, SendError> {
     let Target::Peer(id) = to else { return Ok(None) };
     let Some(connection) = core.table.find_mut(id).filter(|each| each.takes_work()) else { return Ok(None) };
     let TopologyName::ClientServer(channel) = &core.topologies.get(connection.topology).name else {
@@ -89,7 +98,8 @@ fn peer_channel(core: &mut Core, to: Target<'_>, is_request: bool) -> Result<Opt
         if is_request || !connection.calls.is_extended {
             return Err(SendError::Unsupported);
         }
-        if !connection.queue.is_writable() {
+        let bytes = size(&Record::ChannelSend { channel: Name::from(channel) }, parts);
+        if !connection.queue.is_half_empty_for(pack::packed_bytes(bytes, parts.len())) {
             return Err(would_block(connection));
         }
     }
@@ -122,9 +132,24 @@ pub(crate) fn send_reply(
     Ok(())
 }
 
+/// Ends an open request without an answer. Returns whether it was open.
+pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
+    let Some((owner, _)) = core.replies.take(token) else { return false };
+    if let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) {
+        core.leavers.touch(connection);
+    }
+    true
+}
+
 /// Declines a request that the host neither answered nor claimed. The request is over even if the answer
 /// cannot be sent.
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
+    let open =
+        core.replies.take(token).map(|(owner, id)| (ConnectionIx::of_number(owner), Correlation::new(id)));
+    // No answer can reach a caller that is gone, so its host has neglected nothing.
+    if open.is_some_and(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
+        return;
+    }
     core.counters.unclaimed += 1;
     let unclaimed = core.counters.unclaimed;
     // Log again each time the count has doubled.
@@ -137,10 +162,8 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
             ),
         );
     }
-    if let Some((owner, Some(correlation))) =
-        core.replies.take(token).map(|(owner, id)| (owner, Correlation::new(id)))
-    {
-        decline(core, ConnectionIx::of_number(owner), correlation, reason);
+    if let Some((index, Some(correlation))) = open {
+        decline(core, index, correlation, reason);
     }
 }
 
@@ -201,7 +224,10 @@ fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Resul
     match selection::select(topologies, table, requests, to, |member| {
         has_room(member, packed, loopback, config)
     })? {
-        Destination::Connection(connection) => Ok(connection),
+        Destination::Connection(connection) => {
+            to.keyed().map_or(Ok(()), |(channel, key)| keep_key_order(core, connection, channel, key))?;
+            Ok(connection)
+        }
         Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes)),
         Destination::Unavailable => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
         Destination::NotFound => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
@@ -216,58 +242,44 @@ fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, by
         return error;
     }
     connection.sent.queue_full += 1;
-    let full = &mut core.sending.full_channels;
-    if !full.iter().any(|(topology, name)| *topology == connection.topology && name == channel) {
-        full.push((connection.topology, channel.clone()));
-    }
+    let topology = connection.topology;
+    writable::note_refused(core, topology, channel, |_| Obstacle::AllFull);
     SendError::WouldBlock
 }
 
-/// Notifies the host of each full channel on which a call would not meet `WouldBlock` any more.
-pub(crate) fn emit_writable_channels(core: &mut Core) {
-    let mut at = 0;
-    while let Some((topology, channel)) = core.sending.full_channels.get(at) {
-        let topology = core.topologies.get(*topology);
-        if core.host_state.admits()
-            && selection::are_all(&topology.end, &core.table, channel, |member| !is_writable(core, member))
-        {
-            at += 1;
-        } else {
-            let (_, channel) = core.sending.full_channels.remove(at);
-            core.tell(HostEvent::ChannelWritable(topology.name.clone(), channel));
-        }
+/// Refuses a call by key while an earlier owner of the key has unfinished calls, if the host has asked for that.
+fn keep_key_order(
+    core: &mut Core,
+    owner: ConnectionIx,
+    channel: &ChannelName,
+    key: &[u8],
+) -> Result<(), SendError> {
+    let Core { table, topologies, requests, .. } = core;
+    let owner = table.get(owner).ok_or(LOST)?;
+    let (topology, Topology { policy, end, handovers, .. }) =
+        (owner.topology, topologies.get_mut(owner.topology));
+    if !policy.keeps_key_order {
+        return Ok(());
     }
-}
-
-/// Notifies the host if a mesh node waits for room in the queue to itself, and room has come.
-pub(crate) fn emit_writable_loopbacks(core: &mut Core) {
-    let waiting = |core: &Core| {
-        let mut own =
-            core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
-        own.find(|&own| core.table.get(own).is_some_and(|own| own.wants_room && is_writable(core, own)))
+    let calls = handovers.entry(channel.clone()).or_default();
+    calls.follow(|| selection::serving(end, table, channel));
+    let Err(from) = calls.admit(fnv1a(key), owner, |mark| handover::is_finished(table, requests, mark))
+    else {
+        return Ok(());
     };
-    while let Some(own) = waiting(core) {
-        egress::emit_writable(core, own);
-    }
+    writable::note_refused(core, topology, channel, |members| Obstacle::Moved { from, members });
+    Err(SendError::WouldBlock)
 }
 
-fn is_writable(core: &Core, connection: &Connection) -> bool {
-    match connection.side {
-        Side::Loopback => 2 * core.loopback.calls(connection.id.index()) < own_calls_max(&core.config),
-        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
+/// Notes that the owner of a key had no room. The key may move before that changes.
+#[cold]
+fn note_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
+    if let (SendError::WouldBlock, Some((channel, _)), Some(connection)) =
+        (error, to.keyed(), core.table.get(index))
+    {
+        let (topology, owner) = (connection.topology, connection.id);
+        writable::note_refused(core, topology, channel, |members| Obstacle::OwnerFull { owner, members });
     }
-}
-
-#[inline]
-fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
-    match connection.side {
-        Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
-        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
-    }
-}
-
-fn own_calls_max(config: &Config) -> usize {
-    LOOPBACK_FRAMES * usize::from(config.queue_frames_max)
 }
 
 /// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
@@ -286,7 +298,11 @@ fn send_payload(
     if !has_room(connection, packed, &core.loopback, &core.config) {
         // A node's reply to itself always has room, because the number of open requests is bounded.
         let is_own_reply = matches!(connection.side, Side::Loopback) && !record.carries_new_work();
-        if !(is_own_reply || is_in_handler && connection.has_credit()) {
+        // Only credit on both lanes lets the next request wait, which bounds the replies of handlers.
+        let is_bounded =
+            core.table.pair(index).all(|lane| core.table.get(lane).is_some_and(Connection::has_credit));
+        connection = core.table.get_mut(index).ok_or(LOST)?;
+        if !(is_own_reply || is_in_handler && is_bounded) {
             return Err(would_block(connection));
         }
     }

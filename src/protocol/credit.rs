@@ -116,7 +116,7 @@ pub(super) fn resume(core: &mut Core) {
     let mut withheld = std::mem::take(&mut core.sending.withheld);
     withheld.retain(|&id| {
         let is_paused = core.table.find(id).is_some_and(|connection| egress::is_paused(core, connection));
-        if let Some(connection) = core.table.find_mut(id).filter(|_| !is_paused) {
+        if let Some(connection) = core.table.find_mut(id).filter(|it| !is_paused && it.listed.withheld) {
             connection.listed.withheld = false;
             grant_soon(&mut core.sending, connection);
         }
@@ -147,8 +147,10 @@ pub(super) fn release(core: &mut Core, index: ConnectionIx) {
     connection.window.release(&mut core.budget);
     (connection.assembly, connection.calls, connection.control) = Default::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
-    if std::mem::take(&mut connection.listed.withheld) {
-        core.sending.withheld.retain(|id| *id != connection.id);
-    }
+    connection.listed.withheld = false;
     core.rotation.set_credit(connection.account, false);
+    // Peers that come and go in a long pause must not pile up their entries.
+    if core.sending.withheld.len() > 2 * core.table.len() {
+        core.sending.withheld.retain(|id| core.table.find(*id).is_some_and(|it| it.listed.withheld));
+    }
 }

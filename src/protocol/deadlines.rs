@@ -1,13 +1,16 @@
 //! A caller's patience travels with its request: tells a peer of requests that were given up, and keeps such
 //! requests from a host that does not want them.
 
+use std::time::Duration;
+
 use super::{calls, egress};
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::requests::deadlines::{Asked, GIVEN_UP_MAX, RequestStatus};
+use crate::requests::deadlines::{Asked, RequestStatus};
+use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
-use crate::state::connection::Side;
+use crate::state::connection::{Connection, Side};
 use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
 use crate::wire::calls::{GivenUp, time_left};
@@ -25,6 +28,7 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     core.end_unanswered(request, owner, why);
     let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
+    core.leavers.touch(connection);
     let number = place.number - connection.ledger.withdrawn.before(place.serial);
     let entry = GivenUp::new(number, why == Unanswered::TimedOut);
     if let Side::Loopback = connection.side {
@@ -32,27 +36,49 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
         return true;
     }
     connection.calls.timed_out += u32::from(entry.has_timed_out());
-    let may_withdraw = place.serial > connection.ledger.announced;
-    if Correlation::new(request.correlation()).is_some_and(|correlation| {
-        may_withdraw && connection.queue.withdraw(place.serial, correlation, &mut core.sending.buffers)
-    }) {
-        let withdrawn = &mut connection.ledger.withdrawn;
-        withdrawn.add(place.serial);
-        if withdrawn.recent() > core.requests.count(owner) as usize + RECENT_WITHDRAWALS {
-            core.requests.renumber(owner, |serial| withdrawn.before(serial));
-            withdrawn.mark_applied();
-        }
-        // What waited behind the request may leave now.
-        egress::flush_soon(&mut core.sending, connection);
+    if withdraw(core, index, request, place) {
         return true;
     }
-    let waiting = &mut connection.control.given_up;
-    if connection.calls.is_extended && waiting.len() < 8 * GIVEN_UP_MAX {
+    let Some(connection) = core.table.get_mut(index) else { return true };
+    let (has_ended, waiting) = (connection.has_ended(), &mut connection.control.given_up);
+    if connection.calls.is_extended && !has_ended {
         if waiting.is_empty() {
             core.sending.cancelling.push(connection.id);
         }
-        waiting.extend_from_slice(&entry.to_bytes());
+        waiting.push_back(entry.to_bytes());
     }
+    true
+}
+
+/// Ends the pending requests to one peer, because this host leaves it.
+pub(super) fn end_all(core: &mut Core, index: ConnectionIx, why: Unanswered) {
+    while let Some((request, place)) = core.requests.next_of(index.number()) {
+        core.end_unanswered(request, index.number(), why);
+        withdraw(core, index, request, place);
+    }
+}
+
+/// Takes an ended request out of the queue, unless it has begun to leave or its peer waits for it. Returns whether
+/// it did.
+fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Place) -> bool {
+    let (Some(connection), Some(correlation)) =
+        (core.table.get_mut(index), Correlation::new(request.correlation()))
+    else {
+        return false;
+    };
+    if place.serial <= connection.ledger.announced
+        || !connection.queue.withdraw(place.serial, correlation, &mut core.sending.buffers)
+    {
+        return false;
+    }
+    let withdrawn = &mut connection.ledger.withdrawn;
+    withdrawn.add(place.serial);
+    if withdrawn.recent() > core.requests.count(index.number()) as usize + RECENT_WITHDRAWALS {
+        core.requests.renumber(index.number(), |serial| withdrawn.before(serial));
+        withdrawn.mark_applied();
+    }
+    // What waited behind the request may leave now.
+    egress::flush_soon(&mut core.sending, connection);
     true
 }
 
@@ -60,7 +86,11 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
 pub(crate) fn tell_peers(core: &mut Core) {
     while let Some(id) = core.sending.cancelling.pop() {
         let Some(connection) = core.table.find_mut(id) else { continue };
-        connection.queue.controls.insert(Control::Cancel);
+        // The peer keeps them in ascending order.
+        connection.control.given_up.make_contiguous().sort_unstable();
+        if !connection.control.given_up.is_empty() {
+            connection.queue.controls.insert(Control::Cancel);
+        }
         egress::flush_soon(&mut core.sending, connection);
     }
 }
@@ -68,11 +98,17 @@ pub(crate) fn tell_peers(core: &mut Core) {
 /// Handles the body of a cancel record.
 pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let oldest =
-        core.replies.oldest(index.number()).map_or(connection.ledger.taken + 1, |asked| asked.record);
+    let (owner, taken, deadlines) =
+        (index.number(), connection.ledger.taken, &mut connection.calls.deadlines);
+    let oldest = core.replies.oldest(owner).map_or(taken + 1, |asked| asked.record);
     for request in GivenUp::each(body).filter(|request| request.record() >= oldest) {
-        connection.calls.deadlines.give_up(request, oldest);
+        deadlines.give_up(request, oldest);
     }
+    let waiting = match connection.side {
+        Side::Loopback => core.loopback.calls(index),
+        _ => connection.ledger.unhandled() as usize,
+    };
+    deadlines.bound(taken, core.replies.count(owner) + waiting, core.replies.records_of(owner));
 }
 
 /// Opens the request that is being handled, or declines it: it has expired, it has waited too long, or too many
@@ -99,7 +135,7 @@ pub(super) fn open(
     };
     let policy = core.topologies.get(connection.topology).policy;
     let mut reason = DeclineReason::CapacityExceeded;
-    if policy.skips_expired && connection.calls.deadlines.status(&asked, now).is_expired() {
+    if policy.skips_expired && status_on(connection, &asked, now).is_expired() {
         core.counters.requests_expired += 1;
         reason = DeclineReason::DeadlineExceeded;
     } else if policy.request_wait_max.is_some_and(|most| now.since(arrived) > most) {
@@ -117,5 +153,12 @@ pub(crate) fn status(core: &Core, token: &ReplyToken, now: ClockTime) -> Option<
     let Some((owner, asked)) = core.replies.asked(token) else {
         return core.sessions.replies.peek(token).map(|_| RequestStatus::default());
     };
-    Some(core.table.get(ConnectionIx::of_number(owner))?.calls.deadlines.status(&asked, now))
+    Some(status_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now))
+}
+
+/// No answer can reach a caller whose connection has ended, so it has no time left.
+#[inline]
+fn status_on(connection: &Connection, asked: &Asked, now: ClockTime) -> RequestStatus {
+    let status = connection.calls.deadlines.status(asked, now);
+    if connection.has_ended() { RequestStatus { time_left: Some(Duration::ZERO), ..status } } else { status }
 }

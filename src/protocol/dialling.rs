@@ -45,7 +45,7 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
         }
     }
     let entry = core.table.intent_mut(intent);
-    let retry = moment.now.plus(entry.backoff.next());
+    let retry = entry.backoff.next_attempt(moment.now);
     entry.phase = IntentPhase::waiting(retry, &moment);
     core.timers.retry(retry, intent);
 }
@@ -92,6 +92,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     let ended = core.table.get(connection);
     let was_ready = ended.is_some_and(|ended| ended.ready_at.is_some());
     let was_admitted = ended.is_some_and(|ended| matches!(ended.phase(), Phase::Closing(End::Lost(_))));
+    let has_left_in_order = ended.is_some_and(Connection::has_left_in_order);
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
             if was_ready {
@@ -99,7 +100,10 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
             } else if !was_admitted {
                 entry.backoff.reset();
             }
-            let retry = moment.now.plus(entry.backoff.next());
+            if has_left_in_order {
+                entry.backoff.expect_successor(moment.now);
+            }
+            let retry = entry.backoff.next_attempt(moment.now);
             entry.phase = IntentPhase::waiting(retry, &moment);
             core.timers.retry(retry, intent);
         }
@@ -128,7 +132,7 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
         }
         entry.last_end = Some(End::Unadmitted);
         if matches!(entry.phase, IntentPhase::Covered { connection } if connection != ended) {
-            let retry = moment.now.plus(entry.backoff.next());
+            let retry = entry.backoff.next_attempt(moment.now);
             entry.phase = IntentPhase::waiting(retry, &moment);
             core.timers.retry(retry, intent);
         }

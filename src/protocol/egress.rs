@@ -12,7 +12,6 @@ use crate::state::connection::{Connection, PendingControl, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::topology::Topology;
-use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
@@ -127,8 +126,9 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
 
 /// Updates the lists, the liveness check and the host after a flush.
 fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused: bool, was_stuck: bool) {
-    let Core { table, sending, liveness, clock, watch, .. } = core;
+    let Core { table, sending, liveness, clock, watch, leavers, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
+    leavers.touch(connection);
     let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
     if let (true, Some(key), Some(id)) =
         (left.contains(Control::Probe), connection.check, connection.control.probe)
@@ -138,9 +138,9 @@ fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused:
         connection.ledger.probe_left(id.get(), !is_blocked && !was_stuck);
     }
     if left.contains(Control::Cancel) {
-        let waiting = &mut connection.control.given_up;
-        waiting.drain(..waiting.len().min(8 * CANCELS_MAX));
-        if !waiting.is_empty() {
+        let sent = connection.control.next_cancels().len();
+        connection.control.given_up.drain(..sent);
+        if !connection.control.given_up.is_empty() {
             connection.queue.controls.insert(Control::Cancel);
             flush_soon(sending, connection);
         }
@@ -183,13 +183,15 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
         }
         core.sending.grown.push(connection.id);
     }
-    if connection.window.watch_ceiling(now, round_trip) {
+    if connection.window.watch_ceiling(now, round_trip, core.sending.steps.count) {
         let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
+        let application = core.table.get(core.table.application_lane_of(index));
+        let Some(peer) = application.and_then(|it| Some(&it.peer.as_ref()?.rid)) else { return };
         core.logs.line(
             now,
             About::Connection,
             Level::Warn,
-            format_args!("{name}: window_bytes_max ({bytes} bytes) limits how fast a peer can send"),
+            format_args!("{name}: window_bytes_max ({bytes} bytes) limits how fast {peer} can send; raise it if the link is fast"),
         );
     }
 }
@@ -198,7 +200,8 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
 #[cold]
 pub(super) fn back_up(core: &mut Core, reply_lane: ConnectionIx) {
     for lane in core.table.pair(reply_lane) {
-        if let Some(connection) = core.table.get_mut(lane) {
+        // Without credit, waiting requests would stop the reading of the whole listener.
+        if let Some(connection) = core.table.get_mut(lane).filter(|it| it.has_credit()) {
             connection.is_backed_up = true;
         }
     }
@@ -323,7 +326,8 @@ impl ControlWriter<'_> {
                 Record::LastCall { revision: self.control.noticed, records }.emit(out);
             }
             Control::Cancel => {
-                Record::Cancel(self.control.given_up.chunks(8 * CANCELS_MAX).next()?).emit(out);
+                Record::Cancel(Some(self.control.next_cancels()).filter(|it| !it.is_empty())?.as_flattened())
+                    .emit(out)
             }
             Control::Closing => Record::Closing.emit(out),
             Control::Reclaim => Record::Reclaim.emit(out),

@@ -141,7 +141,10 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
 /// match the topic, and the connection must still be able to deliver records. Filters match prefixes. So the
 /// filter for the beacon also brings longer topics that begin with the same bytes.
 pub(crate) fn wanted(core: &mut Core, index: ConnectionIx, topic: &[u8]) -> Option<Arc<PublisherInfo>> {
-    let connection = core.table.get(index).filter(|connection| connection.may_deliver())?;
+    let Some(connection) = core.table.get(index).filter(|connection| connection.may_deliver()) else {
+        report_dropped(core, index, topic, 1);
+        return None;
+    };
     let TopologyEnd::Subscriber(state) = &core.topologies.get(connection.topology).end else { return None };
     if state.filters.fit(topic) {
         return connection.source.clone();
@@ -150,8 +153,46 @@ pub(crate) fn wanted(core: &mut Core, index: ConnectionIx, topic: &[u8]) -> Opti
     None
 }
 
+/// Notes that the host goes on with a held batch. Its records are as good a sign of life as those that are read now.
+pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
+    let (moment, Some(connection)) = (core.watch.moment(), core.table.get_mut(index)) else { return };
+    connection.note_record(moment.now);
+    if let Some(key) = connection.check {
+        core.liveness.heard(key, &moment);
+    }
+}
+
+/// Reports records of a numbered channel that were read, and that the host does not get because their connection
+/// has ended. The numbers of their topic have passed them, so no later record would show the gap.
+#[cold]
+pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
+    let Some(Connection { source: Some(source), topology, .. }) = core.table.get(index) else { return };
+    let Topology { end: TopologyEnd::Subscriber(state), totals, .. } = core.topologies.get_mut(*topology)
+    else {
+        return;
+    };
+    let missed = u64::from(records);
+    if !state.filters.fit(topic) {
+        core.counters.unsubscribed += missed;
+    } else if state.channel.is_some() {
+        totals.missed_records = totals.missed_records.saturating_add(missed);
+        core.counters.published_missed = core.counters.published_missed.saturating_add(missed);
+        core.events.push_back(HostEvent::Gap { source: source.clone(), topic: topic.into(), missed });
+    } else {
+        core.counters.unadmitted += missed;
+    }
+}
+
 /// Notifies the host that a publisher is lost, if it was ready.
-pub(crate) fn lost(core: &mut Core, index: ConnectionIx, source: Option<Arc<PublisherInfo>>, how: End) {
+pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
+    let held = core
+        .table
+        .get(index)
+        .and_then(|it| core.rotation.first_held(it.source.as_ref().and(Some(it.account))?));
+    if let Some((topic, records)) = held.map(|batch| (batch.look().head.to_vec(), batch.left().records)) {
+        report_dropped(core, index, &topic, records);
+    }
+    let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
     if let (Some(source), End::Lost(reason)) = (source, how) {
         core.count_lost(index, reason);
         core.tell_end(index, HostEvent::PublisherLost { source, reason });

@@ -4,16 +4,17 @@
 use std::time::Duration;
 
 use super::lifecycle::STANDING_LANE_PATIENCE;
-use super::{egress, lifecycle};
+use super::{deadlines, egress, lifecycle};
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, SendRefused};
 use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::{End, HalfClosed, Phase};
+use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
-use crate::wire::RejectReason;
+use crate::wire::{HostState, PairLane, RejectReason};
 
 /// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread
 /// reports the end before it hands over the last records. The kernel can preempt the thread between these two
@@ -51,6 +52,7 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
     let (now, watched) = (core.clock.now(), core.watch.moment().watched);
     let mut half_closed = std::mem::take(&mut core.half_closed);
     half_closed.retain(|&index| {
+        report_backlog(core, index);
         let Some(connection) = core.table.get_mut(index) else { return false };
         let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
         if keeps_records(&core.rotation, connection) {
@@ -86,6 +88,35 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
     core.half_closed.append(&mut half_closed);
 }
 
+/// Tells the host of the end now, once, if the rotation has left records of this connection for later.
+fn report_backlog(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get(index).filter(|it| it.pair_lane == PairLane::Application) else {
+        return;
+    };
+    let Phase::HalfClosed(HalfClosed { reason, is_reported: false, .. }) = connection.phase() else { return };
+    let has_backlog = |lane: &Connection| {
+        // Without credit, records beyond a share stay in the socket.
+        let is_being_read =
+            || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
+        core.rotation.has_held(lane.account)
+            || core.rotation.is_held_back(lane.account)
+            || !lane.has_credit() && is_being_read()
+    };
+    let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
+    if core.state_in(connection.topology) == HostState::Stopped || !lanes.any(has_backlog) {
+        return;
+    }
+    let event = match (connection.peer.clone(), connection.source.clone()) {
+        (Some(peer), _) => HostEvent::Disconnected { peer, reason, unhandled: core.unhandled(index) },
+        (None, Some(source)) => HostEvent::PublisherDisconnected(source),
+        (None, None) => return,
+    };
+    core.tell(event);
+    if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
+        half_closed.is_reported = true;
+    }
+}
+
 /// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more
 /// credit, so their number is bounded.
 fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
@@ -96,7 +127,7 @@ fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool 
 /// yet, this connection waits for the partner. Otherwise both end now.
 fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let partner = connection.partner;
+    let (partner, has_brought_replies) = (connection.partner, connection.pair_lane == PairLane::Completion);
     if let Some(half_closed) = connection.half_closed_mut() {
         half_closed.is_over = true;
     }
@@ -105,6 +136,9 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
         |partner: &Connection| matches!(partner.phase(), Phase::HalfClosed(other) if !other.is_over);
     if !partner.is_some_and(waits_for) {
         lifecycle::end(core, index, End::Lost(reason));
+    } else if has_brought_replies {
+        // No reply can come any more, however long the other lane's backlog takes.
+        deadlines::end_all(core, core.table.application_lane_of(index), Unanswered::RouteLost);
     }
 }
 

@@ -1,30 +1,23 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
-use std::time::Duration;
-
 use super::session::closing;
-use super::{flushing, lifecycle, mesh, notice, parting, publishing, teardown};
+use super::{deadlines, drain, flushing, lifecycle, mesh, notice, parting, publishing, teardown, writable};
 use crate::clock::ClockTime;
 use crate::error::StateError;
-use crate::flow::{Buffers, Control};
+use crate::flow::Buffers;
 use crate::io::ORDERLY;
 use crate::logs::{About, Level};
 use crate::state::connection::Connection;
-use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::events::{HostEvent, Unanswered, Unfinished};
 use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
+use crate::state::leavers::Leavers;
 use crate::state::peer::LostReason;
 use crate::state::sessions::Sessions;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::state::{Core, Handlers, Leaving};
-use crate::wire::{HostState, PairLane};
-
-/// A leaving host stops when its accepted work is finished and no new work has arrived for this time. Peers
-/// may have sent requests before they knew that the host leaves. These callers then get a refusal, and not a
-/// broken connection.
-const LEAVING_QUIET: Duration = Duration::from_millis(200);
+use crate::wire::HostState;
 
 /// Stops an engine whose sockets belong to another process. Notifies neither the peers nor the host, and
 /// touches no socket.
@@ -47,7 +40,7 @@ pub(crate) fn abandon(core: &mut Core) {
         core.table.remove(index);
     }
     while core.requests.next().is_some() {}
-    core.parting.clear();
+    core.leavers = Leavers::default();
     core.events.clear();
     stop(core, ClockTime::START);
     finish_stops(core);
@@ -61,11 +54,11 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         flushing::flush_open(core);
         flushing::flush_stuck(core);
         core.host_state = HostState::Stopped;
-        core.loopback.clear();
+        core.counters.unhandled += core.loopback.forget(|_| true);
         core.handlers = Handlers::Prepared;
         core.undone = Some(core.unfinished());
-        while let Some((request, owner)) = core.requests.next() {
-            core.end_unanswered(request, owner, Unanswered::Shutdown);
+        for index in core.table.iter().map(|(index, _)| index).collect::<Vec<_>>() {
+            deadlines::end_all(core, index, Unanswered::Shutdown);
         }
         for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired)
         {
@@ -83,6 +76,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
 fn mark_stopped(core: &mut Core, index: TopologyIx) {
     publishing::stop(core, index);
+    core.draining.retain(|each| *each != index);
     let topology = core.topologies.get_mut(index);
     if let Some(body) = &mut topology.body {
         body.set_state(HostState::Stopped);
@@ -101,8 +95,6 @@ fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostRe
         .filter(|(index, each)| is_chosen(each) && core.table.application_lane_of(*index) == *index);
     for index in chosen.map(|(index, _)| index).collect::<Vec<_>>() {
         teardown::end_requests(core, index);
-        core.loopback.forget(index);
-
         parting::begin(core, index, reason, until);
     }
 }
@@ -110,9 +102,7 @@ fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostRe
 /// Closes the lanes of each stopped topology whose last connection has ended. Returns whether this has completed
 /// the stop of the engine.
 pub(crate) fn finish_stops(core: &mut Core) -> bool {
-    let is_parting = |core: &Core, topology| {
-        core.parting.iter().filter_map(|&id| core.table.find(id)).any(|each| each.topology == topology)
-    };
+    let is_parting = |core: &Core, topology| core.leavers.parting.of(topology).next().is_some();
     while let Some(at) = core.stopping.iter().position(|&(topology, _)| !is_parting(core, topology)) {
         let (_, lanes) = core.stopping.remove(at);
         while !core.closing.is_empty() {
@@ -131,7 +121,7 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
     core.sending = Sending::default();
     core.sessions.buffers = Buffers::default();
     core.half_closed.clear();
-    core.parting.clear();
+    core.leavers = Leavers::default();
     core.verdicts_left = false;
     core.file_descriptors.stop();
     core.leaving = None;
@@ -155,6 +145,8 @@ fn close_listening(core: &mut Core, lane: LaneIx) {
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_stuck(core);
     mark_stopped(core, topology);
+    let own = core.topologies.node(topology).map(|node| node.loopback);
+    core.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
     let until =
         core.clock_now().plus(ORDERLY).max(core.leaving.map_or(ClockTime::START, |leaving| leaving.until));
     part(core, |connection| connection.topology == topology, LostReason::Unregistered, until);
@@ -187,14 +179,15 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         return Err(StateError::DeadlinePassed);
     }
     if before != state {
-        set_state(core, state);
+        core.host_state = state;
+        for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
+            drain::show_state(core, index);
+        }
         if state.is_leaving() {
             closing::begin_drain(core);
         }
-        if !state.is_leaving() {
-            notice::withdraw_all(core);
-        } else if before.takes_work() {
-            give_notice(core);
+        if !state.admits() {
+            writable::emit_all(core);
         }
         core.log(About::Host, Level::Info, format_args!("state: {state}, was {before}"));
     }
@@ -205,20 +198,6 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         (_, handlers) => handlers,
     };
     Ok(())
-}
-
-/// Begins to wait for the calls that peers have made before they learn that this host leaves.
-fn give_notice(core: &mut Core) {
-    let callers = core.table.iter().filter_map(|(index, connection)| {
-        let topology = core.topologies.get(connection.topology);
-        let can_call = connection.pair_lane == PairLane::Application
-            && connection.may_bring_work()
-            && (topology.is_mesh() || connection.route().is_some() || connection.has_credit());
-        can_call.then_some((index, topology.body.as_ref()?.revision().get()))
-    });
-    for (index, revision) in callers.collect::<Vec<_>>() {
-        notice::give(core, index, revision);
-    }
 }
 
 /// Makes the connections ready that waited until this host had prepared its handlers. Only a turn may do
@@ -256,43 +235,9 @@ pub(crate) fn stop_if_done(core: &mut Core) -> bool {
 /// Returns when a leaving host stops, as things stand now.
 pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
     let Leaving { until, quiet_since } = core.leaving.filter(|_| core.host_state != HostState::Stopped)?;
-    let mut noticed = core.noticed.iter().filter_map(|&id| core.table.find(id));
     let is_finished = core.unfinished() == Unfinished::default()
         && core.events.is_empty()
         && !core.loopback.has_work()
-        && !noticed.any(|connection| notice::is_awaited(core, connection));
-    Some(if is_finished { until.min(quiet_since.plus(LEAVING_QUIET)) } else { until })
-}
-
-/// Changes the state of this host, and notifies all peers.
-fn set_state(core: &mut Core, state: HostState) {
-    core.host_state = state;
-    let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
-    for index in all {
-        let body = core.topologies.get_mut(index).body.as_mut();
-        if body.is_some_and(|body| body.set_state(state)) {
-            announce(core, index);
-        }
-        // A node gets no update from itself. Without the new state it would go on calling itself.
-        let own = core.topologies.node(index).map(|node| node.loopback);
-        if let Some(own) = own.and_then(|own| core.table.get_mut(own)) {
-            own.peer_state = state;
-        }
-    }
-}
-
-/// Queues an update to every peer of a topology, because this host's state or weights there have changed.
-pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
-    let standing: Vec<ConnectionIx> = core
-        .table
-        .iter()
-        .filter(|(_, connection)| connection.topology == topology)
-        .filter(|(_, connection)| {
-            connection.stands() || connection.is_opening() || connection.phase() == Phase::CompletionAdmitted
-        })
-        .map(|(index, _)| index)
-        .collect();
-    for index in standing {
-        lifecycle::send_control(core, index, Control::Update);
-    }
+        && !core.topologies.iter().any(|(index, _)| notice::awaits_any(core, index));
+    Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
 }

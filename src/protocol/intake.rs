@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{calls, credit, egress, flushing, newcomers, records};
+use super::{credit, egress, flushing, newcomers, records, writable};
 use crate::clock::RealTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest};
@@ -13,7 +13,7 @@ use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Attached;
-use crate::wire::credit::{Terms, cost_of_packed, is_charged};
+use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Record, RejectReason, pack};
 
 /// How often calls between turns look for grants while records wait for them.
@@ -101,7 +101,7 @@ pub(crate) fn catch_up(core: &mut Core) {
     let mut records = std::mem::take(&mut core.records);
     read_ahead(core, &mut records, now);
     core.records = records;
-    calls::emit_writable_channels(core);
+    writable::emit_channels(core);
     // The poll has consumed any earlier wake-up.
     core.io.wake();
 }
@@ -166,14 +166,16 @@ fn offer<H: Handler>(
     if connection.has_credit() && !matches!(connection.phase(), Phase::Fenced) {
         return offer_under_credit(core, index, is_pack, records, handler);
     }
+    let is_paused = egress::is_paused(core, connection);
     if is_pack {
+        note_read(core, index, records.inbound.left().records);
         return offer_payload(core, index, records, handler);
     }
     let received = records.inbound.look();
+    note_read(core, index, (may_bring_work && pack::is_application(received.head)).into());
     // While the host is paused, held records count against the bound of the whole lane. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
-    let is_paused = egress::is_paused(core, connection);
     let can_take = !((is_paused || !H::HAS_HOST) && may_bring_work && is_for_the_host(&received));
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
@@ -186,6 +188,13 @@ fn offer<H: Handler>(
     }
 }
 
+#[inline]
+fn note_read(core: &mut Core, index: ConnectionIx, records: u32) {
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.ledger.read += u64::from(records);
+    }
+}
+
 /// Charges the payload of a peer with credit. Any other frame acts at once, even behind held records.
 #[inline]
 fn offer_under_credit(
@@ -195,16 +204,22 @@ fn offer_under_credit(
     records: &mut Records,
     handler: &mut impl Handler,
 ) {
-    let Some(connection) = core.table.get(index) else { return };
-    let account = connection.account;
-    if !is_pack {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let (account, left) = (connection.account, records.inbound.left());
+    if is_pack {
+        connection.ledger.read += u64::from(left.records);
+    } else {
         let received = records.inbound.look();
         if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
             core.rotation.offer_control(account, received.bytes as u64);
             return handler.handle(core, index, &received);
         }
+        if received.head == PIECE_HEAD {
+            connection.ledger.read_piece(received.parts.get(0).unwrap_or_default());
+        } else {
+            connection.ledger.read += 1;
+        }
     }
-    let left = records.inbound.left();
     let Err(overrun) = credit::charge(core, index, cost_of_packed(left.bytes, left.records)) else {
         return offer_payload(core, index, records, handler);
     };
@@ -223,8 +238,7 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
         let record = walk.record();
         let Some(connection) = core.table.get(index) else { return };
         let (account, bytes) = (connection.account, record.bytes as u64);
-        let can_take =
-            H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(record.head);
+        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(&record);
         let offered = if is_first {
             core.rotation.offer(account, bytes, can_take)
         } else {

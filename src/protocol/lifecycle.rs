@@ -97,7 +97,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
         endpoint,
         key,
         remote: connection.remote,
-        delivery: None,
+        account: None,
     });
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.peer = Some(peer);
@@ -324,6 +324,8 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
         }
         connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until, frames_left)));
         core.half_closed.push(each);
+        core.leavers.touch(connection);
+        egress::emit_writable(core, each);
     }
 }
 
@@ -349,9 +351,11 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         if !matches!(connection.phase(), Phase::Closing(_)) {
             connection.enter(Phase::Closing(end));
             connection.linger = linger;
+            core.leavers.forget(connection);
             core.closing.push_back(connection.id.index());
         }
     }
+    egress::let_requests_pass(core, head);
 }
 
 /// Ends a connection. The reason is `lost` if the connection was admitted, and `failed` if the engine dialled

@@ -9,44 +9,53 @@ use crate::liveness::PEER_DEADLINE;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, Notice, Side};
-use crate::state::ids::ConnectionIx;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::wire::credit::RECORD_CHARGE;
 
 /// The revision that stands for a `closing` record, which no later update takes back.
 pub(super) const CLOSING: u64 = u64::MAX;
 /// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
 /// credit has as long as for a probe, because its answer may wait behind a window of records, too.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The most records that count as sent before the notice, until the peer answers. The queues and the kernel's
-/// buffers of a peer without credit hold fewer.
+/// The most records that count as sent before the notice, besides a full window, until the peer answers. The queues
+/// and the kernel's buffers of a peer hold fewer.
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
-/// The most records that an answer may announce. The largest send queue holds fewer.
+/// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
+/// How often a wait whose time is over is looked at, while a backlog keeps it.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn give(core: &mut Core, index: ConnectionIx, revision: u64) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.notice.is_none()) else { return };
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
-        if is_own { connection.ledger.accepted } else { connection.ledger.taken + UNANSWERED_RECORDS_MAX };
+        if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
     let until = core.watch.moment().watched.plus(patience(connection.has_credit(), revision));
     connection.notice = Some(Box::new(Notice {
         revision,
         last,
         is_answered: is_own,
         until,
+        look_at: until,
         consumed: connection.window.consumed(),
     }));
-    core.noticed.push(connection.id);
+    core.leavers.noticed.insert(connection, until);
+    core.leavers.touch(connection);
 }
 
-/// Ends the waits of a drain, because the host has entered another state.
-pub(super) fn withdraw_all(core: &mut Core) {
-    core.noticed.retain(|&id| {
-        core.table.find_mut(id).is_some_and(|connection| {
-            connection.notice.take_if(|_| connection.parting.is_none());
-            connection.notice.is_some()
-        })
-    });
+/// Returns the number of the last record that the peer's present credit can pay for.
+fn window_end(connection: &Connection) -> u64 {
+    connection.ledger.taken + connection.window.promised() / RECORD_CHARGE
+}
+
+/// Ends the waits of a drain, because the topology has entered another state.
+pub(super) fn withdraw_all(core: &mut Core, topology: TopologyIx) {
+    for id in core.leavers.noticed.of(topology).collect::<Vec<_>>() {
+        if let Some(connection) = core.table.find_mut(id).filter(|it| it.parting.is_none()) {
+            core.leavers.end_notice(connection);
+        }
+    }
 }
 
 /// Answers the notice of a peer.
@@ -59,9 +68,10 @@ pub(super) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
 
 /// Handles the peer's answer. Only the first answer to the present notice counts.
 pub(super) fn answered(connection: &mut Connection, revision: u64, records: u64) {
+    let most = window_end(connection) + ANSWERED_RECORDS_MAX;
     if let Some(notice) = connection.notice.as_mut().filter(|it| !it.is_answered && revision >= it.revision) {
-        (notice.last, notice.is_answered) =
-            (records.min(connection.ledger.taken + ANSWERED_RECORDS_MAX), true);
+        (notice.last, notice.is_answered) = (records.min(most), true);
+        connection.ledger.promised = notice.last;
     }
 }
 
@@ -71,32 +81,32 @@ pub(super) fn is_earlier_call(connection: &Connection) -> bool {
         || connection.notice.as_ref().is_some_and(|notice| connection.ledger.taken <= notice.last)
 }
 
-/// Ends each wait whose calls have all arrived, or whose peer has used up its time or its records.
-pub(crate) fn expire(core: &mut Core) {
-    let Core { noticed, table, rotation, watch, .. } = core;
-    let moment = watch.moment();
-    noticed.retain(|&id| {
-        let Some(connection) = table.find_mut(id) else { return false };
-        let is_open = !connection.has_ended() || connection.may_deliver();
-        let Some(notice) = &mut connection.notice else { return false };
-        if (notice.is_answered || notice.revision == CLOSING)
-            && notice.consumed != connection.window.consumed()
-        {
-            (notice.until, notice.consumed) =
-                (moment.watched.plus(patience(true, notice.revision)), connection.window.consumed());
-        }
-        let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
-        let has_backlog = rotation.has_held(connection.account)
-            || connection.listed.withheld
-            || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
-        if !is_open
-            || connection.ledger.taken >= notice.last
-            || moment.watched >= notice.until && !has_backlog
-        {
-            connection.notice = None;
-        }
-        connection.notice.is_some()
-    });
+/// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
+pub(super) fn review(core: &mut Core, index: ConnectionIx) {
+    let Core { leavers, table, rotation, watch, .. } = core;
+    let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
+    let Some(notice) = &mut connection.notice else { return };
+    if (notice.is_answered || notice.revision == CLOSING) && notice.consumed != connection.window.consumed() {
+        (notice.until, notice.consumed) =
+            (moment.watched.plus(patience(true, notice.revision)), connection.window.consumed());
+    }
+    let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
+    let has_backlog = rotation.has_held(connection.account)
+        || connection.listed.withheld
+        || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
+    if connection.ledger.taken >= notice.last || moment.watched >= notice.until && !has_backlog {
+        leavers.end_notice(connection);
+    } else if notice.look_at <= moment.watched {
+        let next = notice.until.max(moment.watched.plus(LOOK_INTERVAL));
+        let before = std::mem::replace(&mut notice.look_at, next);
+        leavers.noticed.remove(connection, before);
+        leavers.noticed.insert(connection, next);
+    }
+}
+
+/// Returns whether a topology still waits for earlier calls of any peer.
+pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
+    core.leavers.noticed.of(topology).filter_map(|id| core.table.find(id)).any(|it| is_awaited(core, it))
 }
 
 /// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.

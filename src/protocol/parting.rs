@@ -12,6 +12,7 @@ use crate::io::ORDERLY;
 use crate::state::Core;
 use crate::state::connection::{Connection, Parting, Side};
 use crate::state::ids::ConnectionIx;
+use crate::state::leavers::Leavers;
 use crate::state::peer::LostReason;
 use crate::wire::PairLane;
 
@@ -20,21 +21,18 @@ use crate::wire::PairLane;
 /// With the reason `Retired`, the requests of both ends finish first. With any other, the topology has stopped.
 pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, until: ClockTime) {
     let Some(connection) = core.table.get(index) else { return };
-    let (id, earlier, is_retired) = (connection.id, connection.parting, reason == LostReason::Retired);
-
+    let (earlier, is_retired) = (connection.parting, reason == LostReason::Retired);
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
     if !has_peer || !(connection.is_ready() || is_retired && connection.may_deliver()) {
         return finish(core, index, reason);
     }
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
-    set(core, index, Parting { reason, until, says_stopped, is_announced: false });
-    if earlier.is_none() {
-        if is_settled(core, index, reason) {
-            return finish(core, index, reason);
-        }
-        core.parting.push(id);
+    set(core, index, Some(Parting { reason, until, says_stopped, is_announced: false }));
+    if earlier.is_none() && is_settled(core, index, reason) {
+        return finish(core, index, reason);
     }
+    egress::emit_writable(core, index);
     announce(core, index);
     say_stopped_if_flushed(core, index);
 }
@@ -45,12 +43,9 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
         .table
         .get(index)
         .is_some_and(|each| each.is_ready() && each.parting.is_some_and(|it| !it.is_announced));
-    for lane in core.table.pair(index).filter(|_| may) {
-        if let Some(connection) = core.table.get_mut(lane) {
-            connection.parting = None;
-        }
+    if may {
+        set(core, index, None);
     }
-    core.parting.retain(|id| !may || id.index() != index);
     may
 }
 
@@ -65,7 +60,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     if parting.reason == LostReason::Retired && notice::is_caller(core, connection) {
         notice::give(core, index, notice::CLOSING);
     }
-    set(core, index, Parting { is_announced: true, ..parting });
+    set(core, index, Some(Parting { is_announced: true, ..parting }));
     let is_hurried = parting.until <= core.clock_now().plus(ORDERLY);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
@@ -77,30 +72,41 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Ends the parting connections that are done, or whose time is over at `now`.
+/// Looks at the connections that an orderly end waits for, as far as they have changed or their time has come. Ends
+/// those that are done, or whose time is over at `now`.
+#[inline]
 pub(crate) fn advance(core: &mut Core, now: ClockTime) {
-    let mut parting = std::mem::take(&mut core.parting);
-    parting.retain(|&id| {
-        let (index, open) = (id.index(), core.table.find(id).filter(|each| each.may_deliver()));
-        let Some(Parting { reason, until, .. }) = open.and_then(|each| each.parting) else { return false };
+    let Leavers { parting, noticed, touched } = &mut core.leavers;
+    if touched.is_empty() && parting.is_empty() && noticed.is_empty() {
+        return;
+    }
+    let mut changed = std::mem::take(touched);
+    changed.extend(parting.due(now).chain(noticed.due(core.watch.moment().watched)));
+    for id in changed.drain(..) {
+        let Some(connection) = core.table.find_mut(id) else { continue };
+        connection.listed.touched = false;
+        let index = core.table.application_lane_of(id.index());
+        notice::review(core, index);
+        let open = core.table.get(index).filter(|each| each.may_deliver());
+        let Some(Parting { reason, until, .. }) = open.and_then(|each| each.parting) else { continue };
         announce(core, index);
         say_stopped_if_flushed(core, index);
-        let is_done = now >= until || is_settled(core, index, reason);
-        if is_done {
+        if now >= until || is_settled(core, index, reason) {
             finish(core, index, reason);
         }
-        !is_done
-    });
-    core.parting = parting;
+    }
+    changed.append(&mut core.leavers.touched);
+    core.leavers.touched = changed;
 }
 
-/// Returns when the first parting connection ends, as things stand now.
+/// Returns when [`advance`] has work for a parting connection, or for a change.
+#[inline]
 pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    let ends = core.parting.iter().map(|&id| match core.table.find(id).and_then(|each| each.parting) {
-        Some(Parting { reason, until, .. }) if !is_settled(core, id.index(), reason) => until,
-        _ => core.watch.moment().now,
-    });
-    ends.min()
+    if core.leavers.touched.is_empty() {
+        core.leavers.parting.earliest()
+    } else {
+        Some(core.watch.moment().now)
+    }
 }
 
 /// Returns whether closing the transport now loses nothing.
@@ -148,7 +154,7 @@ fn say_stopped(core: &mut Core, index: ConnectionIx, reason: LostReason) {
         return;
     }
     if let Some(parting) = connection.parting {
-        set(core, index, Parting { says_stopped: true, ..parting });
+        set(core, index, Some(Parting { says_stopped: true, ..parting }));
     }
     for lane in core.table.pair(index) {
         lifecycle::send_control(core, lane, Control::Update);
@@ -163,10 +169,20 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     lifecycle::end_locally(core, index, reason);
 }
 
-fn set(core: &mut Core, index: ConnectionIx, parting: Parting) {
+/// Sets the parting of both lanes of a pair, and keeps the list of deadlines.
+fn set(core: &mut Core, index: ConnectionIx, parting: Option<Parting>) {
     for lane in core.table.pair(index) {
-        if let Some(connection) = core.table.get_mut(lane) {
-            connection.parting = Some(parting);
+        let Some(connection) = core.table.get_mut(lane) else { continue };
+        let before = std::mem::replace(&mut connection.parting, parting);
+        if lane != index {
+            continue;
+        }
+        if let Some(before) = before {
+            core.leavers.parting.remove(connection, before.until);
+        }
+        if let Some(parting) = parting.filter(|_| connection.may_deliver()) {
+            core.leavers.parting.insert(connection, parting.until);
+            core.leavers.touch(connection);
         }
     }
 }

@@ -27,6 +27,8 @@ pub(crate) const RECORDS_PER_REFRESH: u32 = 32;
 /// A PUB socket does not say when the filters of a new subscriber arrive. So a publisher acts this long after a
 /// change, and again at growing distances until the second time is over.
 const SETTLING: (Duration, Duration) = (Duration::from_millis(15), Duration::from_secs(3));
+/// The most changes of the subscribers that wait for their events. Further ones replace the last.
+const REPORTS_MAX: usize = 1_024;
 
 /// Publishes one record.
 #[inline]
@@ -131,8 +133,12 @@ pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
         LaneEvent::Unreachable | LaneEvent::Stopped => {}
     }
-    if state.audience.count != before && (state.reported.is_some() || state.numbers.is_some()) {
+    if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {
         let next = now.plus(SETTLING.0);
+        if let Some(reports) = &mut state.reports {
+            reports.truncate(REPORTS_MAX - 1);
+            reports.push_back((next, state.audience.count));
+        }
         if state.changed.is_none() {
             core.sending.changed.push(index);
         }
@@ -146,10 +152,7 @@ pub(crate) fn settle(core: &mut Core, now: ClockTime) {
     changed.retain(|&index| {
         let Some((lane, state)) = core.topologies.publishing(index) else { return false };
         let Some((since, _)) = state.changed.take_if(|(_, next)| *next <= now) else { return true };
-        let (count, age) = (state.audience.count, now.since(since));
-        // The newest subscriber gets its time, too, before the host counts on it.
-        let is_news = age >= SETTLING.0
-            && state.reported.as_mut().is_some_and(|known| std::mem::replace(known, count) != count);
+        let age = now.since(since);
         let goes_on = age < if state.numbers.is_some() { SETTLING.1 } else { SETTLING.0 };
         state.changed = goes_on.then(|| (since, now.plus(SETTLING.0.max(age / 2))));
         let (mut socket, numbers) = Socket::of(&mut core.io, &core.table, lane, state);
@@ -158,12 +161,21 @@ pub(crate) fn settle(core: &mut Core, now: ClockTime) {
             socket.send_batch(numbers);
             socket.send_some_counts(numbers, 0..0);
         }
-        if let (true, TopologyName::Fanout(channel)) = (is_news, &core.topologies.get(index).name) {
-            core.tell(HostEvent::Subscribers(channel.clone(), count));
+        while let Some(count) = next_report(core, index, now) {
+            if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
+                core.tell(HostEvent::Subscribers(channel.clone(), count));
+            }
         }
         goes_on
     });
     core.sending.changed = changed;
+}
+
+/// Takes the next number of subscribers that is due. Each subscriber gets its time before the host counts on it.
+fn next_report(core: &mut Core, index: TopologyIx, now: ClockTime) -> Option<usize> {
+    let reports = core.topologies.publishing(index)?.1.reports.as_mut()?;
+    reports.front().filter(|(at, _)| *at <= now)?;
+    reports.pop_front().map(|(_, count)| count)
 }
 
 pub(crate) fn settles_at(core: &Core) -> Option<ClockTime> {

@@ -49,6 +49,7 @@ pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received
     }
     let Some(connection) = core.table.get_mut(index) else { return Step::Done };
     connection.note_record(core.watch.moment().now);
+    core.leavers.touch(connection);
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
@@ -60,11 +61,12 @@ pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received
 #[inline(always)]
 pub(crate) fn take_usual(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return false };
-    let is_usual = core.host_state.takes_work()
+    let topology = core.topologies.get(connection.topology);
+    let is_usual = topology.body.as_ref().is_some_and(|body| body.state().takes_work())
         && connection.is_in_use()
         && connection.is_usual_head(received.head)
         && !received.parts.is_empty()
-        && !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
+        && !received.exceeds(topology.bytes_max as usize);
     if is_usual {
         let now = core.watch.moment().now;
         connection.last_received = Some(now);
@@ -188,6 +190,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
             credit::grant_soon(&mut core.sending, connection);
             if connection.pair_lane == PairLane::Application {
                 notice::answer(core, index, notice::CLOSING);
+                egress::emit_writable(core, index);
             }
         }
         Record::Cancel(body) => deadlines::given_up(core, index, body),
@@ -285,9 +288,15 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
 /// Refuses new work while this host takes none: declines a request, drops a message. Returns false for a message
 /// that was sent before its sender knew that this host leaves.
 fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &Record<'_>) -> bool {
-    if state.is_leaving() && core.table.get(owner).is_some_and(notice::is_earlier_call) {
+    let Some(connection) = core.table.get_mut(owner) else { return true };
+    connection.ledger.too_late += u64::from(state == HostState::Stopped && record.is_message());
+    if state.is_leaving() && notice::is_earlier_call(connection) {
+        let now = core.watch.moment().now;
         if let Some(leaving) = &mut core.leaving {
-            leaving.quiet_since = core.watch.moment().now;
+            leaving.quiet_since = now;
+        }
+        if let Some(drain) = &mut core.topologies.get_mut(connection.topology).drain {
+            drain.quiet_since = now;
         }
         if record.is_message() {
             return false;
@@ -422,6 +431,9 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
                 client_server::apply_weights(core, index, admission);
                 mesh::apply_weights(core, index, admission);
                 lifecycle::tell_state(core, index, before);
+                if before.takes_work() && !admission.state().takes_work() {
+                    egress::emit_writable(core, index);
+                }
                 if admission.state().is_leaving() {
                     notice::answer(core, index, admission.revision().get());
                 }

@@ -71,7 +71,7 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
         held.and_then(|held| core.table.find(held)).filter(|held| held.phase() == Phase::AwaitingReplacement);
     let Some(Connection { id, topology, peer: Some(peer), .. }) = held else { return };
     let (index, existing) = (id.index(), core.table.by_rid(*topology, &peer.rid));
-    if core.host_state.admits() {
+    if core.state_in(*topology).admits() {
         accept_hello(core, index, existing);
     } else {
         lifecycle::refuse_and_track(core, index, RejectReason::RuntimeNotServing);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{credit, dialling, egress, fanout, lifecycle, mesh, replacement};
+use super::{credit, deadlines, dialling, egress, fanout, lifecycle, mesh, replacement};
 use crate::flow::Control;
 use crate::io::KEEP_ALIVE_PATIENCE;
 use crate::state::Core;
@@ -11,7 +11,7 @@ use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{ConnectionId, Failure, LostReason, Peer};
+use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, Peer};
 use crate::state::timers::HANDSHAKE_PATIENCE;
 use crate::wire::{PairLane, RejectReason};
 
@@ -45,8 +45,8 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Phase::Closing(how) = connection.phase() else { return };
     let waiting_hello = connection.waiting_hello.take();
     let peer = connection.peer.clone();
-    let source = connection.source.take();
-    let (topology, delivery) = (connection.topology, connection.ledger.delivery());
+    let (topology, delivery, confirmed) =
+        (connection.topology, connection.ledger.delivery(), connection.ledger.confirmed);
     credit::release(core, index);
     // A host that waits for room must learn that its next call fails.
     for lane in core.table.pair(index) {
@@ -58,10 +58,12 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     if let (End::Lost(reason), Some(peer)) = (how, peer) {
         core.count_lost(index, reason);
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
-        let peer = Arc::new(Peer { delivery: Some(delivery), ..Peer::clone(&peer) });
+        let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
+        core.counters.unhandled += account.unhandled;
+        let peer = Arc::new(Peer { account: Some(account), ..Peer::clone(&peer) });
         core.tell_end(index, HostEvent::Lost { peer, reason });
     }
-    fanout::lost(core, index, source, how);
+    fanout::lost(core, index, how);
     let intent = core.table.get(index).and_then(Connection::intent);
     // A dialled lane reports its physical close by an event. The held hello waits for that event.
     if let (Some(intent), Some(waiting_hello)) = (intent, waiting_hello) {
@@ -75,9 +77,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
 
 /// Ends the requests of a connection, in both directions.
 pub(super) fn end_requests(core: &mut Core, index: ConnectionIx) {
-    while let Some(request) = core.requests.next_of(index.number()) {
-        core.end_unanswered(request, index.number(), Unanswered::RouteLost);
-    }
+    deadlines::end_all(core, index, Unanswered::RouteLost);
     core.replies.forget(index.number());
 }
 
@@ -109,6 +109,9 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             core.timers.remind(core.watch.moment().now.plus(lifecycle::REJECT_INTERVAL), connection.id);
         }
         Side::Dialled { intent } => {
+            if pair_lane == PairLane::Application && connection.has_left_in_order() {
+                core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
+            }
             keep_counts(core, index);
             core.rotation.remove_peer(account);
             core.table.remove(index);

@@ -96,7 +96,7 @@ impl Publisher {
         self
     }
 
-    /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes when the number has not changed for 15 ms,
+    /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes for each change, 15 ms after it,
     /// so that the first filters of a new subscriber in a local network have arrived.
     pub fn report_subscribers(mut self) -> Self {
         self.reports = true;
@@ -295,7 +295,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {
         refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
-        reported: reports.then_some(0),
+        reports: reports.then(std::collections::VecDeque::new),
         numbers: queue
             .is_numbered
             .then(|| Numbers::new(Source { channel: channel_id(&channel), run: random() })),

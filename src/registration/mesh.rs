@@ -137,6 +137,15 @@ impl MeshNode {
         self
     }
 
+    /// Keeps the calls of each key in order when it moves to another member. A moved key then meets `WouldBlock` until
+    /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
+    /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
+    /// goes to its new owner at once.
+    pub fn keep_key_order(mut self) -> Self {
+        self.policy.keeps_key_order = true;
+        self
+    }
+
     /// Sets how calls by channel are spread over the members.
     pub fn balancing(mut self, balancing: Balancing) -> Self {
         self.policy.balancing = balancing;
@@ -387,7 +396,7 @@ fn loopback_connection(
         endpoint: None,
         key: None,
         remote: None,
-        delivery: None,
+        account: None,
     });
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);

@@ -11,48 +11,17 @@ pub(crate) mod registry;
 pub(crate) mod session;
 mod verify;
 
-use std::fmt;
-
+use crate::clock::ClockTime;
 use crate::error::RegisterError;
 use crate::keys::KeyPair;
-use crate::name::{ChannelName, MeshName};
-use crate::protocol::{host_state, pressure};
+pub use crate::name::Registration;
+use crate::protocol::{drain, host_state, pressure};
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::TopologyIx;
 use crate::state::topology::allowed::AllowedKey;
 use crate::wire::HostState;
-
-/// A registered end of an engine. [`Engine::unregister`](crate::Engine::unregister) takes one to remove that
-/// end.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Registration {
-    /// The server of a channel.
-    Server(ChannelName),
-    /// The client of a channel.
-    Client(ChannelName),
-    /// The node of a mesh.
-    MeshNode(MeshName),
-    /// The publisher of a channel.
-    Publisher(ChannelName),
-    /// The subscriber of a channel.
-    Subscriber(ChannelName),
-}
-
-impl fmt::Display for Registration {
-    /// Writes the kind and the name, such as `client of orders`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (end, name) = match self {
-            Self::Server(channel) => ("server", channel.as_str()),
-            Self::Client(channel) => ("client", channel.as_str()),
-            Self::MeshNode(mesh) => ("node", mesh.as_str()),
-            Self::Publisher(channel) => ("publisher", channel.as_str()),
-            Self::Subscriber(channel) => ("subscriber", channel.as_str()),
-        };
-        write!(f, "{end} of {name}")
-    }
-}
 
 /// Removes a registration.
 pub(crate) fn unregister(core: &mut Core, end: &Registration) -> Result<(), RegisterError> {
@@ -93,6 +62,30 @@ pub(crate) fn set_pressure(
     }
     pressure::set(core, Some(index), pressure);
     Ok(())
+}
+
+/// Begins the drain of a server or a mesh node, or gives it another deadline.
+pub(crate) fn drain(
+    core: &mut Core,
+    end: &Registration,
+    until: Option<ClockTime>,
+) -> Result<(), RegisterError> {
+    let index = serving(core, end)?;
+    drain::begin(core, index, until);
+    Ok(())
+}
+
+pub(crate) fn resume(core: &mut Core, end: &Registration) -> Result<(), RegisterError> {
+    let index = serving(core, end)?;
+    drain::end(core, index);
+    Ok(())
+}
+
+fn serving(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
+    let index = registered(core, end)?;
+    matches!(end, Registration::Server(_) | Registration::MeshNode(_))
+        .then_some(index)
+        .ok_or(RegisterError::NotApplicable)
 }
 
 fn registered(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {

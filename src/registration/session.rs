@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::clock::ClockTime;
 use crate::config::{ConfigError, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
@@ -152,6 +153,26 @@ pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), R
     Ok(())
 }
 
+/// Begins the drain of a listener, or gives it another deadline.
+pub(crate) fn drain(
+    core: &mut Core,
+    channel: &ChannelName,
+    until: Option<ClockTime>,
+) -> Result<(), RegisterError> {
+    if core.host_state == HostState::Stopped {
+        return Err(RegisterError::ShuttingDown);
+    }
+    let is_chosen = |it: &Origin| it.channel == *channel && matches!(it.role, Role::Listener(_));
+    let found = core.sessions.origins.iter().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
+    let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
+    core.sessions.origins[key.index()].is_draining = true;
+    core.sessions.drains.retain(|(each, _)| *each != key);
+    core.sessions.drains.push((key, until));
+    closing::begin_drain(core);
+    core.log(About::Topology, Level::Info, format_args!("sessions {channel}: the listener drains"));
+    Ok(())
+}
+
 fn add(core: &mut Core, channel: ChannelName, address: SocketAddr, role: Role, limits: Limits) {
     core.log(About::Topology, Level::Info, format_args!("sessions {channel}: registered"));
     let key = core.sessions.origins.insert(Origin {
@@ -162,6 +183,7 @@ fn add(core: &mut Core, channel: ChannelName, address: SocketAddr, role: Role, l
         open: 0,
         is_due: false,
         totals: SessionTotals::default(),
+        is_draining: false,
     });
     core.sessions.wake_origin(key, core.watch.moment().now);
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::clock::ClockTime;
 use crate::wire::calls::GivenUp;
 
-/// The most given-up requests that a connection remembers in each direction. Forgetting one costs needless work.
-pub(crate) const GIVEN_UP_MAX: usize = 16_384;
+/// How many given-up requests a connection remembers beyond those that are known to be open or to come.
+const GIVEN_UP_SPARE: usize = 16_384;
 /// Frames that arrive within this time share one entry, and so do all beyond the most entries.
 const ARRIVALS_APART: Duration = Duration::from_millis(1);
 const ARRIVALS_MAX: usize = 4_096;
@@ -16,7 +16,7 @@ const ARRIVALS_MAX: usize = 4_096;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestStatus {
-    /// How long the caller waits at most. Zero if its time-out has passed. `None` if the caller has not said it,
+    /// How long the caller waits at most. Zero if its time-out has passed, or if it is gone. `None` if the caller has not said it,
     /// like older peers and sessions. The time in the caller's own queue and in the network is not subtracted.
     pub time_left: Option<Duration>,
     /// Whether the caller has cancelled the request.
@@ -71,14 +71,27 @@ impl Deadlines {
 
     /// Notes that the peer has given up a request. No request before the record `oldest` is open or to come.
     pub(crate) fn give_up(&mut self, request: GivenUp, oldest: u64) {
-        while self.given_up.len() >= GIVEN_UP_MAX
-            || self.given_up.front().is_some_and(|first| first.record() < oldest)
-        {
+        while self.given_up.front().is_some_and(|first| first.record() < oldest) {
             self.given_up.pop_front();
         }
         if let Err(at) = self.find(request.record()) {
             self.given_up.insert(at, request);
         }
+    }
+
+    /// Keeps the memory in proportion to the `known` requests, which are open or to come. The records up to `taken` have
+    /// arrived, and `open` lists those that wait for an answer, ascending.
+    pub(crate) fn bound(&mut self, taken: u64, known: usize, open: impl Iterator<Item = u64>) {
+        let most = known + GIVEN_UP_SPARE;
+        if self.given_up.len() <= 2 * most {
+            return;
+        }
+        let mut open = open.peekable();
+        self.given_up.retain(|request| {
+            while open.next_if(|record| *record < request.record()).is_some() {}
+            request.record() > taken || open.peek() == Some(&request.record())
+        });
+        self.given_up.truncate(most);
     }
 
     pub(crate) fn status(&self, asked: &Asked, now: ClockTime) -> RequestStatus {

@@ -89,7 +89,21 @@ impl Replies {
     }
 
     pub(crate) fn oldest(&self, owner: u32) -> Option<Asked> {
-        self.pending.oldest(owner)?.1
+        self.pending.of(owner).next()?.1
+    }
+
+    /// Returns the numbers of the open requests of a connection among its records, ascending.
+    pub(crate) fn records_of(&self, owner: u32) -> impl Iterator<Item = u64> {
+        self.pending.of(owner).filter_map(|(_, asked)| Some((*asked)?.record))
+    }
+
+    pub(crate) fn count(&self, owner: u32) -> usize {
+        self.pending.count(owner) as usize
+    }
+
+    /// Returns the connection of each open request.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = u32> {
+        self.pending.owners()
     }
 
     /// Notes which request the host is handling, if any.

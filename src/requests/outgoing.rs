@@ -105,10 +105,10 @@ impl Requests {
 
     /// Ends the oldest request of a lost connection. Once this returns `None`, another connection can use the
     /// number `owner`.
-    pub(crate) fn next_of(&mut self, owner: u32) -> Option<RequestId> {
-        let (key, _) = self.pending.pop(owner)?;
+    pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Place)> {
+        let (key, (place, _)) = self.pending.pop(owner)?;
         self.tidy();
-        Some(self.id(key))
+        Some((self.id(key), place))
     }
 
     fn id(&self, key: Key) -> RequestId {
@@ -146,6 +146,11 @@ impl Requests {
             .get(id.key)
             .filter(|_| id.engine == self.engine)
             .map(|(owner, (place, _))| (owner, *place))
+    }
+
+    /// Returns the serial of the oldest pending request of a connection.
+    pub(crate) fn oldest_serial(&self, owner: u32) -> Option<u64> {
+        self.pending.of(owner).next().map(|(place, _)| place.serial)
     }
 
     /// Lowers the number of each request of a connection by what `withdrawn_before` returns for its serial.

@@ -93,8 +93,15 @@ impl<T> Pending<T> {
         self.chains.get(owner as usize).map_or(0, |chain| chain.len)
     }
 
-    pub(super) fn oldest(&self, owner: u32) -> Option<&T> {
-        self.get(self.chains.get(owner as usize)?.oldest?).map(|(_, value)| value)
+    /// Returns the entries of `owner`, from the oldest to the newest.
+    pub(super) fn of(&self, owner: u32) -> impl Iterator<Item = &T> {
+        let oldest = self.chains.get(owner as usize).and_then(|chain| self.slots.get(chain.oldest?));
+        std::iter::successors(oldest, |entry| self.slots.get(entry.newer?)).map(|entry| &entry.value)
+    }
+
+    /// Returns the owner of each entry.
+    pub(super) fn owners(&self) -> impl Iterator<Item = u32> {
+        self.slots.iter().take(self.len()).map(|(_, entry)| entry.owner)
     }
 
     /// Visits the entries of `owner`, from the oldest to the newest.

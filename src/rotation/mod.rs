@@ -300,6 +300,17 @@ impl<R> Rotation<R> {
         self.peer(peer).is_some_and(|peer| peer.hold.is_some())
     }
 
+    /// Returns the first held piece of this peer.
+    pub(crate) fn first_held(&self, peer: AccountKey) -> Option<&R> {
+        self.peer(peer)?.hold.as_ref()?.first()
+    }
+
+    /// Returns whether a cap has ended this peer's share of the last rotation, and its lane has more input.
+    pub(crate) fn is_capped(&self, peer: AccountKey) -> bool {
+        self.peer(peer)
+            .is_some_and(|peer| peer.share.spent(self.number).is_some() && self.lanes[peer.lane].readable)
+    }
+
     /// Returns whether the host's pause delays this peer's records: some are held, or the lane is not read
     /// any more.
     pub(crate) fn is_held_back(&self, peer: AccountKey) -> bool {

@@ -84,6 +84,14 @@ impl fmt::Display for ConnectionStatus {
         if self.host_state != HostState::Serving {
             write!(f, ", {}", self.host_state)?;
         }
+        match (self.state, self.has_waiting_successor, self.unhandled) {
+            (RouteState::Reconnecting, true, records @ 1..) => {
+                write!(f, ", its next connection waits for {records} unhandled records")?;
+            }
+            (_, true, _) => f.write_str(", another connection waits for its end")?,
+            (_, false, records @ 1..) => write!(f, ", {records} records unhandled")?,
+            (_, false, 0) => {}
+        }
         if let Some(left) = self.deadline_left {
             write!(f, ", {left:.1?} to its deadline")?;
         }

@@ -173,7 +173,7 @@ pub enum TopologyState {
     Ready,
     /// The topology works, but not fully.
     Degraded(Degraded),
-    /// The host relocates or drains.
+    /// The host relocates or drains, or drains this registration.
     Stopping,
     /// The host has stopped.
     Stopped,
@@ -381,6 +381,11 @@ pub struct ConnectionStatus {
     pub blocked: Duration,
     /// What is known of this host's messages.
     pub delivery: Delivery,
+    /// The peer's messages, requests and replies that this engine knows of, and that the host has not got.
+    pub unhandled: u64,
+    /// Whether a new connection of the same peer waits for the end of this one. If this one is half-closed, it waits
+    /// for the `unhandled` records. [`Outbox::close`](crate::Outbox::close) gives them up.
+    pub has_waiting_successor: bool,
 }
 
 /// The windows and queues of a connection, in bytes. Credit counts a small charge for each record, too.
@@ -393,7 +398,7 @@ pub struct FlowStatus {
     pub in_flight: u64,
     /// What was accepted, and waits for credit or for the transport.
     pub queued: u64,
-    /// How much this host holds for the peer at most.
+    /// How much this host holds for the peer at most. In a mesh, this is the sum of the windows of both lanes.
     pub receive_window: u64,
     /// What was received, and is not handled yet.
     pub unhandled: u64,

@@ -12,7 +12,6 @@ use crate::clock::{ClockTime, Stall};
 use crate::flow::Delivery;
 use crate::liveness::Standing;
 use crate::name::TopologyName;
-use crate::registration::Registration;
 use crate::registration::mesh::dialler;
 use crate::rotation;
 use crate::state::Core;
@@ -93,7 +92,7 @@ impl Snapshot {
         self.topologies.clear();
         self.tallies.clear();
         for (index, topology) in core.topologies.iter() {
-            let Some(registration) = registration_of(topology) else { continue };
+            let Some(registration) = topology.registration() else { continue };
             self.tallies.push(Tally { index, has_failed: false });
             self.topologies.push(TopologyStatus {
                 registration,
@@ -188,7 +187,7 @@ impl Snapshot {
         for (status, tally) in self.topologies.iter_mut().zip(&self.tallies) {
             let registry = core.topologies.get(tally.index).registry.as_ref();
             let is_unreadable = registry.is_some_and(|registry| registry.unavailable.is_some());
-            status.state = match core.host_state {
+            status.state = match core.state_in(tally.index) {
                 HostState::Stopped => TopologyState::Stopped,
                 HostState::Relocating | HostState::Draining => TopologyState::Stopping,
                 HostState::Error => TopologyState::Degraded(Degraded::HostError),
@@ -216,17 +215,6 @@ fn stall_status(stall: Stall, now: ClockTime) -> StallStatus {
 
 fn loss_status(loss: &Loss, now: ClockTime) -> LossStatus {
     LossStatus { whom: loss.whom.clone(), reason: loss.reason, ago: now.since(loss.at) }
-}
-
-fn registration_of(topology: &Topology) -> Option<Registration> {
-    Some(match (&topology.end, &topology.name) {
-        (TopologyEnd::Server { .. }, TopologyName::ClientServer(name)) => Registration::Server(name.clone()),
-        (TopologyEnd::Client { .. }, TopologyName::ClientServer(name)) => Registration::Client(name.clone()),
-        (TopologyEnd::Publisher { .. }, TopologyName::Fanout(name)) => Registration::Publisher(name.clone()),
-        (TopologyEnd::Subscriber(_), TopologyName::Fanout(name)) => Registration::Subscriber(name.clone()),
-        (TopologyEnd::Mesh(_), TopologyName::RouteMesh(name)) => Registration::MeshNode(name.clone()),
-        _ => return None,
-    })
 }
 
 fn server_status(topology: &Topology) -> Option<ListenerStatus> {
@@ -331,6 +319,8 @@ impl ConnectionStatus {
             flow: FlowStatus::default(),
             blocked: Duration::ZERO,
             delivery: Delivery::default(),
+            unhandled: 0,
+            has_waiting_successor: false,
         }
     }
 
@@ -366,6 +356,10 @@ impl ConnectionStatus {
         }
         self.blocked = sent.blocked;
         self.delivery = connection.ledger.delivery();
+        self.unhandled = core.unhandled(connection.id.index());
+        let hello = connection.waiting_hello.and_then(|id| core.table.find(id));
+        self.has_waiting_successor = hello.is_some_and(|it| it.phase() == Phase::AwaitingReplacement)
+            || connection.awaited_by.is_some();
     }
 }
 

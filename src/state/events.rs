@@ -9,7 +9,7 @@ use super::peer::{Failure, LostReason, Peer, PublisherInfo};
 use super::session_view::{Session, SessionEnd};
 use crate::clock::ClockTime;
 use crate::endpoint::Endpoint;
-use crate::name::{ChannelName, TopologyName};
+use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::outgoing::RequestId;
 use crate::wire::HostState;
 
@@ -66,6 +66,9 @@ pub(crate) enum HostEvent {
     StateChanged { peer: Arc<Peer>, state: HostState },
     Missed { peer: Arc<Peer>, asks: u8 },
     Lost { peer: Arc<Peer>, reason: LostReason },
+    Disconnected { peer: Arc<Peer>, reason: LostReason, unhandled: u64 },
+    PublisherDisconnected(Arc<PublisherInfo>),
+    Drained { registration: Registration, is_complete: bool },
     Session(SessionNews),
     Gap { source: Arc<PublisherInfo>, topic: Arc<[u8]>, missed: u64 },
     Subscribers(ChannelName, usize),
@@ -89,6 +92,7 @@ pub(crate) enum SessionNews {
     Closed(Arc<Session>, SessionEnd, Cow<'static, str>),
     Ended(RequestId, Unanswered),
     Failed(ChannelName, Failure),
+    Drained { channel: ChannelName, is_complete: bool },
 }
 
 /// The requests that a host has not finished.
@@ -190,6 +194,9 @@ pub struct Counters {
     pub published_missed: u64,
     /// Connections to a listener with a secret that showed a wrong one, or none.
     pub secrets_refused: u64,
+    /// Messages, requests and replies that the host never got, because their connection ended first: the sum of
+    /// [`Peer::unhandled`], and the calls of mesh nodes to themselves.
+    pub unhandled: u64,
 }
 
 impl Counters {

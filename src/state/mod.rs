@@ -6,6 +6,7 @@ pub(crate) mod dial;
 pub(crate) mod events;
 pub(crate) mod file_descriptors;
 pub(crate) mod ids;
+pub(crate) mod leavers;
 pub(crate) mod peer;
 pub(crate) mod session_view;
 pub(crate) mod sessions;
@@ -22,7 +23,7 @@ use crate::clock::{Clock, ClockTime, Watch};
 use crate::collections::histogram::Histogram;
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
-use crate::flow::{Budget, Delivery};
+use crate::flow::{Budget, Delivery, Ledger};
 use crate::io::{Inbound, Io, Linger, Records};
 use crate::liveness::Liveness;
 use crate::logs::{self, About, Level, Logs};
@@ -41,6 +42,7 @@ use dial::intents::{Intent, IntentPhase, Outage};
 use events::{Counters, HostEvent, LOSSES_KEPT, Loss, Pressure, Unanswered, Unfinished, Whom};
 use file_descriptors::FileDescriptors;
 use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use leavers::Leavers;
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
 use stats::log_text::{self, Carried};
@@ -101,10 +103,9 @@ pub(crate) struct Core {
     pub(crate) sessions: Sessions,
     /// The record being read, and spare buffers. The reader takes them out meanwhile.
     pub(crate) records: Records,
-    /// Connections that this host ends in order, by their application lanes.
-    pub(crate) parting: Vec<ConnectionId>,
-    /// Connections that may still bring calls from before this host's notice that it leaves.
-    pub(crate) noticed: Vec<ConnectionId>,
+    pub(crate) leavers: Leavers,
+    /// Registrations that the host drains, until it has heard that they are done.
+    pub(crate) draining: Vec<TopologyIx>,
     /// Topologies that have stopped, with the listening lanes that close after their last parting.
     pub(crate) stopping: Vec<(TopologyIx, [Option<LaneIx>; 2])>,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.
@@ -165,8 +166,8 @@ impl Core {
             budget: Budget::new(tuning.window_budget_bytes),
             records: Records::default(),
             sessions: Sessions::new(&config),
-            parting: Vec::new(),
-            noticed: Vec::new(),
+            leavers: Leavers::default(),
+            draining: Vec::new(),
             stopping: Vec::new(),
             undone: None,
             half_closed: Vec::new(),
@@ -219,11 +220,19 @@ impl Core {
         open.fold(Delivery::default(), |sum, (_, connection)| sum.plus(connection.ledger.delivery()))
     }
 
-    pub(crate) fn delivery_to(&self, id: ConnectionId) -> Option<Delivery> {
-        self.table
-            .find(id)
-            .filter(|connection| connection.phase() != Phase::Fenced)
-            .map(|connection| connection.ledger.delivery())
+    /// Returns the counts of a connection whose end the host has not got.
+    pub(crate) fn ledger(&self, id: ConnectionId) -> Option<&Ledger> {
+        self.table.find(id).filter(|connection| connection.phase() != Phase::Fenced).map(|it| &it.ledger)
+    }
+
+    /// Returns how many records of a connection, on both lanes of a pair, have not reached the host.
+    pub(crate) fn unhandled(&self, index: ConnectionIx) -> u64 {
+        self.table.pair(index).filter_map(|lane| self.table.get(lane)).map(|it| it.ledger.unhandled()).sum()
+    }
+
+    /// Returns the peer of a pending request.
+    pub(crate) fn peer_of_request(&self, request: RequestId) -> Option<&Peer> {
+        self.table.get(ConnectionIx::of_number(self.requests.place_of(request)?.0))?.peer.as_deref()
     }
 
     /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::ids::ConnectionIx;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::endpoint::Endpoint;
-use crate::flow::Delivery;
+use crate::flow::{Confirmed, Delivery};
 use crate::keys::PublicKey;
 use crate::liveness::Silence;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
@@ -25,6 +25,29 @@ impl ConnectionId {
     pub(crate) const fn index(self) -> ConnectionIx {
         ConnectionIx::of_number(self.key.index())
     }
+
+    pub(crate) const fn to_u64(self) -> u64 {
+        self.key.to_u64()
+    }
+}
+
+/// Where a message went: its connection, and its number among the messages of that connection, from 1.
+/// [`Confirmed`] says which numbers the peer has handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The connection.
+    pub connection: ConnectionId,
+    /// The number of the message there.
+    pub number: u64,
+}
+
+/// The counts of a connection at its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FinalAccount {
+    pub(crate) delivery: Delivery,
+    pub(crate) confirmed: Confirmed,
+    pub(crate) unhandled: u64,
 }
 
 /// The peer at the other end of an admitted connection. This information does not change while the connection
@@ -38,7 +61,7 @@ pub struct Peer {
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) key: Option<PublicKey>,
     pub(crate) remote: Option<IpAddr>,
-    pub(crate) delivery: Option<Delivery>,
+    pub(crate) account: Option<FinalAccount>,
 }
 
 impl PartialEq for Peer {
@@ -91,7 +114,20 @@ impl Peer {
     /// Returns the final account of this host's messages on the connection. Only the peer of
     /// [`Event::Lost`](crate::Event::Lost) has one. Before that, ask [`Outbox::delivery_to`](crate::Outbox::delivery_to).
     pub fn delivery(&self) -> Option<Delivery> {
-        self.delivery
+        Some(self.account?.delivery)
+    }
+
+    /// Returns which of this host's messages the peer has confirmed in the end. Only the peer of
+    /// [`Event::Lost`](crate::Event::Lost) has that. Before, ask [`Outbox::confirmed`](crate::Outbox::confirmed).
+    pub fn confirmed(&self) -> Option<Confirmed> {
+        Some(self.account?.confirmed)
+    }
+
+    /// Returns how many messages, requests and replies of the peer the host never got, because the connection ended
+    /// first. In a drain this includes those that still waited at the peer. Only the peer of
+    /// [`Event::Lost`](crate::Event::Lost) has that number.
+    pub fn unhandled(&self) -> Option<u64> {
+        Some(self.account?.unhandled)
     }
 
     /// Returns the endpoint that we dialled to reach the peer; `None` if the peer dialled us.

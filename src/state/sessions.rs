@@ -19,6 +19,7 @@ use crate::name::ChannelName;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
 use crate::rotation::{AccountKey, LaneKey};
+use crate::wire::HostState;
 
 /// The rotation knows a session by its index plus this number, and a ZeroMQ lane by a lower one.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
@@ -48,6 +49,16 @@ pub(crate) struct Origin {
     /// Whether a [`Timer::Origin`] is set for it.
     pub(crate) is_due: bool,
     pub(crate) totals: SessionTotals,
+    /// Whether the host drains this listener alone.
+    pub(crate) is_draining: bool,
+}
+
+impl Origin {
+    /// Returns the state that its sessions meet, if the host is in this one.
+    #[inline]
+    pub(crate) fn state(&self, host: HostState) -> HostState {
+        if self.is_draining && host.admits() { HostState::Draining } else { host }
+    }
 }
 
 #[derive(Debug)]
@@ -187,6 +198,8 @@ pub(crate) struct Sessions {
     pub(crate) unflushed: Vec<Key>,
     /// Sessions that a leaving host closes now, unless they have an open request or unread input.
     pub(crate) draining: BTreeSet<Key>,
+    /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
+    pub(crate) drains: Vec<(Key, Option<ClockTime>)>,
     pub(crate) buffers: Buffers,
     /// Every socket is read into this buffer.
     pub(crate) scratch: Vec<u8>,
@@ -205,6 +218,7 @@ impl Sessions {
             timers: BinaryHeap::new(),
             unflushed: Vec::new(),
             draining: BTreeSet::new(),
+            drains: Vec::new(),
             buffers: Buffers::default(),
             scratch: Vec::new(),
         }
@@ -226,6 +240,12 @@ impl Sessions {
         let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
         let origin = self.origins.get_mut(link.origin)?;
         Some((link, origin))
+    }
+
+    /// Returns whether a session was accepted, and its host or its listener leaves.
+    pub(crate) fn is_leaving(&self, key: Key, host: HostState) -> bool {
+        let origin = self.links.get(key).and_then(|link| self.origins.get(link.origin));
+        origin.is_some_and(|it| matches!(it.role, Role::Listener(_)) && it.state(host).is_leaving())
     }
 
     pub(crate) fn set_timer(&mut self, at: ClockTime, timer: Timer) {

@@ -41,6 +41,13 @@ fn event_of(news: &HostEvent) -> Event<'_> {
         HostEvent::StateChanged { peer, state } => Event::StateChanged { peer, state: *state },
         HostEvent::Missed { peer, asks } => Event::Missed { peer, asks: *asks },
         HostEvent::Lost { peer, reason } => Event::Lost { peer, reason: *reason },
+        HostEvent::Disconnected { peer, reason, unhandled } => {
+            Event::Disconnected { peer, reason: *reason, unhandled: *unhandled }
+        }
+        HostEvent::PublisherDisconnected(publisher) => Event::PublisherDisconnected { publisher },
+        HostEvent::Drained { registration, is_complete } => {
+            Event::Drained { registration, is_complete: *is_complete }
+        }
         HostEvent::Failed { topology, endpoint, failure, attempt } => {
             Event::Failed { topology, endpoint, failure: *failure, attempt: *attempt }
         }

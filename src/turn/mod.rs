@@ -15,10 +15,8 @@ use crate::host::Host;
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
-use crate::protocol::{
-    authentication, calls, credit, flushing, notice, parting, publishing, reclaim, session,
-};
-use crate::protocol::{host_state, monitor, teardown};
+use crate::protocol::{authentication, credit, drain, flushing, parting, publishing, reclaim, session};
+use crate::protocol::{host_state, monitor, teardown, writable};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -110,7 +108,7 @@ pub enum DueReason {
     Retry,
     /// The process may have free file descriptors again, or may have used up the last ones.
     Descriptors,
-    /// The host is relocating or draining, and its time to stop has come.
+    /// The host is relocating or draining, and its time to stop has come. Or the drain of one registration is done.
     Leaving,
     /// A peer must be told that its messages were handled.
     Confirmation,
@@ -139,6 +137,7 @@ pub(crate) fn run<H: Host + ?Sized>(
 ) -> Report {
     let wanted = core.wanted_at;
     let moment = core.watch.advance(now);
+    core.sending.steps.note(moment.gap, || core.io.is_watched());
     // A host may sleep while no turn is due. So only a turn after the due time can be a stall.
     let is_late = wanted.is_some_and(|wanted| moment.now > wanted.plus(LATENESS_ALLOWED));
     if is_late && moment.gap > WATCH_STEP && core.host_state != HostState::Stopped {
@@ -162,18 +161,18 @@ pub(crate) fn run<H: Host + ?Sized>(
     credit::confirm(core, moment.now);
     reclaim::run(core, moment.now);
     flushing::flush_open(core);
-    notice::expire(core);
     parting::advance(core, moment.now);
     events::deliver(core, host);
 
     teardown::sweep(core);
-    calls::emit_writable_channels(core);
+    drain::report(core);
+    writable::emit_channels(core);
     events::deliver(core, host);
     if host_state::stop_if_done(core) {
         tell_all(core, host);
     }
     // The handlers of the last events may have sent, too.
-    calls::emit_writable_channels(core);
+    writable::emit_channels(core);
     (core.sending.looked_at, core.sending.is_starved) = (begun, false);
     if cfg!(debug_assertions) {
         core.table.verify();
@@ -246,6 +245,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
         publishing::settles_at(core).map(|at| (at, DueReason::Probe)),
         parting::due_at(core).map(|at| (at, DueReason::Closing)),
         reclaim::due_at(core).map(|at| (at, DueReason::Reclaim)),
+        drain::due_at(core).map(|at| (at, DueReason::Leaving)),
         host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
     ]
     .into_iter()

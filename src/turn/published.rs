@@ -23,6 +23,7 @@ pub(super) fn serve<H: Host + ?Sized>(
 ) {
     while let Some(held) = core.rotation.next_held() {
         let mut batch = held.record;
+        fanout::note_held_records(core, index);
         match deliver_batch(core, index, &batch, host, |core, bytes| core.rotation.may_go_on(bytes)) {
             Some((bytes, rest)) => {
                 batch.keep(rest);
@@ -86,7 +87,10 @@ fn deliver_batch<H: Host + ?Sized>(
     loop {
         super::events::deliver(core, host);
         // The answer changes only if the host ends the connection or removes a filter.
-        let topology = core.table.get(index).filter(|connection| connection.may_deliver())?.topology;
+        let Some(topology) = core.table.get(index).filter(|it| it.may_deliver()).map(|it| it.topology) else {
+            fanout::report_dropped(core, index, topic, walk.rest().records);
+            return None;
+        };
         let removals = core.topologies.subscribing(topology)?.removals;
         if checked.replace(removals) != Some(removals) || publisher.is_none() {
             publisher = fanout::wanted(core, index, topic);

@@ -9,7 +9,7 @@ use crate::io::{Inbound, Received, Records, Walk};
 use crate::name::TopologyName;
 use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
 use crate::protocol::records::{self, Step};
-use crate::protocol::{calls, deadlines, flushing, half_close};
+use crate::protocol::{calls, deadlines, flushing, half_close, writable};
 use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -105,7 +105,7 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
         core.loopback.give_back(record);
     }
     flushing::flush_open(core);
-    calls::emit_writable_loopbacks(core);
+    writable::emit_loopbacks(core);
     core.loopback.yields = !yields && paused_before != core.loopback.paused_nodes();
     if core.loopback.has_work() {
         taken.end = RotationEnd::Round;
@@ -143,7 +143,7 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
 fn next_held(core: &mut Core) -> Option<Held<Inbound>> {
     core.rotation.next_held_unless(|owner, piece| {
         let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
-        connection.is_some_and(|it| it.holds_back(piece.walk().record().head))
+        connection.is_some_and(|it| it.holds_back(&piece.walk().record()))
     })
 }
 
@@ -161,7 +161,7 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
         if !serve_like_messages(core, index, &mut walk, host) {
             return records.give_back(piece);
         }
-        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record().head));
+        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(&walk.record()));
         if must_wait || !core.rotation.may_go_on(walk.record().bytes as u64) {
             break;
         }

@@ -34,7 +34,7 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
             if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
                 link.unfinished_since.get_or_insert(core.watch.moment().watched);
             }
-            if core.host_state.is_leaving() {
+            if core.sessions.is_leaving(key, core.host_state) {
                 core.sessions.draining.insert(key);
             }
             core.rotation.emptied();

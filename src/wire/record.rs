@@ -138,6 +138,13 @@ impl<'a> Record<'a> {
         matches!(command, Some(Command::NodeRequest | Command::ChannelRequest | Command::TimedRequest))
     }
 
+    /// Returns whether a head is that of the request with this correlation, without parsing it.
+    #[inline]
+    pub(crate) fn is_request_with(head: &[u8], correlation: Correlation) -> bool {
+        head.get(BODY_AT..).and_then(<[u8]>::first_chunk) == Some(&correlation.get().to_be_bytes())
+            && Self::is_request(head)
+    }
+
     /// Never inlined: parsing an application record should not pay for the size of an admission.
     #[inline(never)]
     fn parse_admission(

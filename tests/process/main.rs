@@ -21,6 +21,7 @@ mod logs;
 mod memory;
 mod metrics_example;
 mod node;
+mod resend_example;
 mod scarcity;
 mod secret;
 #[cfg(target_os = "linux")]

@@ -98,9 +98,15 @@ pub fn kinds(events: &[OwnedEvent]) -> Vec<&'static str> {
         OwnedEvent::Ready { .. } => "ready",
         OwnedEvent::Lost { reason, .. } => reason.name(),
         OwnedEvent::Message { .. } => "message",
+        OwnedEvent::Disconnected { .. } => "disconnected",
         _ => "other",
     };
     events.iter().map(kind).collect()
+}
+
+/// Returns whether this is the early report of an end. How much a turn has handled before the end decides if it comes.
+pub fn is_early_report(event: &OwnedEvent) -> bool {
+    matches!(event, OwnedEvent::Disconnected { .. })
 }
 
 /// Puts a host into the state with this number, if the host's current state allows that. `Stopped` has no

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     BindEndpoint, Client, Completion, Config, ConnectionId, ConnectionStatus, Delivery, Endpoint, Engine,
-    Event, Host, Lanes, LostReason, MeshNode, NodeEndpoint, Outbox, ReplyToken, RequestId, SendError, Server,
-    Target,
+    Event, Host, Lanes, LostReason, MeshNode, NodeEndpoint, Outbox, OwnedEvent, Peer, Receipt, Registration,
+    ReplyToken, RequestId, SendError, Server, Target,
 };
 
 use crate::mesh::{mesh, plain, weight};
@@ -34,6 +34,10 @@ pub struct Tally {
     pub writable: usize,
     pub tokens: Vec<ReplyToken>,
     pub lost: Vec<(LostReason, Delivery)>,
+    /// The peer of the last `Lost`.
+    pub last_lost: Option<Peer>,
+    /// Each event that has no count of its own.
+    pub others: Vec<OwnedEvent>,
     pub has_stopped: bool,
     /// The real time that each message takes.
     pub cost: Duration,
@@ -64,9 +68,12 @@ impl Host for Tally {
             Event::Completed { .. } => self.failed += 1,
             Event::Ready { .. } => self.ready += 1,
             Event::Writable { .. } => self.writable += 1,
-            Event::Lost { peer, reason } => self.lost.push((reason, peer.delivery().unwrap())),
+            Event::Lost { peer, reason } => {
+                self.lost.push((reason, peer.delivery().unwrap()));
+                self.last_lost = Some(peer.clone());
+            }
             Event::Stopped { .. } => self.has_stopped = true,
-            _ => {}
+            other => self.others.push(other.into()),
         }
     }
 }
@@ -106,6 +113,11 @@ impl Way {
     pub fn pair(self) -> [End; 2] {
         let (receiver, at) = self.receiver();
         ready([receiver, self.sender(&[at])])
+    }
+
+    /// Returns the registration of a receiver.
+    pub fn registration(self) -> Registration {
+        if self.is_mesh { Registration::MeshNode(mesh()) } else { Registration::Server(channel()) }
     }
 
     pub fn bind(self) -> BindEndpoint {
@@ -180,6 +192,16 @@ impl End {
         self.call(|engine, to| engine.send(to, &[&part])).map(|()| self.sent += 1)
     }
 
+    pub fn send_by_key(&mut self, key: &[u8], bytes: usize) -> Result<Receipt, SendError> {
+        let (mesh, channel, part) = (mesh(), channel(), numbered(self.sent, bytes));
+        let to = if self.way.is_mesh {
+            Target::MeshKeyed(&mesh, &channel, key)
+        } else {
+            Target::Keyed(&channel, key)
+        };
+        self.engine.send_with_receipt(to, &[&part]).inspect(|_| self.sent += 1)
+    }
+
     /// Sends until `total` messages are accepted, or until `WouldBlock`.
     pub fn fill(&mut self, total: u64, bytes: usize) {
         while self.sent < total {
@@ -187,6 +209,16 @@ impl End {
                 return assert_eq!(error, SendError::WouldBlock);
             }
         }
+    }
+
+    /// Sends small messages through one outbox, so that they share frames.
+    pub fn burst(&mut self, count: u64) {
+        let numbers = self.sent..self.sent + count;
+        self.call(|engine, to| {
+            let mut outbox = engine.outbox();
+            numbers.for_each(|number| outbox.send(to, &[&numbered(number, 8)]).unwrap());
+        });
+        self.sent += count;
     }
 
     pub fn ask(&mut self, count: usize) {

@@ -127,9 +127,9 @@ pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: D
 /// Ends an open request. Returns whether it was open.
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
-    if core.host_state.is_leaving() && !core.sessions.replies.has_any(owner) {
-        core.sessions.draining.extend(core.sessions.links.key_at(owner));
-    }
+    let leaving =
+        core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host_state));
+    core.sessions.draining.extend(leaving.filter(|_| !core.sessions.replies.has_any(owner)));
     true
 }
 

@@ -42,13 +42,16 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
     if let Role::Dialler { backoff, .. } = &mut origin.role {
         if now.since(link.opened_at) >= STABLE_AFTER {
             backoff.reset();
+            if end == SessionEnd::PeerClosed(CloseReason::Drain) {
+                backoff.expect_successor(now);
+            }
         }
-        let at = now.plus(backoff.next());
+        let at = backoff.next_attempt(now);
         core.sessions.wake_origin(origin_key, at);
     }
     let why =
         if core.host_state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
-    while let Some(request) = core.sessions.requests.next_of(key.index()) {
+    while let Some((request, _)) = core.sessions.requests.next_of(key.index()) {
         core.tell(HostEvent::Session(SessionNews::Ended(request, why)));
     }
     core.sessions.replies.forget(key.index());
@@ -130,10 +133,32 @@ pub(super) fn drain_listed(core: &mut Core) {
     }
 }
 
-/// Closes an accepted session of a leaving host, unless it has an open request.
+/// Tells the host of each drain of a listener that is done, or whose deadline has come.
+pub(super) fn report_drains(core: &mut Core) {
+    let now = core.watch.moment().now;
+    let first_due = |core: &Core| drain_ends(core).position(|at| at.is_some_and(|at| at <= now));
+    while let Some(at) = first_due(core) {
+        let (key, _) = core.sessions.drains.remove(at);
+        if let Some(Origin { channel, open, .. }) = core.sessions.origins.get(key) {
+            core.tell(HostEvent::Session(SessionNews::Drained {
+                channel: channel.clone(),
+                is_complete: *open == 0,
+            }));
+        }
+    }
+}
+
+/// Returns when each drain of a listener is reported, as things stand now.
+pub(super) fn drain_ends(core: &Core) -> impl Iterator<Item = Option<ClockTime>> {
+    core.sessions.drains.iter().map(|&(key, until)| {
+        let has_sessions = core.sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
+        if has_sessions { until } else { Some(core.watch.moment().now) }
+    })
+}
+
+/// Closes an accepted session of a leaving host or listener, unless it has an open request.
 pub(super) fn drain(core: &mut Core, key: Key) {
-    let is_accepted = core.sessions.links.get(key).is_some_and(|link| !link.session.is_dialled);
-    if core.host_state.is_leaving() && is_accepted && !core.sessions.replies.has_any(key.index()) {
+    if core.sessions.is_leaving(key, core.host_state) && !core.sessions.replies.has_any(key.index()) {
         close(core, key, SessionEnd::Drained, "".into());
     }
 }

@@ -17,8 +17,8 @@ pub(crate) enum Step {
 }
 
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
-    let state = core.host_state;
     let (link, origin) = core.sessions.open(key)?;
+    let state = origin.state(core.host_state);
     (link.heard_at, link.pings, link.unfinished_since) = (core.watch.moment().watched, 0, None);
     if frame.kind != Kind::Control {
         origin.totals.received.count(frame.packet.payload().len());

@@ -43,7 +43,7 @@ pub(super) fn act(core: &mut Core, key: Key) -> bool {
 /// Accepts one connection. Returns whether another may wait.
 fn accept(core: &mut Core, key: Key) -> bool {
     let now = core.watch.moment().now;
-    let Some(Origin { role: Role::Listener(listener), open: count, limits, totals, .. }) =
+    let Some(Origin { role: Role::Listener(listener), open: count, limits, totals, is_draining, .. }) =
         core.sessions.origins.get_mut(key)
     else {
         return false;
@@ -58,7 +58,7 @@ fn accept(core: &mut Core, key: Key) -> bool {
             return false;
         }
     };
-    let refusal = if core.host_state.takes_work() {
+    let refusal = if core.host_state.takes_work() && !*is_draining {
         (*count >= limits.sessions_max).then_some("too many sessions")
     } else {
         Some("the server takes no new sessions")
@@ -94,7 +94,7 @@ fn failed(core: &mut Core, key: Key, failure: Failure) {
         return;
     };
     totals.failed += 1;
-    let at = core.watch.moment().now.plus(backoff.next());
+    let at = backoff.next_attempt(core.watch.moment().now);
     if !std::mem::replace(has_failed, true) {
         let news = SessionNews::Failed(channel.clone(), failure);
         core.tell(HostEvent::Session(news));

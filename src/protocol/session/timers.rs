@@ -80,6 +80,7 @@ pub(crate) fn run(core: &mut Core) {
         core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
     }
     closing::drain_listed(core);
+    closing::report_drains(core);
 }
 
 /// Sends a session its next ping, or closes it. Only watched time and pings that were sent count against it, and
@@ -123,6 +124,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
     let watch = (!sessions.links.is_empty()).then(|| now.plus(WATCH_AGAIN));
     [sessions.timers.peek().map(|next| next.0.0.max(now)), sessions.requests.earliest(), watch]
         .into_iter()
+        .chain(closing::drain_ends(core))
         .flatten()
         .min()
 }

@@ -66,9 +66,9 @@ fn a_lost_connection_ends_each_of_its_own_requests_once() {
     let mut begin = |owner| requests.begin(owner, at(10)).unwrap();
     let ids: Vec<[RequestId; 2]> = (0..1_000).map(|_| [begin(A), begin(B)]).collect();
     for [of_a, _] in &ids {
-        assert_eq!(requests.next_of(A), Some(*of_a));
+        assert_eq!(requests.next_of(A).map(|(id, _)| id), Some(*of_a));
     }
-    assert_eq!((requests.next_of(A), requests.next_of(7)), (None, None));
+    assert_eq!((requests.next_of(A).map(|(id, _)| id), requests.next_of(7).map(|(id, _)| id)), (None, None));
     assert_eq!(requests.len(), 1_000);
     assert_eq!(expired(&mut requests, 10), Some(ids[0][1]));
 }
@@ -80,7 +80,7 @@ fn a_request_that_the_transport_refused_leaves_nothing_behind() {
     assert_eq!(requests.begin(B, at(10)), Err(Full { most: 1 }));
     requests.abandon(id);
     assert_eq!((requests.len(), requests.earliest()), (0, None));
-    assert_eq!((expired(&mut requests, 10), requests.next_of(A)), (None, None));
+    assert_eq!((expired(&mut requests, 10), requests.next_of(A).map(|(id, _)| id)), (None, None));
     assert!(requests.begin(B, at(10)).is_ok());
 }
 
@@ -225,7 +225,7 @@ fn race(requests: &mut Requests, model: &mut Model, now: &mut u64, most: usize, 
         }
         Step::Lost { owner, ends_max } => {
             for _ in 0..ends_max {
-                assert_eq!(requests.next_of(owner), model.end(model.oldest_of(owner)));
+                assert_eq!(requests.next_of(owner).map(|(id, _)| id), model.end(model.oldest_of(owner)));
             }
         }
         Step::Shutdown { ends_max } => {

@@ -92,15 +92,16 @@ impl Loopback {
         }
     }
 
-    /// Removes a node that stops, with all its records.
-    pub(crate) fn forget(&mut self, owner: ConnectionIx) {
-        self.nodes.retain(|node| node.owner != owner);
-        self.replies.retain(|(of, _)| *of != owner);
-    }
-
-    /// Drops all records, because no node receives them any more.
-    pub(crate) fn clear(&mut self) {
-        self.nodes.clear();
-        self.replies.clear();
+    /// Removes the chosen nodes, with all their records. Returns how many messages and requests those had.
+    pub(crate) fn forget(&mut self, is_chosen: impl Fn(ConnectionIx) -> bool) -> u64 {
+        let calls = self
+            .nodes
+            .iter()
+            .filter(|node| is_chosen(node.owner))
+            .map(|node| node.waiting.len() as u64)
+            .sum();
+        self.nodes.retain(|node| !is_chosen(node.owner));
+        self.replies.retain(|(owner, _)| !is_chosen(*owner));
+        calls
     }
 }

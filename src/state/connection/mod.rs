@@ -6,6 +6,7 @@ pub(crate) mod loopback;
 pub(crate) mod phase;
 pub(crate) mod sending;
 
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -19,12 +20,14 @@ use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
 use crate::endpoint::Endpoint;
 use crate::flow::{Assembly, Ledger, SendQueue, Window};
-use crate::io::Linger;
+use crate::io::{Linger, Received};
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
 use crate::rotation::AccountKey;
-use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record};
+use crate::wire::calls::CANCELS_MAX;
+use crate::wire::credit::PIECE_HEAD;
+use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record, pack};
 
 /// The routing id that ZeroMQ gave an accepted connection: five bytes, unless a foreign client chose its own.
 pub(crate) type Route = SmallVec<[u8; 8]>;
@@ -62,8 +65,16 @@ pub(crate) struct PendingControl {
     pub(crate) probe: Option<ProbeId>,
     /// The revision of the peer's last notice that it leaves.
     pub(crate) noticed: u64,
-    /// The entries of the next cancel records.
-    pub(crate) given_up: Vec<u8>,
+    /// The entries of the next cancel records. Each is for a request that has left, or that a `lastCall` has
+    /// counted, and they leave before further payload. That bounds their number.
+    pub(crate) given_up: VecDeque<[u8; 8]>,
+}
+
+impl PendingControl {
+    /// Returns the entries of the next cancel record.
+    pub(crate) fn next_cancels(&self) -> &[[u8; 8]] {
+        self.given_up.as_slices().0.chunks(CANCELS_MAX).next().unwrap_or_default()
+    }
 }
 
 /// What decides about the calls of a connection.
@@ -102,6 +113,8 @@ pub(crate) struct Notice {
     pub(crate) is_answered: bool,
     /// When the wait ends, unless records are still on their way.
     pub(crate) until: WatchTime,
+    /// When the wait is looked at again, if nothing happens before.
+    pub(crate) look_at: WatchTime,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
 }
@@ -297,11 +310,19 @@ impl Connection {
         }
     }
 
-    /// Returns whether the record with this head must wait for a place for its reply.
+    /// Returns whether this record is a request, or a piece of one, that must wait for a place for its reply.
     #[inline]
-    pub(crate) fn holds_back(&self, head: &[u8]) -> bool {
+    pub(crate) fn holds_back(&self, record: &Received<'_>) -> bool {
         self.is_backed_up
-            && (Record::is_request(head) || self.assembly.as_ref().is_some_and(|it| it.is_request))
+            && match &self.assembly {
+                Some(assembly) => assembly.is_request,
+                None if record.head == PIECE_HEAD => record
+                    .parts
+                    .get(0)
+                    .and_then(pack::read_preamble)
+                    .is_some_and(|it| Record::is_request(it.0)),
+                None => Record::is_request(record.head),
+            }
     }
 
     /// Returns whether the last message had this head.
@@ -408,6 +429,11 @@ impl Connection {
     /// Returns whether the connection has ended, and the host has not got its `Lost` event yet.
     pub(crate) fn is_loss_unreported(&self) -> bool {
         matches!(self.phase, Phase::HalfClosed(_) | Phase::Closing(End::Lost(_)))
+    }
+
+    /// Returns whether the connection has ended, and its peer had said that it stops or leaves.
+    pub(crate) fn has_left_in_order(&self) -> bool {
+        matches!(self.phase, Phase::Closing(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_leaving())
     }
 
     /// Returns whether a handshake with a time limit is under way.

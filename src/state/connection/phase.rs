@@ -57,6 +57,8 @@ pub(crate) struct HalfClosed {
     pub(crate) look: Option<LookMark>,
     /// Whether this lane is done and the other lane of its pair is not.
     pub(crate) is_over: bool,
+    /// Whether the host was told of the end, ahead of the last records.
+    pub(crate) is_reported: bool,
 }
 
 /// The way in which a connection ended.
@@ -97,6 +99,7 @@ impl HalfClosed {
             frames_left,
             look: None,
             is_over: false,
+            is_reported: false,
         }
     }
 }

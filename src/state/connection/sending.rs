@@ -3,10 +3,31 @@
 use std::collections::VecDeque;
 
 use crate::clock::{ClockTime, RealTime};
-use crate::flow::Buffers;
+use crate::flow::{Buffers, Steps};
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
+
+/// Why a call to a channel met `WouldBlock`. `members` is a digest of the members that took calls then: with
+/// other members, a key may have another owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// No member had room.
+    AllFull,
+    /// The owner of the key had no room.
+    OwnerFull { owner: ConnectionId, members: u64 },
+    /// The key has moved, and its old owner has not finished.
+    Moved { from: Mark, members: u64 },
+}
+
+/// The calls on a connection up to some point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark {
+    pub(crate) connection: ConnectionId,
+    /// The records up to that point, and the messages among them.
+    pub(crate) serial: u64,
+    pub(crate) messages: u64,
+}
 
 #[derive(Debug)]
 pub(crate) struct Sending {
@@ -32,8 +53,8 @@ pub(crate) struct Sending {
     pub(crate) trimmed_at: ClockTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.
     pub(crate) confirmations: VecDeque<(ClockTime, ConnectionId)>,
-    /// Channels on which a call was refused, because no member had room.
-    pub(crate) full_channels: Vec<(TopologyIx, ChannelName)>,
+    /// Channels on which a call was refused, until the host has heard that it is worth trying again.
+    pub(crate) refused: Vec<(TopologyIx, ChannelName, Obstacle)>,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Vec<ConnectionId>,
     /// Publishers whose open batch will be sent soon.
@@ -41,11 +62,13 @@ pub(crate) struct Sending {
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Vec<TopologyIx>,
     pub(crate) buffers: Buffers,
+    pub(crate) steps: Steps,
 }
 
 impl Default for Sending {
     fn default() -> Self {
         Self {
+            steps: Steps::default(),
             open: Vec::new(),
             stuck: Vec::new(),
             moved_at: None,
@@ -57,7 +80,7 @@ impl Default for Sending {
             reclaimed_at: ClockTime::START,
             trimmed_at: ClockTime::START,
             confirmations: VecDeque::new(),
-            full_channels: Vec::new(),
+            refused: Vec::new(),
             cancelling: Vec::new(),
             batches: Vec::new(),
             changed: Vec::new(),
@@ -74,5 +97,7 @@ pub(crate) struct Listed {
     pub(crate) stuck: bool,
     pub(crate) withheld: bool,
     pub(crate) grown: bool,
+    /// On the list of `Leavers`.
+    pub(crate) touched: bool,
     pub(crate) confirmations: bool,
 }

@@ -4,11 +4,15 @@
 
 use std::time::Duration;
 
+use crate::clock::ClockTime;
 use crate::config::RETRY_FLOOR;
 use crate::rng::Draws;
 
 /// A connection that its acceptor closes within this time counts as a failed attempt, so the waits keep growing.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// For this long after an orderly end, no wait exceeds this part of the longest one.
+const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(60);
+const SUCCESSOR_PARTS: u32 = 10;
 
 /// The waits of one retrying connection.
 ///
@@ -30,6 +34,8 @@ pub(crate) struct Backoff {
     base: Duration,
     /// Whether the wait from the whole range was drawn.
     is_spread: bool,
+    /// Until when a successor of the peer is likely.
+    successor_until: ClockTime,
     draws: Draws,
 }
 
@@ -37,11 +43,33 @@ impl Backoff {
     /// Starts with the shortest wait. Connections that may lose the same peer need different seeds;
     /// consecutive seeds are different enough.
     pub(crate) const fn new(wait_max: Duration, seed: u64) -> Self {
-        Self { wait_max, base: RETRY_FLOOR, is_spread: false, draws: Draws::new(seed) }
+        Self {
+            wait_max,
+            base: RETRY_FLOOR,
+            is_spread: false,
+            successor_until: ClockTime::START,
+            draws: Draws::new(seed),
+        }
     }
 
-    /// Returns how long to wait before the next attempt.
-    pub(crate) fn next(&mut self) -> Duration {
+    /// Keeps the waits short for a while, because the peer has ended in order.
+    pub(crate) fn expect_successor(&mut self, now: ClockTime) {
+        self.successor_until = now.plus(SUCCESSOR_PATIENCE);
+    }
+
+    /// Returns when the next attempt is due. While a successor is likely, the waits stop growing at their cap, and
+    /// are drawn from its upper half.
+    pub(crate) fn next_attempt(&mut self, now: ClockTime) -> ClockTime {
+        let cap = RETRY_FLOOR.max(self.wait_max / SUCCESSOR_PARTS);
+        if now < self.successor_until && self.base * 2 >= cap {
+            let least = RETRY_FLOOR.max(cap / 2);
+            return now.plus(least + fraction(cap - least, self.draws.next()));
+        }
+        now.plus(self.next())
+    }
+
+    /// Returns the next wait of an ordinary outage.
+    fn next(&mut self) -> Duration {
         let base = self.base;
         let twice = base * 2;
         if twice < self.wait_max {
@@ -59,6 +87,7 @@ impl Backoff {
     pub(crate) fn reset(&mut self) {
         self.base = RETRY_FLOOR;
         self.is_spread = false;
+        self.successor_until = ClockTime::START;
     }
 }
 
@@ -106,6 +135,24 @@ mod tests {
                     assert!(RETRY_FLOOR <= wait && wait <= wait_max, "{wait:?} of {wait_max:?}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn for_a_minute_after_an_orderly_end_no_wait_exceeds_a_tenth_of_the_longest() {
+        for (wait_max, cap) in [(100, 100), (900, 100), (5_000, 500), (60_000, 6_000)] {
+            let (mut backoff, mut now) = (Backoff::new(ms(wait_max), wait_max), ClockTime::START);
+            backoff.expect_successor(now);
+            let mut last = Duration::ZERO;
+            while now.since(ClockTime::START) < ms(600_000) {
+                let before = now;
+                now = backoff.next_attempt(before);
+                last = now.since(before);
+                assert!(
+                    last >= RETRY_FLOOR && (last <= ms(cap) || before.since(ClockTime::START) >= ms(60_000))
+                );
+            }
+            assert_eq!(last, ms(wait_max));
         }
     }
 

@@ -38,6 +38,12 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
             (About::Connection, Level::Info)
         }
         HostEvent::Missed { .. } => (About::Connection, Level::Warn),
+        HostEvent::Disconnected { .. } | HostEvent::PublisherDisconnected(_) => {
+            (About::Connection, Level::Info)
+        }
+        HostEvent::Drained { .. } | HostEvent::Session(SessionNews::Drained { .. }) => {
+            (About::Topology, Level::Info)
+        }
         HostEvent::Lost { reason, .. } | HostEvent::PublisherLost { reason, .. } => {
             (About::Connection, level_of(*reason))
         }
@@ -74,10 +80,11 @@ fn whom(event: &HostEvent) -> Option<Whom<'_>> {
         | HostEvent::Ready(peer)
         | HostEvent::StateChanged { peer, .. }
         | HostEvent::Missed { peer, .. }
+        | HostEvent::Disconnected { peer, .. }
         | HostEvent::Lost { peer, .. } => Some(Whom::Peer(peer)),
-        HostEvent::PublisherReady(source) | HostEvent::PublisherLost { source, .. } => {
-            Some(Whom::At(&source.endpoint))
-        }
+        HostEvent::PublisherReady(source)
+        | HostEvent::PublisherDisconnected(source)
+        | HostEvent::PublisherLost { source, .. } => Some(Whom::At(&source.endpoint)),
         HostEvent::Failed { endpoint, .. } => Some(Whom::At(endpoint)),
         _ => None,
     }
@@ -119,7 +126,21 @@ impl fmt::Display for LogText<'_> {
             }
             HostEvent::Lost { peer, reason } => {
                 write!(f, "{}: a peer is lost: {reason}", peer.topology)?;
-                self.carried(f)
+                self.carried(f)?;
+                let unhandled = peer.unhandled().filter(|records| *records > 0);
+                unhandled.map_or(Ok(()), |records| write!(f, "; {records} of its records were not handled"))
+            }
+            HostEvent::Disconnected { peer, reason, unhandled } => {
+                write!(f, "{}: a peer is gone, and {unhandled} of its records wait: {reason}", peer.topology)
+            }
+            HostEvent::PublisherDisconnected(source) => {
+                write!(f, "Fanout {}: a publisher is gone, and its last records wait", source.channel)
+            }
+            HostEvent::Drained { registration, is_complete } => {
+                write!(f, "{registration}: {}", drained(*is_complete))
+            }
+            HostEvent::Session(SessionNews::Drained { channel, is_complete }) => {
+                write!(f, "sessions {channel}: {}", drained(*is_complete))
             }
             HostEvent::PublisherReady(source) => write!(f, "Fanout {}: a publisher is ready", source.channel),
             HostEvent::PublisherLost { source, reason } => {
@@ -156,6 +177,10 @@ impl fmt::Display for LogText<'_> {
             }
         }
     }
+}
+
+fn drained(is_complete: bool) -> &'static str {
+    if is_complete { "drained" } else { "not drained at its deadline" }
 }
 
 impl LogText<'_> {

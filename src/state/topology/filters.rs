@@ -1,34 +1,30 @@
 //! The filters of one subscriber: a set of prefixes, checked once for each received record. This module knows
 //! bytes, but no socket and no publisher.
 
+use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
+
+/// Up to this many prefixes are compared one by one, which costs less than a search.
+const FEW: usize = 4;
+
 /// A sorted set of prefixes.
 #[derive(Debug)]
-pub(crate) struct Filters(Vec<Vec<u8>>);
+pub(crate) struct Filters(BTreeSet<Vec<u8>>);
 
 impl Filters {
     /// Makes a set of these prefixes, without duplicates.
-    pub(crate) fn new(mut prefixes: Vec<Vec<u8>>) -> Self {
-        prefixes.sort_unstable();
-        prefixes.dedup();
-        Self(prefixes)
+    pub(crate) fn new(prefixes: Vec<Vec<u8>>) -> Self {
+        Self(prefixes.into_iter().collect())
     }
 
     /// Adds a prefix. Returns whether it is new.
     pub(crate) fn add(&mut self, prefix: &[u8]) -> bool {
-        let place = self.place(prefix);
-        if let Err(at) = place {
-            self.0.insert(at, prefix.to_vec());
-        }
-        place.is_err()
+        self.0.insert(prefix.to_vec())
     }
 
     /// Removes a prefix. Returns whether it was there.
     pub(crate) fn remove(&mut self, prefix: &[u8]) -> bool {
-        let place = self.place(prefix);
-        if let Ok(at) = place {
-            self.0.remove(at);
-        }
-        place.is_ok()
+        self.0.remove(prefix)
     }
 
     /// Returns every prefix once.
@@ -38,23 +34,23 @@ impl Filters {
 
     /// Returns whether a topic begins with one of the prefixes.
     pub(crate) fn fit(&self, mut topic: &[u8]) -> bool {
+        if self.0.len() <= FEW {
+            return self.iter().any(|prefix| topic.starts_with(prefix));
+        }
         loop {
             // In sorted order, a prefix of the topic stands before the topic, and everything between the two
             // begins with that prefix. So if any entry is a prefix of the topic, the nearest entry before the
             // topic begins with that prefix, too. If the nearest entry itself is no prefix of the topic, the
             // next round searches with the beginning that the topic and this entry share.
-            let attached = self.0.partition_point(|prefix| prefix.as_slice() <= topic);
-            let Some(nearest) = self.0[..attached].last() else { return false };
+            let Some(nearest) = self.0.range::<[u8], _>((Unbounded, Included(topic))).next_back() else {
+                return false;
+            };
             if topic.starts_with(nearest) {
                 return true;
             }
             let common = topic.iter().zip(nearest).take_while(|(one, other)| one == other).count();
             topic = &topic[..common];
         }
-    }
-
-    fn place(&self, prefix: &[u8]) -> Result<usize, usize> {
-        self.0.binary_search_by(|each| each.as_slice().cmp(prefix))
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod allowed;
 pub(crate) mod filters;
+pub(crate) mod handover;
 pub(crate) mod members;
 pub(crate) mod publishing;
 pub(crate) mod registry;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::allowed::Allowed;
+use self::handover::Handover;
 use self::members::Members;
 use self::publishing::Publishing;
 use self::registry::Registry;
@@ -21,12 +23,13 @@ use self::subscribing::Subscribing;
 use super::events::Pressure;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
+use crate::clock::ClockTime;
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::Mechanism;
 use crate::keys::{KeyPair, PublicKey};
 use crate::liveness::CheckKey;
-use crate::name::{ChannelName, MeshName, TopologyName};
+use crate::name::{ChannelName, MeshName, Registration, TopologyName};
 use crate::secret::Secret;
 use crate::wire::{AdmissionBody, Name, PairLane, Revision};
 
@@ -53,6 +56,19 @@ pub(crate) struct Topology {
     pub(crate) secret: Option<Secret>,
     /// The pressure that the host has set for this registration alone.
     pub(crate) pressure: Pressure,
+    /// Set while the host drains this registration alone.
+    pub(crate) drain: Option<Drain>,
+    /// The keyed calls of each channel, if their order is kept.
+    pub(crate) handovers: BTreeMap<ChannelName, Handover>,
+}
+
+/// The drain of one registration.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Drain {
+    /// When the host hears of it at the latest.
+    pub(crate) until: Option<ClockTime>,
+    /// When it began, or when the last call from before its notice arrived.
+    pub(crate) quiet_since: ClockTime,
 }
 
 /// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
@@ -60,6 +76,7 @@ pub(crate) struct Topology {
 pub(crate) struct Policy {
     pub(crate) requires_credit: bool,
     pub(crate) balancing: Balancing,
+    pub(crate) keeps_key_order: bool,
     pub(crate) skips_expired: bool,
     pub(crate) request_wait_max: Option<Duration>,
     pub(crate) window_bytes_max: Option<u32>,
@@ -86,6 +103,8 @@ impl Topology {
             policy: Policy::default(),
             secret: None,
             pressure: Pressure::Running,
+            drain: None,
+            handovers: BTreeMap::new(),
         }
     }
 
@@ -117,6 +136,26 @@ impl Topology {
             (None, None) => Some(self.secret.as_ref().map_or(Mechanism::Null, Mechanism::PlainDialler)),
             _ => None,
         }
+    }
+
+    /// Returns the host's name for this end; `None` once it is unregistered.
+    pub(crate) fn registration(&self) -> Option<Registration> {
+        Some(match (&self.end, &self.name) {
+            (TopologyEnd::Server { .. }, TopologyName::ClientServer(name)) => {
+                Registration::Server(name.clone())
+            }
+            (TopologyEnd::Client { .. }, TopologyName::ClientServer(name)) => {
+                Registration::Client(name.clone())
+            }
+            (TopologyEnd::Publisher { .. }, TopologyName::Fanout(name)) => {
+                Registration::Publisher(name.clone())
+            }
+            (TopologyEnd::Subscriber(_), TopologyName::Fanout(name)) => {
+                Registration::Subscriber(name.clone())
+            }
+            (TopologyEnd::Mesh(_), TopologyName::RouteMesh(name)) => Registration::MeshNode(name.clone()),
+            _ => return None,
+        })
     }
 
     pub(crate) fn is_mesh(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The state of a publisher: its subscribers, and on a numbered channel its topics.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use crate::clock::ClockTime;
 use crate::collections::route_hash::RouteHashes;
@@ -12,8 +12,8 @@ pub(crate) struct Publishing {
     pub(crate) frames: u32,
     pub(crate) refresh_every: u32,
     pub(crate) audience: Audience,
-    /// The number of subscribers that the host knows; `None` if it wants no events.
-    pub(crate) reported: Option<usize>,
+    /// Each number of subscribers that the host has not got yet, and when it is due. `None` if it wants no events.
+    pub(crate) reports: Option<VecDeque<(ClockTime, usize)>>,
     /// When the subscribers last changed, and when the publisher next acts on that.
     pub(crate) changed: Option<(ClockTime, ClockTime)>,
     pub(crate) numbers: Option<Numbers>,

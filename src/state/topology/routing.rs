@@ -82,6 +82,15 @@ impl<'a> Target<'a> {
             Self::Node(..) | Self::Peer(_) => None,
         }
     }
+
+    /// Returns the channel and the key of a call by key.
+    #[inline]
+    pub(crate) fn keyed(self) -> Option<(&'a ChannelName, &'a [u8])> {
+        match self {
+            Self::Keyed(channel, key) | Self::MeshKeyed(_, channel, key) => Some((channel, key)),
+            _ => None,
+        }
+    }
 }
 
 impl<'a> From<&'a ChannelName> for Target<'a> {

@@ -44,9 +44,8 @@ pub(crate) fn select(
     };
     let (end, mut picked) = (&mut topology.end, None);
     if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
-        let (key, mix) = (fnv1a(key), |number| Draws::new(number).next());
-        let owner = serving(end, table, channel)
-            .max_by_key(|each| each.peer.as_ref().map(|peer| mix(key ^ mix(fnv1a(peer.rid.as_bytes())))));
+        let key = fnv1a(key);
+        let owner = serving(end, table, channel).max_by_key(|each| score(key, rid_hash(each)));
         if let Some(owner) = owner {
             return Ok(Destination::Connection(owner.id.index()));
         }
@@ -79,6 +78,24 @@ pub(crate) fn select(
         Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
         None => Destination::Full(healthiest.id.index()),
     })
+}
+
+/// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.
+pub(super) fn score(key: u64, rid_hash: u64) -> u64 {
+    mix(key ^ rid_hash)
+}
+
+pub(super) fn rid_hash(member: &Connection) -> u64 {
+    member.peer.as_ref().map_or(0, |peer| mix(fnv1a(peer.rid.as_bytes())))
+}
+
+fn mix(number: u64) -> u64 {
+    Draws::new(number).next()
+}
+
+/// Returns a number that changes with the members of a channel that take calls.
+pub(crate) fn digest(end: &TopologyEnd, table: &Table, channel: &ChannelName) -> u64 {
+    serving(end, table, channel).fold(0, |digest, member| digest ^ mix(member.id.to_u64()))
 }
 
 /// Picks by weight among the members that take calls and are fit. `is_fit` learns whether a member was at the last pick.
@@ -115,7 +132,7 @@ fn in_turn(
 }
 
 /// Returns the members of a channel that take calls.
-fn serving<'t>(
+pub(crate) fn serving<'t>(
     end: &TopologyEnd,
     table: &'t Table,
     channel: &ChannelName,

@@ -1,6 +1,7 @@
 //! The state of a subscriber: its filters, and on a numbered channel the next number of each topic.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(crate) struct Run {
     path: ConnectionId,
     heard_at: WatchTime,
     topics: Vec<Option<Topic>>,
+    /// The index of each topic that has arrived, so that a filter finds its topics.
+    indexes: BTreeMap<Arc<[u8]>, u32>,
 }
 
 #[derive(Debug)]
@@ -75,7 +78,8 @@ impl Subscribing {
                 self.runs.remove(at);
             }
             let at = self.runs.partition_point(|run| run.id < id);
-            self.runs.insert(at, Run { id, path, heard_at: now, topics: Vec::new() });
+            self.runs
+                .insert(at, Run { id, path, heard_at: now, topics: Vec::new(), indexes: BTreeMap::new() });
             at
         });
         let run = &mut self.runs[at];
@@ -99,9 +103,14 @@ impl Subscribing {
             self.removed.pop_front();
         }
         self.removed.push_back((now, prefix.into()));
-        for topic in self.runs.iter_mut().flat_map(|run| run.topics.iter_mut().flatten()) {
-            if topic.name.starts_with(prefix) && !self.filters.fit(&topic.name) {
-                (topic.excuses, topic.doubt) = (topic.excuses.saturating_add(1), COUNTS_IN_DOUBT);
+        for Run { topics, indexes, .. } in &mut self.runs {
+            let named = indexes
+                .range::<[u8], _>((Included(prefix), Unbounded))
+                .take_while(|it| it.0.starts_with(prefix));
+            for (_, &index) in named.filter(|(name, _)| !self.filters.fit(name)) {
+                if let Some(topic) = &mut topics[index as usize] {
+                    (topic.excuses, topic.doubt) = (topic.excuses.saturating_add(1), COUNTS_IN_DOUBT);
+                }
             }
         }
         true
@@ -116,7 +125,7 @@ impl Subscribing {
         name: &[u8],
         numbers: std::ops::Range<u64>,
     ) -> (bool, Option<Gap>) {
-        let Run { topics, heard_at, .. } = &mut self.runs[at];
+        let Run { topics, indexes, heard_at, .. } = &mut self.runs[at];
         if topics.len() <= index as usize {
             topics.resize_with(index as usize + 1, || None);
         }
@@ -125,7 +134,9 @@ impl Subscribing {
                 self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_PATIENCE);
             let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
             let excuses = removals.max((!self.filters.fit(name)).into());
-            Topic { name: name.into(), next: numbers.start, excuses, doubt: COUNTS_IN_DOUBT }
+            let name = Arc::<[u8]>::from(name);
+            indexes.insert(name.clone(), index);
+            Topic { name, next: numbers.start, excuses, doubt: COUNTS_IN_DOUBT }
         });
         let Some(missed) = numbers.start.checked_sub(topic.next) else { return (false, None) };
         topic.next = numbers.end;

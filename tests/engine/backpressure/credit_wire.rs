@@ -1,9 +1,9 @@
 //! The bytes of flow control, from raw peers.
 
-use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
+use wakeful::{Config, Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
 use wakeful_testkit::mesh::{kinds, plain};
-use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_send, head};
-use wakeful_testkit::stream::TCP;
+use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_request, channel_send, head};
+use wakeful_testkit::stream::{End, TCP, pass, run};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, until};
 
 const GRANT: u8 = 8;
@@ -128,8 +128,8 @@ fn a_reject_that_passes_held_records_loses_none_of_them() {
     raw.send(&head(REJECT, &14_u32.to_be_bytes()), &[]);
     until(&mut [&mut node], "the reject", |nodes| nodes[0].ready_peers() == 0);
     node.engine.set_pressure(Pressure::Running);
-    until(&mut [&mut node], "the loss", |nodes| nodes[0].inbox.events.len() == 2);
-    assert_eq!(kinds(&node.events()), ["message", "rejected"]);
+    until(&mut [&mut node], "the loss", |nodes| nodes[0].inbox.events.len() == 3);
+    assert_eq!(kinds(&node.events()), ["disconnected", "message", "rejected"]);
 }
 
 #[test]
@@ -147,4 +147,52 @@ fn a_listener_can_refuse_peers_without_credit() {
     old.engine.join(plain("old").peer(at)).unwrap();
     until(&mut [&mut old, &mut node], "the refusal", |nodes| !nodes[0].inbox.events.is_empty());
     assert!(format!("{:?}", old.events()).contains("Refused(CapabilityMismatch)"));
+}
+
+/// Goes on with the engine of a node, whose host answers each request with this many bytes.
+fn answering(Node { engine, now, .. }: Node, bytes: usize) -> End {
+    let mut end = TCP[0].end(engine);
+    (end.now, end.host.reply_bytes) = (now, Some(bytes));
+    end
+}
+
+/// Returns whether the server has read this many requests, after the two records of the greeting.
+fn has_read(server: &End, requests: u64) -> bool {
+    server.status().received.records + server.status().unhandled == 2 + requests
+}
+
+#[test]
+fn a_request_that_is_whole_in_its_first_piece_waits_for_room_too() {
+    let (mut node, at) = server();
+    let raw = join("raw", &at, &mut node);
+    let mut ends = [answering(node, 50_000)];
+    for number in 1..=140 {
+        raw.send(&head(PIECE, &[]), &[&preamble(&channel_request(number, CHANNEL), 0)]);
+        run(&mut ends, |[server]| has_read(server, number));
+    }
+    assert_eq!(ends[0].status().unhandled, 11);
+}
+
+#[test]
+fn a_peer_that_is_judged_while_its_requests_wait_stops_no_neighbour() {
+    let (mut node, at) = Node::server_with(Config::default(), "server");
+    let raw = join("raw", &at, &mut node);
+    let mut ends = [answering(node, 1_500_000)];
+    for number in 1..=135 {
+        raw.send(&channel_request(number, CHANNEL), &[b"?"]);
+        run(&mut ends, |[server]| has_read(server, number));
+    }
+    run(&mut ends, |ends| {
+        pass(ends, ms(500));
+        !ends[0].host.lost.is_empty()
+    });
+    (0..600).for_each(|number| _ = raw.try_send(&channel_request(1_000 + number, CHANNEL), &[b"?"]));
+    let [mut server] = ends;
+    server.host.reply_bytes = Some(8);
+    let mut ends = [server, TCP[0].sender(&[at])];
+    run(&mut ends, |[server, neighbour]| {
+        neighbour.host.ready == 1 && server.engine.snapshot().counters.unadmitted >= 300
+    });
+    ends[1].ask(1);
+    run(&mut ends, |[_, neighbour]| neighbour.host.replies == 1);
 }

@@ -135,3 +135,27 @@ fn one_record_always_fits_the_bound() {
         });
     }
 }
+
+#[test]
+fn small_messages_of_a_server_get_in_behind_its_upload() {
+    let server = TCP[0].end(Engine::new(Config::default()).unwrap());
+    let (server, at) = server.listening_as(|it| it.queue_bytes_max(8 << 20), |it| it);
+    let [mut server, _client] = ready([server, TCP[0].sender(&[at])]);
+    let to = wakeful::Target::Peer(server.status().peer.connection());
+    let sent = [5 << 20, 5_000, 8].map(|bytes| server.engine.send(to, &[&vec![0; bytes]]));
+    assert_eq!(sent, [Ok(()), Err(SendError::WouldBlock), Ok(())]);
+}
+
+#[test]
+fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
+    for way in TCP {
+        let [server, mut client] = way.pair();
+        (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
+        client.send(8).unwrap();
+        let stop = std::thread::spawn(move || client.engine.stop(&mut client.host));
+        let mut ends = [server];
+        run(&mut ends, |[server]| !server.host.lost.is_empty());
+        stop.join().unwrap();
+        assert_eq!((ends[0].host.tokens.len(), ends[0].host.messages), (1, 1));
+    }
+}

@@ -167,3 +167,46 @@ fn a_ceiling_out_of_bounds_is_refused() {
     let refused = Engine::new(Config::default()).unwrap().serve(server).unwrap_err();
     assert!(matches!(refused, RegisterError::Setting(error) if error.setting == "window_bytes_max"));
 }
+
+#[test]
+fn a_stream_whose_records_wait_for_no_credit_is_not_called_limited() {
+    // Each stream has 30 or 10 records a second. The host of the second steps at 60 Hz.
+    assert_eq!([(640_000, 1, ms(33)), (1 << 20, 6, STEP)].map(limit_of), [None; 2]);
+}
+
+fn limit_of((bytes, steps, step): (usize, u32, std::time::Duration)) -> Option<&'static str> {
+    let mut ends = TCP[0].pair();
+    for _ in 0..4_000 / (steps * step).as_millis() {
+        ends[1].send(bytes).unwrap();
+        run(&mut ends, |[receiver, sender]| {
+            receiver.host.messages == sender.sent && sender.status().flow.in_flight < 130_000
+        });
+        for _ in 0..steps {
+            pass(&mut ends, step);
+            ends.iter_mut().for_each(End::turn);
+        }
+    }
+    ends[0].status().flow.limited_by
+}
+
+#[test]
+fn a_drain_delivers_a_large_window_of_small_messages_before_their_sender_answers() {
+    for way in &ALL[2..] {
+        let mut ends = way.pair();
+        run(&mut ends, |[receiver, sender]| {
+            sender.fill(12, 5_000_000);
+            receiver.host.messages == 12 && sender.status().flow.send_window >= 16 << 20
+        });
+        ends[0].engine.set_pressure(Pressure::Paused);
+        run(&mut ends, |[_, sender]| {
+            sender.fill(130_000, 8);
+            sender.sent == 130_000 && sender.status().flow.queued == 0
+        });
+        ends[0].engine.set_pressure(Pressure::Running);
+        ends[0].engine.drain(None).unwrap();
+        run(&mut ends[..1], |ends| {
+            ends[0].host.messages + ends[0].engine.snapshot().counters.work_refused == 130_000
+        });
+        assert_eq!(ends[0].host.messages, 130_000);
+    }
+}

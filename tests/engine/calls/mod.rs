@@ -1,6 +1,7 @@
 //! Where calls go, and what a server learns of its callers' patience.
 
 mod deadlines;
+mod keys;
 mod one_peer;
 mod selection;
 mod wire;

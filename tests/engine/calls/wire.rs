@@ -61,7 +61,7 @@ fn a_request_carries_its_milliseconds_and_a_cancel_record_names_records() {
         });
     node.engine.cancel(endless);
     let _ = node.pass(ms(2));
-    assert_eq!(raw.wait(&mut node, CANCEL).frames, [cancel(&[3 * 2, 2 * 2 + 1])]);
+    assert_eq!(raw.wait(&mut node, CANCEL).frames, [cancel(&[2 * 2 + 1, 3 * 2])]);
 }
 
 #[test]

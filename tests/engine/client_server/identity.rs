@@ -147,6 +147,10 @@ fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_long
     for client in &mut clients {
         (client.now, client.seen.came_back) = (start, false);
     }
+    // This is no orderly end, after which the waits would stay short.
+    for connection in server.engine.snapshot().connections {
+        assert!(server.engine.close(connection.peer.connection()));
+    }
     drop(server.engine);
     // A client that waits for its retry has also seen its old socket close.
     while clients.iter_mut().any(|client| client.seen.ready || client.is_under_way()) {

@@ -94,7 +94,12 @@ fn records_sent_before_a_nodes_orderly_close_are_delivered_first() {
         raw.send(COMPLETION, &reply(asked.number(), 0), &[b"!"]);
         raw.update(raw::STOPPED);
         scene.until_lost(1);
-        let events: Vec<&OwnedEvent> = scene.events.iter().map(|(_, event)| event).collect();
+        let events: Vec<&OwnedEvent> = scene
+            .events
+            .iter()
+            .map(|(_, event)| event)
+            .filter(|it| !wakeful_testkit::mesh::is_early_report(it))
+            .collect();
         let messages = events.iter().filter(|event| matches!(event, OwnedEvent::Message { .. })).count();
         assert_eq!((events.len(), messages), (202, 200));
         let replied = OwnedEvent::Replied { request, parts: vec![b"!".to_vec()] };

@@ -2,9 +2,12 @@
 //! topologies, and follows its service registry. The tests run engines and raw peers on loopback, in virtual
 //! time.
 
+mod accounts;
 mod confirmed_close;
+mod front;
 mod leaving;
 mod preparing;
 mod races;
 mod registry;
+mod successors;
 mod unregistering;

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
-use wakeful_testkit::mesh::{count, listening, mesh};
+use wakeful_testkit::mesh::{count, is_early_report, listening, mesh};
 use wakeful_testkit::raw::{ADMIT, STOPPED, UPDATE, head, probe};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
 use wakeful_testkit::steps::{is_lost, losses};
@@ -95,6 +95,7 @@ fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
         };
         let numbers: Vec<u32> = before
             .iter()
+            .filter(|event| !is_early_report(event))
             .map(|event| match event {
                 OwnedEvent::Message { parts, .. } => u32::from_be_bytes(parts[0][..].try_into().unwrap()),
                 event => panic!("{event:?}"),
@@ -188,7 +189,7 @@ fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
             let events = other.events();
             assert!(matches!(events.last(), Some(OwnedEvent::Lost { reason: LostReason::Orderly, .. })));
             assert_eq!(
-                events.len(),
+                count(&events, |event| !is_early_report(event)),
                 sent + 1,
                 "{stops} stops, {dials}: every record before the close arrives"
             );

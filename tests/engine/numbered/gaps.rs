@@ -139,3 +139,53 @@ fn the_topics_of_a_run_are_bounded_in_length_and_number() {
     assert_eq!(publish(b"one more"), Err(SendError::TopicLimit));
     assert_eq!(publish(&[0; TOPIC_BYTES_MAX]), Ok(()));
 }
+
+/// Turns a subscriber whose handler takes 2 ms of real time, so that one turn takes only a part of a batch. Adds to the
+/// numbers of delivered and of missed records, and returns whether the publisher was lost.
+fn work_slowly(sink: &mut wakeful_testkit::Node, (delivered, missed): &mut (u64, u64)) -> bool {
+    let mut is_lost = false;
+    let mut host = host_fn(|event, _| match event {
+        Event::Published { .. } => {
+            std::thread::sleep(ms(2));
+            *delivered += 1;
+        }
+        Event::Gap { missed: more, .. } => *missed += more,
+        Event::PublisherLost { .. } => is_lost = true,
+        _ => {}
+    });
+    sink.engine.turn_at(sink.now, &mut host).polled().unwrap();
+    is_lost
+}
+
+#[test]
+fn a_batch_that_takes_longer_than_the_deadline_brings_no_verdict() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true));
+    publish_together(&mut source, (0..200).map(|_| ("t", [0; 8])));
+    let mut counts = (0, 0);
+    wait_until("the whole burst", || {
+        let before = counts.0;
+        assert!(!work_slowly(&mut sink, &mut counts), "{counts:?}");
+        let time = ms(200) * (counts.0 - before) as u32;
+        sink.now += time;
+        let _ = source.pass(time);
+        counts == (200, 0)
+    });
+}
+
+#[test]
+fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
+    let (mut source, at) = broadcast(publisher(true));
+    let mut sink = subscribe(subscriber(true), &at);
+    expect(&mut source, &mut sink, &["ready"]);
+    publish_together(&mut source, (0..200).map(|_| ("t", [0; 8])));
+    let (mut counts, _) = ((0, 0), source.turn());
+    wait_until("the first record", || !work_slowly(&mut sink, &mut counts) && counts.0 > 0);
+    sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+    wait_until("the end", || work_slowly(&mut sink, &mut counts));
+    assert!(counts.0 < 200 && counts.0 + counts.1 == 200, "{counts:?}");
+
+    sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    publish(&mut source, "t", "next");
+    expect(&mut source, &mut sink, &["t=next"]);
+}

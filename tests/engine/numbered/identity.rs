@@ -74,6 +74,7 @@ fn a_slow_handler_at_60_hz_gets_every_record_before_the_stop() {
                 std::thread::sleep(ms(1));
             }
             Event::PublisherLost { reason, .. } => end = Some(reason),
+            Event::PublisherDisconnected { .. } => assert!(next < 300),
             other => panic!("{other:?}"),
         });
         if sink.engine.turn_at(sink.now, &mut host).records > 0 {

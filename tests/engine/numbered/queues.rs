@@ -35,17 +35,15 @@ fn a_publisher_counts_subscribers_but_no_strangers_and_reports_them_if_asked() {
         let mut strangers = vec![zmtp::connect(&at), zmtp::connect(&at), zmtp::connect(&at)];
         strangers[0].write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
         let mut sinks: Vec<_> = (0..10).map(|_| subscribe(subscriber(is_numbered), &at)).collect();
-        for left in [10, 4, 0] {
+        for (left, changes) in [(10, (1..=10).collect()), (4, (4..10).rev().collect()), (0, vec![3, 2, 1, 0])]
+        {
             sinks.truncate(left);
             let mut nodes: Vec<_> = std::iter::once(&mut source).chain(&mut sinks).collect();
             until(&mut nodes, &format!("{left} subscribers"), |nodes| {
                 nodes[0].engine.snapshot().topologies[0].ready == left
             });
             let _ = (source.pass(STEP), source.pass(STEP));
-            match source.events()[..] {
-                [OwnedEvent::Subscribers { count, .. }] if reports => assert_eq!(count, left),
-                ref events => assert!(events.is_empty() && !reports, "{events:?}"),
-            }
+            assert_eq!(counts(&mut source), if reports { changes } else { vec![] });
             strangers.pop();
         }
     }
@@ -158,4 +156,27 @@ fn a_numbered_record_allocates_nothing_at_either_end() {
         // The first rounds let the buffers grow.
         assert_eq!((0..8).map(|_| allocation_counter::measure(&mut round).count_total).min(), Some(0));
     }
+}
+
+fn counts(source: &mut wakeful_testkit::Node) -> Vec<usize> {
+    let count = |event| match event {
+        OwnedEvent::Subscribers { count, .. } => count,
+        other => panic!("{other:?}"),
+    };
+    source.events().into_iter().map(count).collect()
+}
+
+#[test]
+fn a_subscriber_that_takes_the_place_of_another_is_reported() {
+    let (mut source, sink) = pair(publisher(false).report_subscribers(), subscriber(false));
+    let at = sink.engine.snapshot().intents[0].endpoint.clone();
+    let _ = (source.pass(STEP), source.events());
+    drop(sink);
+    until(&mut [&mut source], "no subscriber", |nodes| nodes[0].engine.snapshot().topologies[0].ready == 0);
+    let mut next = subscribe(subscriber(false), &at);
+    until(&mut [&mut source, &mut next], "the next", |nodes| {
+        nodes[0].engine.snapshot().topologies[0].ready == 1
+    });
+    let _ = source.pass(STEP);
+    assert_eq!(counts(&mut source), [0, 1]);
 }

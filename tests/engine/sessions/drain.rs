@@ -1,6 +1,6 @@
 //! Sessions while the host prepares, drains, unregisters or stops.
 
-use wakeful::{OwnedEvent, RegisterError, SessionEnd};
+use wakeful::{HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SessionEnd};
 use wakeful_testkit::{channel, ms, s};
 
 use super::kit::*;
@@ -104,4 +104,32 @@ fn a_stop_ends_although_a_client_does_not_read() {
     assert_eq!((stopped(&rig), rig.closed()), (Some(0), (id, SessionEnd::Stopped)));
     assert_eq!(rig.node.engine.next_due(), None);
     assert_eq!(rig.node.engine.listen_sessions(listener()), Err(RegisterError::ShuttingDown));
+}
+
+#[test]
+fn one_listener_drains_while_its_host_serves_on() {
+    for is_complete in [true, false] {
+        let mut rig = Rig::new();
+        let ((idle, idle_id), (busy, busy_id)) = (rig.open(), rig.open());
+        let token = rig.asked(&busy, 1);
+        rig.node.engine.drain_sessions(&channel(), rig.node.now + ms(500)).unwrap();
+        assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
+        rig.ends_with(&idle, &closing(4, ""));
+        rig.ends_with(&rig.connect(), &closing(4, REFUSED));
+        assert_eq!(rig.node.events(), []);
+        if is_complete {
+            rig.outbox().session_reply(token, HI).unwrap();
+            rig.ends_with(&busy, &[response(1, b"hi"), closing(4, "")].concat());
+            assert_eq!(rig.closed(), (busy_id, SessionEnd::Drained));
+            drop((idle, busy));
+        } else {
+            rig.pass(ms(500));
+        }
+        rig.until("the report", |rig| !rig.node.inbox.events.is_empty());
+        let events = rig.node.events();
+        let [OwnedEvent::Session(OwnedSessionEvent::Drained { is_complete: told, .. })] = events[..] else {
+            panic!("{events:?}")
+        };
+        assert_eq!((told, rig.node.engine.snapshot().host), (is_complete, HostState::Serving));
+    }
 }

@@ -1,0 +1,109 @@
+//! Whether a queue takes a call, and the event for a host whose call was refused.
+//!
+//! A call to one peer waits on its connection (`wants_room`). A call to a channel depends on all members, so its
+//! obstacle is listed, and checked after each turn and each outbox.
+
+use super::egress;
+use crate::config::Config;
+use crate::name::ChannelName;
+use crate::state::Core;
+use crate::state::connection::loopback::Loopback;
+use crate::state::connection::sending::Obstacle;
+use crate::state::connection::{Connection, Side};
+use crate::state::events::HostEvent;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::topology::{handover, selection};
+
+/// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
+/// allows. These records are never packed, so each needs a place of its own.
+const LOOPBACK_FRAMES: usize = 8;
+
+#[inline]
+pub(super) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
+    match connection.side {
+        Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
+        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
+    }
+}
+
+fn is_writable(core: &Core, connection: &Connection) -> bool {
+    match connection.side {
+        Side::Loopback => 2 * core.loopback.calls(connection.id.index()) < own_calls_max(&core.config),
+        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
+    }
+}
+
+fn own_calls_max(config: &Config) -> usize {
+    LOOPBACK_FRAMES * usize::from(config.queue_frames_max)
+}
+
+/// Lists a refused call to a channel. `obstacle` gets the digest of its members.
+pub(super) fn note_refused(
+    core: &mut Core,
+    topology: TopologyIx,
+    channel: &ChannelName,
+    obstacle: impl FnOnce(u64) -> Obstacle,
+) {
+    let obstacle = obstacle(selection::digest(&core.topologies.get(topology).end, &core.table, channel));
+    if !core.sending.refused.iter().any(|it| it.0 == topology && it.2 == obstacle && it.1 == *channel) {
+        core.sending.refused.push((topology, channel.clone(), obstacle));
+    }
+}
+
+/// Notifies the host of each channel on which a refused call could have another result now.
+#[inline]
+pub(crate) fn emit_channels(core: &mut Core) {
+    let mut at = 0;
+    while let Some((topology, channel, obstacle)) = core.sending.refused.get(at) {
+        if core.host_state.admits() && still_stands(core, *topology, channel, *obstacle) {
+            at += 1;
+            continue;
+        }
+        match core.sending.refused.remove(at) {
+            // The owner's own queue may have reported its room already.
+            (.., Obstacle::OwnerFull { owner, .. }) if core.table.find(owner).is_some() => {
+                egress::emit_writable(core, owner.index());
+            }
+            (.., Obstacle::OwnerFull { .. }) => {}
+            (topology, channel, _) => {
+                core.tell(HostEvent::ChannelWritable(core.topologies.get(topology).name.clone(), channel));
+            }
+        }
+    }
+}
+
+fn still_stands(core: &Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) -> bool {
+    let (end, table) = (&core.topologies.get(topology).end, &core.table);
+    match obstacle {
+        Obstacle::AllFull => selection::are_all(end, table, channel, |member| !is_writable(core, member)),
+        Obstacle::OwnerFull { owner, members } => {
+            table.find(owner).is_some_and(|it| it.wants_room)
+                && selection::digest(end, table, channel) == members
+        }
+        Obstacle::Moved { from, members } => {
+            !handover::is_finished(table, &core.requests, from)
+                && selection::digest(end, table, channel) == members
+        }
+    }
+}
+
+/// Notifies the host if a mesh node waits for room in the queue to itself, and room has come.
+pub(crate) fn emit_loopbacks(core: &mut Core) {
+    let waiting = |core: &Core| {
+        let mut own =
+            core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
+        own.find(|&own| core.table.get(own).is_some_and(|own| own.wants_room && is_writable(core, own)))
+    };
+    while let Some(own) = waiting(core) {
+        egress::emit_writable(core, own);
+    }
+}
+
+/// Notifies the host of every connection that it waits for, because it may make no more calls.
+pub(super) fn emit_all(core: &mut Core) {
+    let waiting: Vec<ConnectionIx> =
+        core.table.iter().filter(|(_, it)| it.wants_room).map(|(index, _)| index).collect();
+    for index in waiting {
+        egress::emit_writable(core, index);
+    }
+}

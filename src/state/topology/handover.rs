@@ -1,0 +1,80 @@
+//! Keeps the calls of each key in order while keys move between the members of a channel.
+//!
+//! No key is stored. For each earlier set of members, this keeps how far each member's calls by key went. The old
+//! owner of any key follows from that set.
+
+use super::selection::{rid_hash, score};
+use crate::requests::outgoing::Requests;
+use crate::state::connection::sending::Mark;
+use crate::state::connection::{Connection, Side};
+use crate::state::peer::ConnectionId;
+use crate::state::table::Table;
+
+#[derive(Debug)]
+struct Member {
+    id: ConnectionId,
+    rid_hash: u64,
+    /// Its last call by key under this set of members.
+    last: Option<Mark>,
+}
+
+/// The calls by key on one channel.
+#[derive(Debug, Default)]
+pub(crate) struct Handover {
+    present: Vec<Member>,
+    /// Each has a member with an unfinished call, which bounds their number.
+    earlier: Vec<Vec<Member>>,
+}
+
+impl Handover {
+    /// Follows the members that take calls now.
+    pub(crate) fn follow<'a, I: Iterator<Item = &'a Connection>>(&mut self, members: impl Fn() -> I) {
+        if !members().map(|it| it.id).eq(self.present.iter().map(|it| it.id)) {
+            let present =
+                members().map(|it| Member { id: it.id, rid_hash: rid_hash(it), last: None }).collect();
+            self.earlier.push(std::mem::replace(&mut self.present, present));
+        }
+    }
+
+    /// Notes that the next record to `owner` is a call with this hash of its key.
+    ///
+    /// # Errors
+    ///
+    /// The calls that an earlier owner of the key must finish first. Nothing is noted then.
+    pub(crate) fn admit(
+        &mut self,
+        key: u64,
+        owner: &Connection,
+        is_finished: impl Fn(Mark) -> bool,
+    ) -> Result<(), Mark> {
+        self.earlier.retain_mut(|members| {
+            for member in members.iter_mut() {
+                member.last.take_if(|last| is_finished(*last));
+            }
+            members.iter().any(|member| member.last.is_some())
+        });
+        let old_owners =
+            self.earlier.iter().filter_map(|all| all.iter().max_by_key(|it| score(key, it.rid_hash)));
+        if let Some(unfinished) = old_owners.filter(|old| old.id != owner.id).find_map(|old| old.last) {
+            return Err(unfinished);
+        }
+        if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
+            let (serial, messages) = (owner.ledger.accepted + 1, owner.ledger.messages + 1);
+            member.last = Some(Mark { connection: owner.id, serial, messages });
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a peer has finished the calls up to a mark, or is lost. The mark may name a call that was refused.
+pub(crate) fn is_finished(table: &Table, requests: &Requests, mark: Mark) -> bool {
+    let Some(connection) = table.find(mark.connection).filter(|it| !it.has_ended()) else { return true };
+    let ledger = &connection.ledger;
+    let are_messages_handled = if connection.has_credit() || matches!(connection.side, Side::Loopback) {
+        ledger.confirmed.count() >= mark.messages.min(ledger.messages)
+    } else {
+        ledger.is_acknowledged_until(mark.serial)
+    };
+    are_messages_handled
+        && requests.oldest_serial(mark.connection.index().number()).is_none_or(|oldest| oldest > mark.serial)
+}

@@ -1,0 +1,133 @@
+//! A key moves to another member: a refused call hears of it, and the calls of the key can keep their order.
+
+use wakeful::{Client, Config, Engine, MeshNode, Pressure, SendError};
+use wakeful_testkit::channel;
+use wakeful_testkit::mesh::weight;
+use wakeful_testkit::ms;
+use wakeful_testkit::stream::{End, TCP, Way, pass, ready, run};
+
+/// Returns a caller, the paused owner of "key", and another server. The owner has handled one message.
+fn group(
+    way: Way,
+    client: fn(Client) -> Client,
+    node: fn(MeshNode) -> MeshNode,
+) -> ([End; 3], wakeful::Endpoint) {
+    let [(one, first), (other, second)] = [(); 2].map(|()| way.receiver());
+    let mut list = [first, second];
+    let caller = way.end(Engine::new(Config::default()).unwrap()).dialling_as(&list, client, node);
+    let mut ends = ready([caller, one, other]);
+    ends[0].send_by_key(b"key", 8).unwrap();
+    run(&mut ends, |[_, one, other]| one.host.messages + other.host.messages == 1);
+    if ends[2].host.messages == 1 {
+        ends.swap(1, 2);
+        list.swap(0, 1);
+    }
+    ends[1].engine.set_pressure(Pressure::Paused);
+    let [_, other] = list;
+    (ends, other)
+}
+
+type Cause = fn(&mut [End; 3], wakeful::Endpoint, Way);
+
+/// What takes the key from its owner.
+const MOVES: [(&str, Cause); 5] = [
+    ("weight 0", |ends, _, _| assert!(ends[1].engine.set_weight(&channel(), weight(0)))),
+    ("drain", |ends, _, _| ends[1].engine.drain(None).unwrap()),
+    ("relocation", |ends, _, _| ends[1].engine.relocate(None).unwrap()),
+    ("drain of the registration", |ends, _, way| {
+        ends[1].engine.drain_registration(&way.registration(), None).unwrap()
+    }),
+    ("off the list", |ends, other, _| ends[0].set_list(&[other])),
+];
+
+fn refuse(caller: &mut End) {
+    assert_eq!(
+        std::iter::repeat_with(|| caller.send_by_key(b"key", 10_000)).find_map(Result::err),
+        Some(SendError::WouldBlock)
+    );
+}
+
+#[test]
+fn a_refused_call_by_key_gets_writable_when_the_key_moves() {
+    let failure: (&str, Cause) = ("failure", |ends, _, _| ends[1].engine.fail().unwrap());
+    for (way, (name, cause)) in
+        TCP.into_iter().flat_map(|way| MOVES.into_iter().chain([failure]).map(move |it| (way, it)))
+    {
+        let (mut ends, other) = group(way, |it| it, |it| it);
+        refuse(&mut ends[0]);
+        cause(&mut ends, other, way);
+        run(&mut ends, |[caller, ..]| caller.host.writable > 0);
+        assert_eq!(ends[0].send_by_key(b"key", 10_000).err(), None, "{way:?}, {name}");
+        run(&mut ends, |[.., other]| other.host.messages == 1);
+        assert_eq!(ends[0].host.writable, 1, "{way:?}, {name}");
+    }
+}
+
+#[test]
+fn a_refused_call_gets_writable_when_its_own_host_may_call_no_more() {
+    for way in TCP {
+        let (mut ends, _) = group(way, |it| it, |it| it);
+        refuse(&mut ends[0]);
+        ends[0].engine.drain(None).unwrap();
+        ends[0].turn();
+        assert_eq!(
+            (ends[0].host.writable, ends[0].send_by_key(b"key", 8)),
+            (1, Err(SendError::ShuttingDown))
+        );
+    }
+}
+
+#[test]
+fn a_moved_key_waits_until_its_old_owner_has_handled_the_earlier_messages() {
+    for (way, (name, cause)) in TCP.into_iter().flat_map(|way| MOVES.map(|it| (way, it))) {
+        let (mut ends, other) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
+        cause(&mut ends, other, way);
+        if name == "off the list" {
+            // The list acts at once, so the backlog would never form. The first message is still unconfirmed.
+            assert_eq!(ends[0].send_by_key(b"key", 8), Err(SendError::WouldBlock));
+        }
+        (0..200).for_each(|_| _ = ends[0].send_by_key(b"key", 8));
+        run(&mut ends, |[caller, ..]| caller.send_by_key(b"key", 8) == Err(SendError::WouldBlock));
+        let (earlier, events) = (ends[0].sent, ends[0].host.writable);
+        ends[1].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[0].host.writable > events
+        });
+        assert_eq!((ends[1].host.messages, ends[2].host.messages), (earlier, 0), "{way:?}, {name}");
+        ends[0].send_by_key(b"key", 8).unwrap();
+        run(&mut ends, |[.., other]| other.host.messages == 1);
+    }
+}
+
+#[test]
+fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
+    for (way, is_lost) in TCP.into_iter().flat_map(|way| [(way, false), (way, true)]) {
+        let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
+        let (mesh, channel) = (wakeful_testkit::mesh::mesh(), channel());
+        let to = if way.is_mesh {
+            wakeful::Target::MeshKeyed(&mesh, &channel, b"key")
+        } else {
+            wakeful::Target::Keyed(&channel, b"key")
+        };
+        ends[0].engine.request(to, &[b"?"], wakeful_testkit::s(600)).unwrap();
+        ends[1].engine.set_pressure(Pressure::Running);
+        assert!(ends[1].engine.set_weight(&channel, weight(0)));
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            ends[0].send_by_key(b"key", 8).is_err()
+                && ends[0].engine.delivery().pending == 0
+                && ends[1].host.tokens.len() == 1
+        });
+        assert_eq!(ends[0].host.writable, 0);
+        if is_lost {
+            let connection = ends[1].status().peer.connection();
+            assert!(ends[1].engine.close(connection));
+        } else {
+            ends[1].answer(1);
+        }
+        run(&mut ends, |[caller, ..]| caller.host.writable == 1);
+        ends[0].send_by_key(b"key", 8).unwrap();
+        run(&mut ends, |[.., other]| other.host.messages == 1);
+    }
+}

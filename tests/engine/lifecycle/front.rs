@@ -1,0 +1,117 @@
+//! The drain of one registration, while its host goes on.
+
+use std::time::Instant;
+
+use wakeful::{
+    ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, RegisterError, Registration, SendError,
+    Server, host_fn,
+};
+use wakeful_testkit::stream::{End, TCP, assert_no_loss, pass, run};
+use wakeful_testkit::{Node, any, channel, ms, rid, s, until_ready};
+
+fn drains(end: &End) -> Vec<(Registration, bool)> {
+    let of = |event: &OwnedEvent| match event {
+        OwnedEvent::Drained { registration, is_complete, .. } => Some((registration.clone(), *is_complete)),
+        _ => None,
+    };
+    end.host.others.iter().filter_map(of).collect()
+}
+
+#[test]
+fn a_gateway_forwards_all_accepted_orders_while_its_front_drains() {
+    for way in TCP {
+        let [mut gateway, mut trader] = way.pair();
+        let (back, mut exchange): (ChannelName, _) = ("exchange".parse().unwrap(), Node::new());
+        let at = exchange.serve(Server::new(back.clone(), rid("exchange"), any()));
+        gateway.engine.connect(Client::new(back.clone(), rid("gateway")).server(at)).unwrap();
+        run(std::slice::from_mut(&mut gateway), |ends| {
+            let _ = exchange.turn();
+            ends[0].host.ready == 2
+        });
+        exchange.events();
+        trader.fill(907, 1_000);
+        assert_eq!(trader.sent, 907);
+        gateway.engine.drain_registration(&way.registration(), None).unwrap();
+
+        let (begin, mut has_stopped) = (Instant::now(), false);
+        while !has_stopped {
+            assert!(begin.elapsed() < s(60));
+            let mut host = host_fn(|event, outbox| match event {
+                Event::Message { parts, .. } => outbox.send(&back, &parts.slices()).unwrap(),
+                Event::Drained { is_complete, .. } => {
+                    outbox.drain(begin + s(60)).map(|()| assert!(is_complete)).unwrap()
+                }
+                Event::Stopped { .. } => has_stopped = true,
+                _ => {}
+            });
+            gateway.engine.wait(Some(ms(1))).unwrap();
+            gateway.now += ms(1);
+            gateway.engine.turn_at(gateway.now, &mut host).polled().unwrap();
+            (trader.now, exchange.now) = (gateway.now, gateway.now);
+            let _ = (trader.turn(), exchange.turn());
+        }
+        assert_eq!(
+            exchange.events().iter().filter(|it| matches!(it, OwnedEvent::Message { .. })).count(),
+            907
+        );
+    }
+}
+
+#[test]
+fn a_drain_is_reported_once_after_the_last_answer_and_can_be_taken_back() {
+    for way in TCP {
+        let mut ends = way.pair();
+        pass(&mut ends, s(3_600));
+        ends.iter_mut().for_each(End::turn);
+        ends[1].ask(1);
+        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+        ends[0].engine.drain_registration(&way.registration(), None).unwrap();
+        run(&mut ends, |[_, sender]| sender.status().host_state == HostState::Draining);
+        assert_eq!(ends[1].send(8), Err(SendError::RouteNotConnected(NoRoute::NotFound)));
+        pass(&mut ends, s(1));
+        ends[0].turn();
+        assert_eq!(drains(&ends[0]), []);
+
+        ends[0].answer(1);
+        run(&mut ends, |[receiver, sender]| sender.host.replies == 1 && !drains(receiver).is_empty());
+        pass(&mut ends, s(1));
+        ends[0].engine.resume_registration(&way.registration()).unwrap();
+        run(&mut ends, |[receiver, sender]| {
+            let _ = sender.send(8);
+            receiver.host.messages > 0
+        });
+        assert_eq!(drains(&ends[0]), [(way.registration(), true)]);
+        assert_no_loss(&ends);
+    }
+}
+
+#[test]
+fn the_deadline_reports_an_incomplete_drain_and_leaves_its_requests_open() {
+    for way in TCP {
+        let mut ends = way.pair();
+        pass(&mut ends, s(3_600));
+        ends.iter_mut().for_each(End::turn);
+        ends[1].ask(1);
+        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+        let deadline = ends[0].now + ms(700);
+        ends[0].engine.drain_registration(&way.registration(), deadline).unwrap();
+        for (time, reports) in [(699, 0), (1, 1)] {
+            pass(&mut ends, ms(time));
+            ends[0].turn();
+            assert_eq!(drains(&ends[0]), vec![(way.registration(), false); reports]);
+        }
+        ends[0].answer(1);
+        run(&mut ends, |[_, sender]| sender.host.replies == 1);
+    }
+}
+
+#[test]
+fn only_a_registered_end_that_serves_can_drain() {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::client("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
+    let of_client = client.engine.drain_registration(&Registration::Client(channel()), None);
+    assert!(matches!(of_client, Err(RegisterError::NotApplicable { .. })), "{of_client:?}");
+    let unknown = client.engine.drain_registration(&Registration::Server(channel()), None);
+    assert!(matches!(unknown, Err(RegisterError::UnknownChannel { .. })), "{unknown:?}");
+}

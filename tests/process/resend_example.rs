@@ -1,0 +1,15 @@
+//! Runs the example that resends the orders of a killed server.
+
+use std::process::Command;
+
+use wakeful_testkit::example;
+
+#[test]
+fn no_order_is_lost_when_one_of_three_servers_is_killed() {
+    let output = Command::new(example::build("resend")).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let numbers: Vec<u64> = text.split(' ').filter_map(|word| word.parse().ok()).collect();
+    let [handled, sent, resent, twice] = numbers[..] else { panic!("{output:?}") };
+    assert!(output.status.success() && (handled, sent) == (30_000, 30_000), "{output:?}");
+    assert!(resent > 0 && twice <= resent, "{text}");
+}
