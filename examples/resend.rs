@@ -67,7 +67,7 @@ fn main() -> Result<()> {
             .stdout(Stdio::piped())
             .spawn()?;
         let mut lines =
-            BufReader::new(server.stdout.take().ok_or("no output")?).lines().map_while(|line| line.ok());
+            BufReader::new(server.stdout.take().ok_or("no output")?).lines().map_while(std::io::Result::ok);
         client = client.server(lines.next().ok_or("a server did not start")?.parse()?);
         printers
             .push(std::thread::spawn(|| lines.filter_map(|line| line.parse().ok()).collect::<Vec<u64>>()));
@@ -105,7 +105,7 @@ fn trade(engine: &mut Engine, channel: &ChannelName, victim: &mut Child) -> Resu
         let mut host = host_fn(|event, _| match event {
             Event::Ready { .. } => ready += 1,
             Event::Lost { peer, .. } => {
-                log.settle(peer.connection(), peer.confirmed().unwrap_or_default(), true)
+                log.settle(peer.connection(), peer.confirmed().unwrap_or_default(), true);
             }
             _ => {}
         });

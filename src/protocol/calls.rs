@@ -320,7 +320,9 @@ fn send_payload(
         return Err(LOST);
     }
     connection.sent.count(bytes);
-    connection.ledger.accept(record);
+    if connection.numbers(record) {
+        connection.ledger.accept(record);
+    }
     Ok(())
 }
 

@@ -326,8 +326,8 @@ impl ControlWriter<'_> {
                 Record::LastCall { revision: self.control.noticed, records }.emit(out);
             }
             Control::Cancel => {
-                Record::Cancel(Some(self.control.next_cancels()).filter(|it| !it.is_empty())?.as_flattened())
-                    .emit(out)
+                let requests = Some(self.control.next_cancels()).filter(|it| !it.is_empty())?;
+                Record::Cancel(requests.as_flattened()).emit(out);
             }
             Control::Closing => Record::Closing.emit(out),
             Control::Reclaim => Record::Reclaim.emit(out),

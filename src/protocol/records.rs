@@ -86,7 +86,9 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Fenced | Phase::Closing(_) = phase {
-        core.counters.unadmitted += 1;
+        let packed =
+            pack::is_pack(received.head).then(|| pack::check(received.head, usize::MAX, u32::MAX).ok());
+        core.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
         if phase == Phase::Fenced && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
@@ -207,7 +209,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         | Record::ChannelRequest { .. }
         | Record::TimedRequest { .. }
         | Record::Reply { .. } => {
-            connection.ledger.taken += 1;
+            connection.ledger.taken += u64::from(connection.numbers(record));
             let number = connection.topology;
             return Ok(application(core, index, number, record));
         }

@@ -133,6 +133,7 @@ pub(crate) enum PeerHandlers {
 
 /// A physical connection.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     /// The registered end that the connection belongs to.
@@ -323,6 +324,13 @@ impl Connection {
                     .is_some_and(|it| Record::is_request(it.0)),
                 None => Record::is_request(record.head),
             }
+    }
+
+    /// Returns whether an application record takes a number in the ledger. A node's replies to itself overtake its
+    /// calls, so they take none.
+    #[inline]
+    pub(crate) fn numbers(&self, record: &Record<'_>) -> bool {
+        record.carries_new_work() || !matches!(self.side, Side::Loopback)
     }
 
     /// Returns whether the last message had this head.

@@ -34,13 +34,12 @@ pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, c
 fn place(event: &HostEvent) -> Option<(About, Level)> {
     Some(match event {
         HostEvent::Subscribers(..) | HostEvent::Admitted(_) => (About::Connection, Level::Debug),
-        HostEvent::Ready(_) | HostEvent::StateChanged { .. } | HostEvent::PublisherReady(_) => {
-            (About::Connection, Level::Info)
-        }
+        HostEvent::Ready(_)
+        | HostEvent::StateChanged { .. }
+        | HostEvent::PublisherReady(_)
+        | HostEvent::Disconnected { .. }
+        | HostEvent::PublisherDisconnected(_) => (About::Connection, Level::Info),
         HostEvent::Missed { .. } => (About::Connection, Level::Warn),
-        HostEvent::Disconnected { .. } | HostEvent::PublisherDisconnected(_) => {
-            (About::Connection, Level::Info)
-        }
         HostEvent::Drained { .. } | HostEvent::Session(SessionNews::Drained { .. }) => {
             (About::Topology, Level::Info)
         }

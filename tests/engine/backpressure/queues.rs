@@ -63,7 +63,7 @@ fn a_cancel_names_the_right_request_after_any_withdrawals() {
             match dice.roll(10) {
                 0 => drop(ends[1].send(8)),
                 1..=4 if !kept.is_empty() => {
-                    assert!(ends[1].engine.cancel(kept.remove(dice.index(kept.len())).0))
+                    assert!(ends[1].engine.cancel(kept.remove(dice.index(kept.len())).0));
                 }
                 _ => {
                     let bytes = dice.pick(&[1, 1, 1, 1, 300, 5_000, 30_000]).unwrap();

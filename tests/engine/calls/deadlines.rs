@@ -191,3 +191,18 @@ fn a_mesh_node_skips_its_own_expired_requests() {
         assert_eq!(node.engine.snapshot().counters.requests_expired, 2 * round);
     }
 }
+
+#[test]
+fn a_cancel_of_a_node_to_itself_names_its_request_although_replies_overtake() {
+    let (mut node, _) = super::Kind::Mesh.serve(Node::new(), "node", 100, Policy::HandleAll);
+    let ask = |node: &mut Node| super::Kind::Mesh.ask(node, s(60));
+    ask(&mut node);
+    let first = await_tokens(&mut [&mut node], 1).remove(0);
+    let [cancelled, _] = [ask(&mut node), ask(&mut node)];
+    node.engine.reply(first, &[]).unwrap();
+    let tokens = await_tokens(&mut [&mut node], 2);
+    assert!(node.engine.cancel(cancelled));
+    assert!(
+        tokens.iter().map(|token| node.engine.request_status(token).unwrap().is_cancelled).eq([true, false])
+    );
+}

@@ -35,7 +35,7 @@ const MOVES: [(&str, Cause); 5] = [
     ("drain", |ends, _, _| ends[1].engine.drain(None).unwrap()),
     ("relocation", |ends, _, _| ends[1].engine.relocate(None).unwrap()),
     ("drain of the registration", |ends, _, way| {
-        ends[1].engine.drain_registration(&way.registration(), None).unwrap()
+        ends[1].engine.drain_registration(&way.registration(), None).unwrap();
     }),
     ("off the list", |ends, other, _| ends[0].set_list(&[other])),
 ];

@@ -39,7 +39,7 @@ fn a_gateway_forwards_all_accepted_orders_while_its_front_drains() {
             let mut host = host_fn(|event, outbox| match event {
                 Event::Message { parts, .. } => outbox.send(&back, &parts.slices()).unwrap(),
                 Event::Drained { is_complete, .. } => {
-                    outbox.drain(begin + s(60)).map(|()| assert!(is_complete)).unwrap()
+                    outbox.drain(begin + s(60)).map(|()| assert!(is_complete)).unwrap();
                 }
                 Event::Stopped { .. } => has_stopped = true,
                 _ => {}
@@ -111,7 +111,7 @@ fn only_a_registered_end_that_serves_can_drain() {
     let mut client = Node::client("client", &at);
     until_ready(&mut [&mut server, &mut client], 1);
     let of_client = client.engine.drain_registration(&Registration::Client(channel()), None);
-    assert!(matches!(of_client, Err(RegisterError::NotApplicable { .. })), "{of_client:?}");
+    assert!(matches!(of_client, Err(RegisterError::NotApplicable)), "{of_client:?}");
     let unknown = client.engine.drain_registration(&Registration::Server(channel()), None);
     assert!(matches!(unknown, Err(RegisterError::UnknownChannel { .. })), "{unknown:?}");
 }
