@@ -150,16 +150,16 @@ impl Ledger {
         Delivery { pending: self.messages - self.confirmed.count, discarded: self.peer_discarded }
     }
 
-    /// Notes that a probe has left. Only the first probe with an id counts, because any of them may be the one
-    /// that is answered.
-    pub(crate) fn probe_left(&mut self, id: u64, is_behind_all: bool) {
+    /// Notes that a probe has left, ahead of the records from the serial `behind`. Only the first probe with an id
+    /// counts, because any of them may be the one that is answered.
+    pub(crate) fn probe_left(&mut self, id: u64, behind: Option<u64>) {
         if self.probed.0 != id {
-            self.probed = (id, if is_behind_all { self.accepted } else { self.acknowledged });
+            self.probed = (id, behind.map_or(self.accepted, |serial| serial - 1));
         }
     }
 
     pub(crate) fn probe_answered(&mut self) {
-        self.acknowledged = self.probed.1;
+        self.acknowledged = self.acknowledged.max(self.probed.1);
     }
 
     /// Returns whether an ACK shows that the peer has read every message and reply. A peer without credit

@@ -148,6 +148,11 @@ impl SendQueue {
         !self.entries.is_empty()
     }
 
+    /// Returns a serial before which all records have left; `None` if none waits.
+    pub(crate) fn first_serial(&self) -> Option<u64> {
+        self.entries.front().map(|entry| entry.serial)
+    }
+
     /// Returns whether the last flush ended for lack of a slot.
     pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck

@@ -164,7 +164,7 @@ impl Window {
     /// Returns whether the window would shrink if an idle sender were asked for its credit.
     pub(crate) fn is_reclaimable(&self) -> bool {
         self.tenure == Tenure::Returnable
-            && (self.has_spare_credit() || self.size > SIZE_MIN && self.held() == 0)
+            && (self.has_spare_credit() || self.reserved > 0 && self.held() == 0)
             && !(self.is_reclaiming || self.is_closing)
     }
 

@@ -264,7 +264,7 @@ pub enum Event<'a> {
     Drained {
         /// The server or mesh node.
         registration: &'a Registration,
-        /// Whether the host has got all earlier calls, and has answered every request.
+        /// Whether the host has got all earlier messages, and has answered every request that it got.
         is_complete: bool,
     },
 }

@@ -264,8 +264,8 @@ impl<'a> Outbox<'a> {
     /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`Outbox::drain`]. But
     /// the host serves on, and may make calls, also in that mesh. So a gateway can forward what it has accepted.
     ///
-    /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier calls, has answered every
-    /// request, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
+    /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier messages, has answered
+    /// each request that it got, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
     /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
     ///
     /// # Errors

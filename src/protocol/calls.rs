@@ -66,7 +66,8 @@ pub(crate) fn send_request(
     // A request at the peer's limit has no room for its time.
     let is_timed = picked.calls.is_extended && check_size(picked, size(&record(1, true)?, parts)).is_ok();
     let serial = picked.ledger.accepted + 1;
-    let place = Place { serial, number: serial - picked.ledger.withdrawn.applied };
+    let place =
+        Place { serial, number: serial - picked.ledger.withdrawn.applied, is_keyed: to.keyed().is_some() };
     let deadline = core.clock_now().plus(timeout);
     let request =
         core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
@@ -128,7 +129,7 @@ pub(crate) fn send_reply(
     }
     let record = Record::Reply { correlation, outcome };
     send_answer(core, reply_lane(core, index), &record, parts, core.replies.is_in_handler(token))?;
-    core.replies.take(token);
+    forget(core, token);
     Ok(())
 }
 

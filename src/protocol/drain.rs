@@ -19,8 +19,8 @@ pub(super) const QUIET: Duration = Duration::from_millis(200);
 
 /// Begins the drain of a registration, or gives it another deadline.
 pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>) {
-    let drain = Drain { until, quiet_since: core.clock_now() };
-    let topology = core.topologies.get_mut(index);
+    let (quiet_since, topology) = (core.clock_now(), core.topologies.get_mut(index));
+    let drain = Drain { until, quiet_since, has_lost: topology.drain.is_some_and(|it| it.has_lost) };
     if topology.drain.replace(drain).is_none() {
         core.logs.line(
             drain.quiet_since,
@@ -51,7 +51,11 @@ pub(crate) fn report(core: &mut Core) {
     {
         let index = core.draining.remove(at);
         if let Some(registration) = core.topologies.get(index).registration() {
-            core.tell(HostEvent::Drained { registration, is_complete: is_finished(core, index) });
+            let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
+            core.tell(HostEvent::Drained {
+                registration,
+                is_complete: !has_lost && is_finished(core, index),
+            });
         }
     }
 }
@@ -63,7 +67,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
 }
 
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
-    let Drain { until, quiet_since } = core.topologies.get(index).drain?;
+    let Drain { until, quiet_since, .. } = core.topologies.get(index).drain?;
     until.into_iter().chain(is_finished(core, index).then(|| quiet_since.plus(QUIET))).min()
 }
 
@@ -98,7 +102,7 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     }
     if !state.is_leaving() {
         notice::withdraw_all(core, index);
-    } else if before.takes_work() {
+    } else if before.takes_work() || before == HostState::Error {
         give_notice(core, index);
     }
 }

@@ -103,6 +103,7 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
         is_paused,
     };
     let (to, was_stuck, mut has_moved) = (side.address(bound_as.as_ref()), queue.is_stuck(), false);
+    let first_waiting = queue.first_serial();
     queue.flush(deferred, &mut sending.buffers, |outgoing| match outgoing {
         Outgoing::Payload(head, parts) => {
             io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
@@ -120,12 +121,20 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     if was_stuck && has_moved {
         sending.moved_at = None;
     }
-    note_flushed(core, index, left, is_paused, was_stuck);
+    // In a stuck queue a probe goes before the payload, and otherwise behind what can leave.
+    let behind_probe = if was_stuck { first_waiting } else { queue.first_serial() };
+    note_flushed(core, index, left, is_paused, behind_probe);
     Ok(left)
 }
 
 /// Updates the lists, the liveness check and the host after a flush.
-fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused: bool, was_stuck: bool) {
+fn note_flushed(
+    core: &mut Core,
+    index: ConnectionIx,
+    left: Controls,
+    is_paused: bool,
+    behind_probe: Option<u64>,
+) {
     let Core { table, sending, liveness, clock, watch, leavers, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
     leavers.touch(connection);
@@ -135,7 +144,7 @@ fn note_flushed(core: &mut Core, index: ConnectionIx, left: Controls, is_paused:
     {
         liveness.taken(key, &moment);
         connection.round_trips.asked(id.get(), moment.now);
-        connection.ledger.probe_left(id.get(), !is_blocked && !was_stuck);
+        connection.ledger.probe_left(id.get(), behind_probe);
     }
     if left.contains(Control::Cancel) {
         let sent = connection.control.next_cancels().len();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::lifecycle;
-use crate::io::Received;
+use crate::io::{Reading, Received};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::{End, Phase};
@@ -16,6 +16,9 @@ use crate::state::topology::subscribing::Gap;
 use crate::wire::RejectReason;
 use crate::wire::numbered::{self, BATCH_BYTES_MAX, Content, EnvelopeError};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
+
+/// The most frames that are read from an ended connection. Its publisher may go on sending.
+const UNREAD_FRAMES_MAX: usize = 4_096;
 
 /// Returns the size of the largest frame that libzmq accepts for a subscriber with this limit: twice the
 /// limit. If a frame is larger, libzmq ends the connection and reports no reason. A record between the limit
@@ -183,6 +186,36 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
+/// Reports the records of a numbered channel that are still in the socket of an ended connection, unless another
+/// connection to the same run may bring them.
+fn report_unread(core: &mut Core, index: ConnectionIx) {
+    let Some(&Connection { run: Some(run), source: Some(_), topology, lane, .. }) = core.table.get(index)
+    else {
+        return;
+    };
+    let is_twin =
+        |other: &Connection| other.topology == topology && other.run == Some(run) && other.may_deliver();
+    let Some(lane) =
+        core.table.lane(lane).map(|lane| lane.id).filter(|_| !core.table.iter().any(|it| is_twin(it.1)))
+    else {
+        return;
+    };
+    let (mut records, bytes_max) =
+        (std::mem::take(&mut core.records), core.topologies.get(topology).bytes_max as usize);
+    for _ in 0..UNREAD_FRAMES_MAX {
+        if !matches!(core.io.receive(lane, &mut records.inbound), Reading::Record) {
+            break;
+        }
+        let Received { head, parts, .. } = records.inbound.look();
+        let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), bytes_max).ok();
+        let Some((_, content)) = envelope.filter(|(source, _)| source.run == run) else { continue };
+        if let Some(Published::Batch { records }) = follow(core, index, head, content) {
+            report_dropped(core, index, head, records);
+        }
+    }
+    core.records = records;
+}
+
 /// Notifies the host that a publisher is lost, if it was ready.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let held = core
@@ -192,6 +225,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     if let Some((topic, records)) = held.map(|batch| (batch.look().head.to_vec(), batch.left().records)) {
         report_dropped(core, index, &topic, records);
     }
+    report_unread(core, index);
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
     if let (Some(source), End::Lost(reason)) = (source, how) {
         core.count_lost(index, reason);

@@ -94,16 +94,9 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
         return;
     };
     let Phase::HalfClosed(HalfClosed { reason, is_reported: false, .. }) = connection.phase() else { return };
-    let has_backlog = |lane: &Connection| {
-        // Without credit, records beyond a share stay in the socket.
-        let is_being_read =
-            || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
-        core.rotation.has_held(lane.account)
-            || core.rotation.is_held_back(lane.account)
-            || !lane.has_credit() && is_being_read()
-    };
     let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
-    if core.state_in(connection.topology) == HostState::Stopped || !lanes.any(has_backlog) {
+    if core.state_in(connection.topology) == HostState::Stopped || !lanes.any(|lane| has_backlog(core, lane))
+    {
         return;
     }
     let event = match (connection.peer.clone(), connection.source.clone()) {
@@ -115,6 +108,16 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
     if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
         half_closed.is_reported = true;
     }
+}
+
+/// Returns whether the last rotation has left records of this lane for later.
+pub(super) fn has_backlog(core: &Core, lane: &Connection) -> bool {
+    // Without credit, records beyond a share stay in the socket.
+    let is_being_read =
+        || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
+    core.rotation.has_held(lane.account)
+        || core.rotation.is_held_back(lane.account)
+        || !lane.has_credit() && is_being_read()
 }
 
 /// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more

@@ -1,7 +1,9 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
 use super::session::closing;
-use super::{deadlines, drain, flushing, lifecycle, mesh, notice, parting, publishing, teardown, writable};
+use super::{
+    deadlines, drain, flushing, half_close, lifecycle, mesh, notice, parting, publishing, teardown, writable,
+};
 use crate::clock::ClockTime;
 use crate::error::StateError;
 use crate::flow::Buffers;
@@ -238,6 +240,7 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
     let is_finished = core.unfinished() == Unfinished::default()
         && core.events.is_empty()
         && !core.loopback.has_work()
-        && !core.topologies.iter().any(|(index, _)| notice::awaits_any(core, index));
+        && !core.topologies.iter().any(|(index, _)| notice::awaits_any(core, index))
+        && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));
     Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
 }

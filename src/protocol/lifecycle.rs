@@ -60,7 +60,7 @@ pub(crate) fn send_probe(core: &mut Core, index: ConnectionIx, id: u64) {
 /// Sends a probe outside the regular interval. Without a free slot the probe is dropped.
 pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     let (Some(probe), Some(connection)) = (ProbeId::new(id), core.table.get_mut(index)) else { return };
-    connection.ledger.probe_left(id, false);
+    connection.ledger.probe_left(id, Some(1));
     if egress::send_now(core, index, &Record::LivenessProbe(probe)) == Err(SendRefused::NoRoute) {
         transport_lost(core, index);
     }

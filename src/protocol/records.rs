@@ -305,6 +305,9 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &
         }
     }
     core.counters.work_refused += 1;
+    if record.is_message() {
+        core.topologies.get_mut(connection.topology).note_loss();
+    }
     if let Some((correlation, ..)) = record.request() {
         let is_leaving = state.is_leaving() || state == HostState::Stopped;
         let reason = if is_leaving { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable };

@@ -60,6 +60,9 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
         core.counters.unhandled += account.unhandled;
+        if account.unhandled > 0 {
+            core.topologies.get_mut(topology).note_loss();
+        }
         let peer = Arc::new(Peer { account: Some(account), ..Peer::clone(&peer) });
         core.tell_end(index, HostEvent::Lost { peer, reason });
     }

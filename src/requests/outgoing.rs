@@ -43,6 +43,7 @@ pub(crate) struct Place {
     pub(crate) serial: u64,
     /// Without the withdrawn ones, as far as they were applied.
     pub(crate) number: u64,
+    pub(crate) is_keyed: bool,
 }
 
 /// The pending requests of this host.
@@ -148,9 +149,12 @@ impl Requests {
             .map(|(owner, (place, _))| (owner, *place))
     }
 
-    /// Returns the serial of the oldest pending request of a connection.
-    pub(crate) fn oldest_serial(&self, owner: u32) -> Option<u64> {
-        self.pending.of(owner).next().map(|(place, _)| place.serial)
+    /// Returns whether a request by key to a connection is pending, up to this serial.
+    pub(crate) fn has_keyed(&self, owner: u32, serial: u64) -> bool {
+        self.pending
+            .of(owner)
+            .take_while(|(place, _)| place.serial <= serial)
+            .any(|(place, _)| place.is_keyed)
     }
 
     /// Lowers the number of each request of a connection by what `withdrawn_before` returns for its serial.

@@ -75,6 +75,5 @@ pub(crate) fn is_finished(table: &Table, requests: &Requests, mark: Mark) -> boo
     } else {
         ledger.is_acknowledged_until(mark.serial)
     };
-    are_messages_handled
-        && requests.oldest_serial(mark.connection.index().number()).is_none_or(|oldest| oldest > mark.serial)
+    are_messages_handled && !requests.has_keyed(mark.connection.index().number(), mark.serial)
 }

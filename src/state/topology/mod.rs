@@ -69,6 +69,8 @@ pub(crate) struct Drain {
     pub(crate) until: Option<ClockTime>,
     /// When it began, or when the last call from before its notice arrived.
     pub(crate) quiet_since: ClockTime,
+    /// Whether a record was cut off or discarded during the drain.
+    pub(crate) has_lost: bool,
 }
 
 /// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
@@ -135,6 +137,13 @@ impl Topology {
             (Some(own), Some(key)) => Some(Mechanism::CurveDialler(own, key)),
             (None, None) => Some(self.secret.as_ref().map_or(Mechanism::Null, Mechanism::PlainDialler)),
             _ => None,
+        }
+    }
+
+    /// Notes that records of a peer will not reach the host.
+    pub(crate) fn note_loss(&mut self) {
+        if let Some(drain) = &mut self.drain {
+            drain.has_lost = true;
         }
     }
 

@@ -131,3 +131,25 @@ fn a_moved_key_waits_for_a_pending_request_and_not_for_a_lost_owner() {
         run(&mut ends, |[.., other]| other.host.messages == 1);
     }
 }
+
+#[test]
+fn a_long_poll_without_a_key_holds_no_key() {
+    for way in TCP {
+        let (mut ends, _) = group(way, Client::keep_key_order, MeshNode::keep_key_order);
+        ends[1].engine.set_pressure(Pressure::Running);
+        ends[0].ask(2);
+        ends[0].send_by_key(b"key", 8).unwrap();
+        assert!(ends[1].engine.set_weight(&channel(), weight(0)));
+        let begin = ends[0].now;
+        run(&mut ends, |ends| {
+            pass(ends, ms(1));
+            let _ = ends[0].send_by_key(b"key", 8);
+            ends[2].host.messages > 0
+        });
+        assert!(
+            ends[1].host.tokens.len() == 1 && ends[0].host.failed == 0,
+            "after {:?}",
+            ends[0].now - begin
+        );
+    }
+}

@@ -195,3 +195,26 @@ fn a_server_learns_of_each_of_very_many_cancelled_requests() {
         });
     }
 }
+
+#[test]
+fn a_retired_peer_without_credit_ends_with_the_last_large_reply() {
+    let plain = TCP[1].end(Engine::builder(Config::default()).flow_control(false).build().unwrap());
+    let (caller, at) = plain.listening();
+    let host = TCP[1].receiver().0;
+    let mut ends = [host, caller];
+    ends[0].set_list(&[at]);
+    let mut ends = ready(ends);
+    let host = ends[1].engine.snapshot().connections.into_iter().find(|it| it.round_trip.is_some()).unwrap();
+    ends[1].engine.request(Target::Peer(host.peer.connection()), &[b"?"], s(600)).unwrap();
+    run(&mut ends, |[host, _]| host.host.tokens.len() == 1);
+    ends[0].set_list(&[]);
+    ends[0].turn();
+    ends[0].answer(100_000);
+    let begin = ends[0].now;
+    run(&mut ends, |ends| {
+        let time = ms(ends[1].host.replies);
+        pass(ends, time);
+        !ends[0].host.lost.is_empty()
+    });
+    assert!(ends[0].now < begin + s(4) && ends[1].host.replies == 1);
+}

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use wakeful::{
-    ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, RegisterError, Registration, SendError,
-    Server, host_fn,
+    ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
+    SendError, Server, host_fn,
 };
 use wakeful_testkit::stream::{End, TCP, assert_no_loss, pass, run};
 use wakeful_testkit::{Node, any, channel, ms, rid, s, until_ready};
@@ -114,4 +114,30 @@ fn only_a_registered_end_that_serves_can_drain() {
     assert!(matches!(of_client, Err(RegisterError::NotApplicable)), "{of_client:?}");
     let unknown = client.engine.drain_registration(&Registration::Server(channel()), None);
     assert!(matches!(unknown, Err(RegisterError::UnknownChannel { .. })), "{unknown:?}");
+}
+
+#[test]
+fn a_drain_is_not_complete_if_a_backlog_was_cut_off_and_outlasts_a_failure() {
+    for (way, is_cut_off) in TCP.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+        let mut ends = way.pair();
+        ends[0].engine.set_pressure(Pressure::Paused);
+        ends[1].burst(100);
+        run(&mut ends, |[receiver, _]| receiver.status().unhandled == 100);
+        ends[0].engine.drain_registration(&way.registration(), None).unwrap();
+        if is_cut_off {
+            let connection = ends[0].status().peer.connection();
+            assert!(ends[0].engine.close(connection));
+        } else {
+            ends[0].engine.fail().and_then(|()| ends[0].engine.resume()).unwrap();
+        }
+        ends[0].engine.set_pressure(Pressure::Running);
+        run(&mut ends, |ends| {
+            pass(ends, ms(5));
+            !drains(&ends[0]).is_empty()
+        });
+        assert_eq!(
+            (drains(&ends[0])[0].1, ends[0].host.messages),
+            if is_cut_off { (false, 0) } else { (true, 100) }
+        );
+    }
 }

@@ -308,6 +308,7 @@ fn case_11_a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_
     assert!(took <= PEER_DEADLINE + SECOND_LOOK, "judged after {took:?}");
     assert_eq!(client.engine.snapshot().stalls, 0, "a clock that stands still shows no stall");
 
+    wakeful_testkit::settle(&mut [&mut client]);
     let retry = client.engine.next_due().unwrap();
     assert_eq!(retry.reason, DueReason::Retry);
     let wait = retry.at - client.now;

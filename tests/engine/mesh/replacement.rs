@@ -538,7 +538,7 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         finish_handshake(&mut newer, &mut node);
         assert_eq!(node.peers(), ["peer"]);
         let mut told = kinds(&node.events());
-        told.retain(|kind| *kind != "message");
+        told.retain(|kind| !["message", "disconnected"].contains(kind));
         assert_eq!(told, ["admitted", "ready", "orderly", "admitted", "ready"], "{name}");
     }
 }

@@ -189,3 +189,34 @@ fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
     publish(&mut source, "t", "next");
     expect(&mut source, &mut sink, &["t=next"]);
 }
+
+/// Returns a publisher and its subscriber, whose socket has three frames with 30 records each.
+fn with_unread_frames() -> (wakeful_testkit::Node, wakeful_testkit::Node) {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true));
+    for topic in ["t0", "t1", "t0"] {
+        publish_together(&mut source, (0..30).map(|_| (topic, [0; 8])));
+    }
+    let _ = source.turn();
+    sink.engine.wait(Some(s(30))).unwrap();
+    std::thread::sleep(ms(300));
+    (source, sink)
+}
+
+#[test]
+fn frames_that_are_unread_when_a_publisher_leaves_the_list_for_good_are_reported() {
+    let ((_source, mut sink), mut counts) = (with_unread_frames(), (0, 0));
+    sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+    wait_until("the end", || work_slowly(&mut sink, &mut counts));
+    assert_eq!(counts, (0, 90));
+}
+
+#[test]
+fn a_draining_subscriber_works_off_its_backlog() {
+    let ((_source, mut sink), mut counts) = (with_unread_frames(), (0, 0));
+    sink.engine.drain(sink.now + s(60)).unwrap();
+    wait_until("the stop", || {
+        sink.now += ms(100);
+        work_slowly(&mut sink, &mut counts)
+    });
+    assert_eq!(counts, (90, 0));
+}
