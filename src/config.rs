@@ -99,7 +99,8 @@ pub struct Config {
     /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
     /// itself. Its link to another node counts as two, one for each lane.
     ///
-    /// File descriptors:
+    /// On the direct transport, an accepted connection counts only until the engine ends it, and each socket takes one
+    /// file descriptor. File descriptors on libzmq:
     /// * An accepted connection takes 1.
     /// * Each lane that listens or was dialled takes 7. A mesh pair has two lanes.
     /// * Each context of 300 lanes takes 8.
@@ -210,9 +211,25 @@ impl Config {
     }
 }
 
+/// How an engine moves the bytes of its ZeroMQ topologies. Both transports speak the same wire, so each end chooses for
+/// itself. [`EngineBuilder::transport`](crate::EngineBuilder::transport) sets it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub enum Transport {
+    /// The library libzmq, with two threads of its own. They go on connecting, writing and reading while the host does
+    /// not turn. Only this transport can use keys.
+    #[default]
+    Libzmq,
+    /// The engine's own sockets, without a thread. It is faster, needs less memory, and can close an accepted
+    /// connection. Bytes move only in turns and calls.
+    Direct,
+}
+
 /// The settings of [`EngineBuilder`](crate::EngineBuilder), which documents them.
 #[derive(Debug, Clone)]
 pub(crate) struct Tuning {
+    pub(crate) transport: Transport,
+    pub(crate) deferred_flush: bool,
     pub(crate) flow_control: bool,
     pub(crate) window_bytes_max: Option<u32>,
     pub(crate) window_budget_bytes: u64,
@@ -222,6 +239,8 @@ pub(crate) struct Tuning {
 impl Default for Tuning {
     fn default() -> Self {
         Self {
+            transport: Transport::default(),
+            deferred_flush: false,
             flow_control: true,
             window_bytes_max: None,
             window_budget_bytes: 256 << 20,

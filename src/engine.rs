@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, process};
 
 use crate::clock::{Clock, ClockTime, RealTime, Watch};
-use crate::config::{Config, Tuning};
+use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
@@ -17,7 +17,7 @@ use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
 use crate::name::{ChannelName, Generation, MeshName, Rid};
 use crate::protocol::session::closing;
-use crate::protocol::{host_state, parting};
+use crate::protocol::{host_state, monitor, parting};
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -32,14 +32,15 @@ use crate::turn::{self, Buffers, DueReason, NextDue, Report};
 pub use builder::EngineBuilder;
 
 /// A ZeroMQ engine that runs on the thread that calls it. It takes no locks, and its only other threads are
-/// ZeroMQ's. The [crate](crate) documentation shows the loop around it.
+/// libzmq's, if that is its [`Transport`]. The [crate](crate) documentation shows the loop around it.
 ///
 /// An engine belongs to the process that made it. A forked child gets a copy of the engine. The first call on
 /// the copy that needs `&mut Engine` stops the copy, and so does dropping it. Neither touches a socket. Calls
 /// that only read, such as [`Engine::snapshot`], do not stop it. The parent's engine goes on. On the copy,
 /// calls that register or send fail with `ShuttingDown`. Calls that change the host's state fail with
 /// `Stopped`. `wait` returns at once. If the fork happens within [`Host::on_event`], the engine notices it
-/// only after that call.
+/// only after that call. With [`EngineBuilder::deferred_flush`], [`Engine::send`] does not notice it while a message
+/// only joins deferred ones. Such a message never leaves the copy.
 pub struct Engine {
     core: Core,
     buffers: Buffers,
@@ -73,9 +74,13 @@ impl Engine {
         config.check()?;
         tuning.check()?;
         let limits = Limits { hwm: config.queue_frames_max };
-        let io = Io::new(limits)?;
         let clock = Clock::start();
-        let core = Core::new(config, tuning, clock, Watch::start(clock.now().as_clock()), io);
+        let watch = Watch::start(clock.now().as_clock());
+        let io = match tuning.transport {
+            Transport::Libzmq => Io::new(limits)?,
+            Transport::Direct => Io::direct(limits, clock, watch.moment())?,
+        };
+        let core = Core::new(config, tuning, clock, watch, io);
         Ok(Self {
             core,
             buffers: Buffers::default(),
@@ -83,6 +88,11 @@ impl Engine {
             is_blind: false,
             polled: (RealTime::START, false),
         })
+    }
+
+    /// Returns the transport that the engine was built with.
+    pub fn transport(&self) -> Transport {
+        self.core.tuning.transport
     }
 
     /// Registers a server and starts to listen. Returns the endpoint. If the given port or path is a
@@ -204,7 +214,8 @@ impl Engine {
     /// * 256 verdicts;
     /// * 256 time-outs of requests, 256 of handshakes, and 256 of reminders;
     /// * 256 ended connections;
-    /// * 4 attempts to connect.
+    /// * 4 attempts to connect;
+    /// * on the direct transport, 64 new connections, 128 steps of handshakes or 2,048 filters, and more after a gap.
     ///
     /// The next turn does the rest. It is due at once, unless only reminders are left. The time for receiving
     /// includes the time in which the host handles received records, and the events that these records cause.
@@ -308,6 +319,9 @@ impl Engine {
     /// Turns go on without the poller. They do the work that is due, but find new input on a socket only
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+        if self.core.sending.is_deferred {
+            self.flush();
+        }
         let due = turn::next_due_between_turns(self.core());
         if matches!(due, Some((_, DueReason::WorkLeft))) && !self.is_blind && !self.core.io.is_watched() {
             return Ok(());
@@ -348,8 +362,8 @@ impl Engine {
     /// has no record for that. The subscribers see the connection break. The host gets the end of every
     /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`),
     /// and last [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be
-    /// registered or sent. The sockets close in the background. Connections under keys close only if the host
-    /// goes on turning the engine or drops it.
+    /// registered or sent. The sockets close in the background. Connections under keys, and all those of the
+    /// direct transport, close only if the host goes on turning the engine or drops it.
     ///
     /// This call waits up to 200 ms, until the peers have taken all records. Dropping the engine waits up to
     /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
@@ -378,6 +392,7 @@ impl Engine {
         parting::advance(&mut self.core, until);
         closing::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core);
+        monitor::drain_events(&mut self.core);
         turn::tell_all(&mut self.core, host);
     }
 
@@ -468,7 +483,7 @@ impl Drop for Engine {
         let core = &mut self.core;
         while core.io.lanes() > 0 {
             let left = end.since(core.clock.now());
-            if left.is_zero() || core.io.poll(Some(left)).is_err() {
+            if left.is_zero() || core.io.wind_down(left).is_err() {
                 core.io.abandon();
             }
             while core.io.next_event().is_some() {}

@@ -239,6 +239,11 @@ pub enum RegisterError {
     /// The call does not apply to this kind of registration. Its documentation names the kinds to which it does.
     #[error("the call does not apply to this kind of registration")]
     NotApplicable,
+    /// Keys were given, but the direct transport does not encrypt. The engine never sends unencrypted instead.
+    #[error(
+        "the direct transport cannot use keys: build the engine with `Transport::Libzmq`, or use a secret"
+    )]
+    KeysNeedLibzmq,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

@@ -44,7 +44,7 @@
 //! A turn never sleeps. It works in this order:
 //!
 //! 1. It reads the time of the turn from the clock, and polls the sockets once.
-//! 2. It handles the events of ZeroMQ's monitors, and authenticates clients that connect with CURVE keys.
+//! 2. It handles new and ended connections, and authenticates clients that connect with a secret or keys.
 //! 3. It sends records that waited for a slot in a full queue.
 //! 4. It receives records. Each connection gets at most its share.
 //! 5. It sends the probes and beacons that are due.
@@ -85,7 +85,7 @@
 //!   record or one pack.
 //! * **Watched time shows that the host's thread ran, not that libzmq's I/O thread ran.** libzmq's I/O thread
 //!   carries the probes and answers. If that thread gets no processor time for 15 s while the host turns, the
-//!   engine can judge a healthy peer.
+//!   engine can judge a healthy peer. The direct [`Transport`] has no such thread.
 //!
 //! The same rules apply to publishers. Their records take the place of answers.
 //!
@@ -97,7 +97,7 @@
 //! | turn | one call of [`Engine::turn`]: all work that is due, without waiting |
 //! | topology | one registration: a server, a client, a mesh node, a publisher or a subscriber |
 //! | channel | a name to which calls or published records are addressed |
-//! | lane | one ZeroMQ socket; a mesh node reaches each peer through two lanes, one for application records and one for completions (replies) |
+//! | lane | one ZeroMQ socket, or one connection of the direct transport; a mesh node reaches each peer through two lanes, one for application records and one for completions (replies) |
 //! | ready | connected and verified: the peer's deadline runs, and calls may go to the peer while its host serves |
 //! | serving | the state of a host that takes new calls; a ready peer can also prepare, relocate, drain or be in error ([`Event::StateChanged`]) |
 //! | hello, admit | the first record of a dialled connection, and the record that accepts it |
@@ -186,7 +186,7 @@ mod wire;
 
 pub use authority::{Authority, AuthorityError, Lease, Lookup, Owner, Unavailability};
 pub use clock::WATCH_STEP;
-pub use config::{Config, ConfigError, FILTER_BYTES_MAX, MESSAGE_BYTES_MIN, SERVES_MAX};
+pub use config::{Config, ConfigError, FILTER_BYTES_MAX, MESSAGE_BYTES_MIN, SERVES_MAX, Transport};
 pub use endpoint::{BindEndpoint, Endpoint, EndpointError, IPC_PATH_BYTES_MAX, Lanes};
 pub use engine::{Engine, EngineBuilder};
 pub use error::{NoRoute, RegisterError, SendError, StartError, StateError};
@@ -215,7 +215,7 @@ pub use snapshot::{
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
     StallStatus, TopologyState, TopologyStatus, Volume,
 };
-pub use snapshot::{SessionGroupStatus, SessionStatus};
+pub use snapshot::{SessionGroupStatus, SessionStatus, SubscriberStatus};
 pub use state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 pub use state::events::{Counters, Pressure, Unanswered, Unfinished, Whom};
 pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo, Receipt};
@@ -246,6 +246,8 @@ mod manual {
     struct Loop;
     #[doc = include_str!("../docs/security.md")]
     struct Security;
+    #[doc = include_str!("../docs/transports.md")]
+    struct Transports;
     #[doc = include_str!("../docs/sessions.md")]
     struct Sessions;
 }

@@ -5,10 +5,13 @@
 //! allocates for its own messages.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot};
-use wakeful_testkit::{Node, channel, ms, rid, s, until};
+use wakeful::{
+    ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot, Transport,
+};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, raw, rid, s, transport, until, wait_until, zmtp};
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
 
@@ -51,7 +54,7 @@ struct Nodes {
 impl Nodes {
     fn new(clients: usize) -> Self {
         let mut all: Vec<_> =
-            (0..=clients).map(|_| (Engine::new(Config::default()).unwrap(), Counting::default())).collect();
+            (0..=clients).map(|_| (transport::engine(Config::default()), Counting::default())).collect();
         let server = Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap());
         let endpoint = Endpoint::try_from(&all[0].0.serve(server).unwrap()).unwrap();
         for (number, (engine, _)) in all.iter_mut().enumerate().skip(1) {
@@ -199,4 +202,38 @@ fn reading_into_a_reused_snapshot_or_reused_metrics_allocates_nothing() {
         }
     });
     assert_eq!(counted.count_total, 0);
+}
+
+/// The second crowd counts, because the first also brings the buffers that all share. The peers are bare streams, and
+/// the kernel's buffers come on top.
+#[test]
+fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
+    const PEERS: usize = 128;
+    transport::pin(Transport::Direct);
+    let ((mut server, at), mut host) = (Node::server("server"), Counting::default());
+    let message = zmtp::record(&[&raw::channel_send(CHANNEL), &vec![0; 20_000]]);
+    let dial = |number| {
+        let hello = raw::head(raw::HELLO, &raw::Admission::client(&format!("peer-{number}")).bytes());
+        let records = [zmtp::record(&[&hello]), zmtp::record(&[&raw::probe(1)]), message.clone()];
+        let mut stream = zmtp::connect(&at);
+        stream.write_all(&[zmtp::greeting(), zmtp::ready("DEALER", b""), records.concat()].concat()).unwrap();
+        stream
+    };
+    let [_first, (_second, each)] = [0..PEERS, PEERS..2 * PEERS].map(|crowd| {
+        let streams: Vec<_> = crowd.clone().map(dial).collect();
+        let counted = allocation_counter::measure(|| {
+            wait_until("all messages", || {
+                let _ = server.engine.turn_at(server.now, &mut host);
+                host.messages == crowd.end
+            });
+            // Spare buffers go after two idle seconds.
+            for _ in 0..3 {
+                server.now += s(1);
+                let _ = server.engine.turn_at(server.now, &mut host);
+            }
+        });
+        (streams, usize::try_from(counted.bytes_current).unwrap() / PEERS)
+    });
+    println!("an idle peer takes {each} bytes");
+    assert!(each < 4096, "{each} bytes");
 }

@@ -237,6 +237,7 @@ impl Guide {
     fn start<A: AsRef<OsStr>>(&mut self, name: &str, arguments: &[A]) -> Result<(), Box<dyn Error>> {
         let mut process = Command::new(env::current_exe()?)
             .args(arguments)
+            .envs(crate::ON_DIRECT.contains(&name).then_some((crate::DIRECT, "yes")))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;

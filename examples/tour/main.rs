@@ -3,7 +3,8 @@
 //! freeze, then the whole machine "sleeps", then a client is killed.
 //!
 //! After that, four equal nodes form a mesh. The last node joins late, another freezes, and a third is killed
-//! and restarted. Last, a slow consumer slows its producer and keeps it.
+//! and restarted. Last, a slow consumer slows its producer and keeps it. About half of the processes use the
+//! direct transport, and the others libzmq.
 //!
 //! `cargo run --release --example tour`
 //!
@@ -26,6 +27,9 @@ const SUBSCRIBER: &str = "board";
 const NODES: [&str; 4] = ["north", "east", "south", "west"];
 const PRODUCER: &str = "producer";
 const CONSUMER: &str = "consumer";
+/// These processes use the direct transport, and the others libzmq. The variable tells a process so.
+const ON_DIRECT: [&str; 7] = [SERVER, "anna", "ben", "gold", "north", "south", CONSUMER];
+const DIRECT: &str = "TOUR_DIRECT";
 /// How many jobs the producer sends, and how long the consumer needs for each.
 const JOBS: u32 = 800;
 const JOB_TIME: Duration = Duration::from_millis(20);

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     ChannelName, Client, Completion, Config, Delivery, Engine, Event, Generation, Lanes, LostReason,
-    MeshName, MeshNode, Outbox, Publisher, PublisherDescriptor, Rid, SendError, Server, Subscriber, Weight,
+    MeshName, MeshNode, Outbox, Publisher, PublisherDescriptor, Rid, SendError, Server, Subscriber,
+    Transport, Weight,
 };
 
 use crate::{CONSUMER, JOB_TIME, JOBS, PRODUCER, SERVER};
@@ -19,9 +20,16 @@ const CHANNEL: &str = "prices";
 const MESH: &str = "compass";
 const JOB_CHANNEL: &str = "jobs";
 
+/// Makes an engine on the transport that the guide has chosen for this process.
+fn engine() -> Result<Engine, Box<dyn Error>> {
+    let transport =
+        if std::env::var_os(crate::DIRECT).is_some() { Transport::Direct } else { Transport::Libzmq };
+    Ok(Engine::builder(Config::default()).transport(transport).build()?)
+}
+
 /// Runs a server that answers every request, until standard input ends.
 pub fn server() -> Result<(), Box<dyn Error>> {
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     let listening = "tcp://127.0.0.1:0".parse()?;
     let endpoint = engine.serve(Server::new(ChannelName::new(CHANNEL)?, Rid::new(SERVER)?, listening))?;
     say(&format!("listens {}", endpoint.as_str()));
@@ -50,7 +58,7 @@ pub fn server() -> Result<(), Box<dyn Error>> {
 /// Runs a client that sends a message and a request ten times a second, until standard input ends.
 pub fn client(name: &str, endpoint: &str) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new(CHANNEL)?;
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     engine.connect(Client::new(channel.clone(), Rid::new(name)?).server(endpoint.parse()?))?;
 
     let (mut answered, mut slowest, mut asked_at) = (0, Duration::ZERO, None);
@@ -89,7 +97,7 @@ pub fn client(name: &str, endpoint: &str) -> Result<(), Box<dyn Error>> {
 /// Runs a publisher that publishes its price ten times a second, until standard input ends.
 pub fn publisher(name: &str) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new(CHANNEL)?;
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     let endpoint = engine.broadcast(Publisher::new(channel.clone(), "tcp://127.0.0.1:0".parse()?))?;
     say(&format!("listens {}", endpoint.as_str()));
 
@@ -116,7 +124,7 @@ pub fn subscriber(publishers: &[&str]) -> Result<(), Box<dyn Error>> {
             generation: Generation::new(1)?,
         });
     }
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     engine.subscribe(options)?;
 
     let mut heard: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
@@ -149,7 +157,7 @@ pub fn node(name: &str, run: &str, bind: &str, others: &[&str]) -> Result<(), Bo
     for other in others {
         options = options.peer(other.parse()?);
     }
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     let bound = engine.join(options)?.ok_or("the node does not listen")?;
     say(&format!("listens {}", bound.application.as_str()));
 
@@ -197,7 +205,7 @@ pub fn node(name: &str, run: &str, bind: &str, others: &[&str]) -> Result<(), Bo
 
 /// Runs a server with a slow handler until standard input ends. It fails if a job is out of order.
 pub fn consumer() -> Result<(), Box<dyn Error>> {
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     let listening = "tcp://127.0.0.1:0".parse()?;
     let endpoint =
         engine.serve(Server::new(ChannelName::new(JOB_CHANNEL)?, Rid::new(CONSUMER)?, listening))?;
@@ -223,7 +231,7 @@ pub fn consumer() -> Result<(), Box<dyn Error>> {
 /// Runs a client until standard input ends. It sends numbered jobs as fast as the engine accepts them.
 pub fn producer(endpoint: &str) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new(JOB_CHANNEL)?;
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = engine()?;
     engine.connect(Client::new(channel.clone(), Rid::new(PRODUCER)?).server(endpoint.parse()?))?;
 
     let (mut sent, mut may_send, mut consumer) = (0, false, None);

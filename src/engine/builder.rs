@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Engine;
-use crate::config::{Config, Tuning};
+use crate::config::{Config, Transport, Tuning};
 use crate::error::StartError;
 
 /// Makes an [`Engine`] from a [`Config`] and further settings.
@@ -28,6 +28,19 @@ impl Engine {
 }
 
 impl EngineBuilder {
+    /// Sets the transport of all servers, clients, mesh nodes, publishers and subscribers. Default
+    /// [`Transport::Libzmq`]. The calls, the events and the wire are the same on both.
+    ///
+    /// ```
+    /// use wakeful::{Config, Engine, Transport};
+    /// let engine = Engine::builder(Config::default()).transport(Transport::Direct).build()?;
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    pub fn transport(mut self, transport: Transport) -> Self {
+        self.tuning.transport = transport;
+        self
+    }
+
     /// Sets the ceiling of each receive window: how much a peer may send on one lane before this host has
     /// handled it. Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB. A registration can
     /// [set its own](crate::Server::window_bytes_max).
@@ -47,6 +60,25 @@ impl EngineBuilder {
     /// their credit back.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;
+        self
+    }
+
+    /// Sets whether calls between turns wait for the next turn, wait or [`Engine::flush`]. Default false: each call
+    /// leaves at once, or each outbox when it is dropped.
+    ///
+    /// Single calls then share a frame and a system call. The first of them makes a turn due and the engine's file
+    /// descriptor readable. A full pack leaves at once, and so does a record that is too large for one. Whatever ends a
+    /// connection in order sends its deferred records first.
+    ///
+    /// ```
+    /// # use wakeful::{Config, Engine};
+    /// let mut engine = Engine::builder(Config::default()).deferred_flush(true).build()?;
+    /// // The systems of a game step call `engine.send` as they go, and then:
+    /// engine.flush();
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    pub fn deferred_flush(mut self, is_deferred: bool) -> Self {
+        self.tuning.deferred_flush = is_deferred;
         self
     }
 

@@ -10,6 +10,7 @@ use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, MeshName, TopologyName, Weight};
+use crate::protocol::calls;
 use crate::registration::Registration;
 use crate::registration::mesh::NodeEndpoint;
 use crate::requests::deadlines::RequestStatus;
@@ -49,7 +50,25 @@ impl Engine {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
-        self.outbox().send(to, parts)
+        let to = to.into();
+        if self.core.sending.is_deferred {
+            self.send_deferred(to, parts)
+        } else {
+            self.outbox().send(to, parts)
+        }
+    }
+
+    /// Sends while a turn is due for earlier calls. A message that only joins a pack then needs no outbox, and no
+    /// system call to check for a fork.
+    #[inline]
+    fn send_deferred(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
+        self.outbox().send_picked(picked, to, parts)
+    }
+
+    /// Does the same as [`Outbox::flush`](crate::Outbox::flush): sends the calls that were deferred.
+    pub fn flush(&mut self) {
+        self.outbox().flush();
     }
 
     /// Sends a message and returns where it went, as [`Outbox::send_with_receipt`](crate::Outbox::send_with_receipt).

@@ -73,6 +73,11 @@ impl SendQueue {
         }
     }
 
+    /// Lets the queue take the `frames` that its transport has no queue for.
+    pub(crate) fn widen(&mut self, frames: u16) {
+        self.capacity = Load::of_packs(PACKS_MAX + usize::from(frames), 1 + u32::from(frames));
+    }
+
     /// Puts the queue under credit. Records then wait here, so it also takes the transport's `frames`.
     pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16, carries_replies: bool) {
         self.credit = Some(Credit::new(terms.limit));

@@ -24,6 +24,7 @@ use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 use crate::state::events::{HostEvent, Pressure, SessionNews, Unanswered};
+use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Evidence, Peer, Receipt};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::Descriptors;
@@ -641,16 +642,38 @@ impl Drop for Outbox<'_> {
 }
 
 impl Outbox<'_> {
-    fn finish(&mut self) {
+    /// Sends what the calls so far have left in unfinished packs, as far as flow control allows. Without this call, that
+    /// happens soon in a turn, when an outbox is dropped between turns, or as
+    /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says.
+    pub fn flush(&mut self) {
         flushing::flush_open(self.core);
+    }
+
+    /// Completes a send that [`calls::join_message`] has begun.
+    pub(crate) fn send_picked(
+        &mut self,
+        picked: Result<ConnectionIx, SendError>,
+        to: Target<'_>,
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        let sent = picked.and_then(|connection| calls::send_message_on(self.core, connection, to, parts));
+        sent.inspect_err(|error| self.note_refusal(*error))
+    }
+
+    fn finish(&mut self) {
+        if self.core.tuning.deferred_flush {
+            self.core.sending.is_deferred = flushing::has_open(self.core);
+        } else {
+            flushing::flush_open(self.core);
+        }
         if self.core.sending.is_starved {
             intake::catch_up(self.core);
         }
         writable::emit_channels(self.core);
         // A wake-up that nobody watches is free, and the check for input is a system call.
         if !self.core.io.is_watched()
-            || self.core.io.has_work()
             || self.core.has_pending_work()
+            || self.core.io.has_work()
             || is_due_sooner(self.core)
         {
             self.core.io.wake();

@@ -1,16 +1,14 @@
-//! A received record, frame by frame, as ZeroMQ delivered it. This module knows frames and packs, and must
-//! not know what a head means.
+//! A received record, frame by frame, as its transport delivered it. This module knows frames and packs, and
+//! must not know what a head means.
 
-use std::fmt;
 use std::net::IpAddr;
-use std::ops::Deref;
-use std::slice;
-
-use smallvec::SmallVec;
 
 use super::calls::retry;
+use super::framed::Framed;
+use super::parts::{Frames, Parts};
 use crate::keys::PublicKey;
 use crate::wire::pack::{self, Packed};
+use crate::wire::zmtp;
 
 /// The most frames of a record that are kept: the head and 255 payload parts (WIRE.md).
 const FRAMES_MAX: usize = 256;
@@ -38,6 +36,8 @@ pub(crate) struct Inbound {
     rest: Option<Rest>,
     /// Copies of small records in the layout of a pack. If there are any, they are the content.
     copies: Vec<u8>,
+    /// The record, if the direct transport has read it. There are no `messages` then.
+    framed: Option<Box<Framed>>,
 }
 
 /// The remainder of a pack.
@@ -148,6 +148,11 @@ impl Inbound {
     /// Returns the record's content.
     #[inline]
     pub(crate) fn look(&self) -> Received<'_> {
+        if let Some(framed) = &self.framed {
+            let (head, parts) = framed.split();
+            let zmtp::Message { bytes, is_truncated, .. } = framed.message;
+            return Received { head, parts, bytes, is_truncated };
+        }
         let mut frames = self.messages[..self.len].iter();
         if self.routed {
             frames.next();
@@ -164,7 +169,11 @@ impl Inbound {
     /// Returns whether the record is a single frame that begins like a pack.
     #[inline]
     pub(crate) fn is_pack(&self) -> bool {
-        self.len == usize::from(self.routed) + 1 && pack::is_pack(self.pack())
+        let is_single = match &self.framed {
+            Some(framed) => framed.message.parts == 0,
+            None => self.len == usize::from(self.routed) + 1,
+        };
+        is_single && pack::is_pack(self.pack())
     }
 
     /// Checks a frame that begins like a pack. Returns whether it is a valid pack of at most `bytes_max`
@@ -207,7 +216,7 @@ impl Inbound {
         })
     }
 
-    /// Returns whether a copy takes much less memory. A small frame keeps libzmq's whole read buffer alive.
+    /// Returns whether a copy takes much less memory. A small frame keeps a whole read buffer alive.
     pub(crate) fn is_worth_copying(&self) -> bool {
         let record = self.look();
         let is_small = record.bytes < record.parts.len().max(1) * COPIES_BYTES / 2;
@@ -246,12 +255,39 @@ impl Inbound {
         self.begin(self.routed);
         self.forget_rest(bytes_max);
         self.copies.shrink_to(COPIES_BYTES);
+        self.release();
+    }
+
+    /// Lets go of the read buffer of the direct transport.
+    #[inline]
+    pub(super) fn release(&mut self) {
+        if let Some(framed) = &mut self.framed {
+            framed.clear();
+        }
+    }
+
+    /// Returns the place for a record of the direct transport.
+    #[inline]
+    pub(super) fn begin_framed(&mut self) -> &mut Framed {
+        self.begin(false);
+        self.framed.get_or_insert_default()
+    }
+
+    /// Prepares the record for a hold.
+    pub(super) fn set_aside(&mut self, bytes_max: usize) {
+        self.forget_rest(bytes_max);
+        if let Some(framed) = &mut self.framed {
+            framed.set_aside();
+        }
     }
 
     /// Returns the frame that may be a pack.
     fn pack(&self) -> &[u8] {
         if !self.copies.is_empty() {
             return &self.copies;
+        }
+        if let Some(framed) = &self.framed {
+            return framed.last();
         }
         self.messages[..self.len].last().map_or(&[], |frame| frame)
     }
@@ -279,6 +315,7 @@ impl Inbound {
     pub(crate) fn copy(&mut self, head: &[u8], parts: &[&[u8]]) {
         self.clear();
         self.begin(false);
+        self.framed = None;
         self.messages.push(zmq::Message::from(head));
         self.messages.extend(parts.iter().map(|part| zmq::Message::from(*part)));
         self.len = self.messages.len();
@@ -288,6 +325,7 @@ impl Inbound {
     pub(crate) fn clear(&mut self) {
         self.messages.clear();
         self.begin(self.routed);
+        self.release();
     }
 
     /// Frees the messages of earlier records if they have more than `bytes_max` bytes. Call this before a
@@ -367,159 +405,3 @@ impl Inbound {
         self.rest = None;
     }
 }
-
-/// The payload parts of a received record. They are borrowed, not copied.
-#[derive(Clone, Copy)]
-pub struct Parts<'a> {
-    /// The content of the first part; empty if there is none.
-    first: &'a [u8],
-    frames: Frames<'a>,
-}
-
-/// The place where the parts of a record lie.
-#[derive(Clone, Copy)]
-enum Frames<'a> {
-    /// Each part is a separate frame.
-    Own(&'a [zmq::Message]),
-    /// The parts lie one after the other in a pack. Each length takes four bytes.
-    Packed { lengths: &'a [u8], parts: &'a [u8] },
-}
-
-impl<'a> Parts<'a> {
-    /// Returns the number of parts, 0 to 255.
-    #[inline]
-    pub fn len(&self) -> usize {
-        match self.frames {
-            Frames::Own(messages) => messages.len(),
-            Frames::Packed { lengths, .. } => pack::each_length(lengths).len(),
-        }
-    }
-
-    /// Returns whether there are no parts.
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        match self.frames {
-            Frames::Own(messages) => messages.is_empty(),
-            Frames::Packed { lengths, .. } => lengths.is_empty(),
-        }
-    }
-
-    /// Returns the part at `index`, counted from 0.
-    #[inline]
-    pub fn get(&self, index: usize) -> Option<&'a [u8]> {
-        if index == 0 {
-            return (!self.is_empty()).then_some(self.first);
-        }
-        match self.frames {
-            Frames::Own(messages) => messages.get(index).map(|part| &**part),
-            Frames::Packed { .. } => self.iter().nth(index),
-        }
-    }
-
-    /// Returns the parts as a slice, ready to be sent again. Up to eight parts need no allocation.
-    ///
-    /// ```
-    /// # fn echo(outbox: &mut wakeful::Outbox<'_>, token: wakeful::ReplyToken, parts: wakeful::Parts<'_>) {
-    /// let answered = outbox.reply(token, &parts.slices());
-    /// # drop(answered);
-    /// # }
-    /// ```
-    pub fn slices(&self) -> Slices<'a> {
-        Slices(self.iter().collect())
-    }
-
-    /// Iterates over the parts in order.
-    pub fn iter(&self) -> PartsIter<'a> {
-        PartsIter(match self.frames {
-            Frames::Own(messages) => Cursor::Own(messages.iter()),
-            Frames::Packed { lengths, parts } => Cursor::Packed { lengths, parts },
-        })
-    }
-}
-
-/// The parts of a record as a slice of slices.
-#[derive(Debug, Clone)]
-pub struct Slices<'a>(SmallVec<[&'a [u8]; 8]>);
-
-impl<'a> Deref for Slices<'a> {
-    type Target = [&'a [u8]];
-
-    fn deref(&self) -> &[&'a [u8]] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Parts<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.iter().map(Part)).finish()
-    }
-}
-
-/// A part in debug output: at most 64 bytes as text, and the full length if it is longer.
-struct Part<'a>(&'a [u8]);
-
-impl fmt::Debug for Part<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SHOWN_MAX: usize = 64;
-        let shown = self.0.get(..SHOWN_MAX).unwrap_or(self.0);
-        write!(f, "b\"{}\"", shown.escape_ascii())?;
-        if shown.len() < self.0.len() {
-            write!(f, ".. ({} bytes)", self.0.len())?;
-        }
-        Ok(())
-    }
-}
-
-impl<'a> IntoIterator for Parts<'a> {
-    type Item = &'a [u8];
-    type IntoIter = PartsIter<'a>;
-
-    fn into_iter(self) -> PartsIter<'a> {
-        self.iter()
-    }
-}
-
-impl<'a> IntoIterator for &Parts<'a> {
-    type Item = &'a [u8];
-    type IntoIter = PartsIter<'a>;
-
-    fn into_iter(self) -> PartsIter<'a> {
-        self.iter()
-    }
-}
-
-/// An iterator over the [`Parts`] of a record, in order.
-#[derive(Debug, Clone)]
-pub struct PartsIter<'a>(Cursor<'a>);
-
-#[derive(Debug, Clone)]
-enum Cursor<'a> {
-    Own(slice::Iter<'a, zmq::Message>),
-    Packed { lengths: &'a [u8], parts: &'a [u8] },
-}
-
-impl<'a> Iterator for PartsIter<'a> {
-    type Item = &'a [u8];
-
-    fn next(&mut self) -> Option<&'a [u8]> {
-        match &mut self.0 {
-            Cursor::Own(messages) => messages.next().map(|part| &**part),
-            Cursor::Packed { lengths, parts } => {
-                let (length, others) = pack::split_length(lengths)?;
-                let (part, rest) = parts.split_at_checked(length)?;
-                (*lengths, *parts) = (others, rest);
-                Some(part)
-            }
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = match &self.0 {
-            Cursor::Own(messages) => messages.len(),
-            Cursor::Packed { lengths, .. } => pack::each_length(lengths).len(),
-        };
-        (left, Some(left))
-    }
-}
-
-impl ExactSizeIterator for PartsIter<'_> {}

@@ -66,3 +66,10 @@ fn check_free(path: &str) -> Result<(), IoError> {
         },
     }
 }
+
+/// Removes the file of a dead socket, which [`prepare`] has let pass. libzmq does that by itself.
+pub(super) fn remove_dead(path: &str) {
+    if !path.starts_with('@') {
+        let _ = fs::remove_file(path);
+    }
+}

@@ -1,43 +1,28 @@
-//! A lane: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
-//! know the poller or other lanes.
-//!
-//! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
+//! The terms in which the engine speaks of lanes, on either transport: their kinds, their events and their ends.
+//! This module must not know a socket.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use super::calls::{catch_panic, retry};
-use super::error::IoError;
-use super::ipc::TemporaryPath;
-use super::monitor::{self, Handshakes};
-use super::zap::ZapSocket;
 use crate::collections::slots::Key;
-use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::keys::{KeyPair, PublicKey};
 use crate::secret::Secret;
 
 /// The time that an orderly close gives the last records to leave.
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
-/// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
-/// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
-/// connections that nothing waits for.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-/// The most connections that may wait to be accepted. After a restart, all peers of a process reconnect at
-/// once.
-const BACKLOG: i32 = 1024;
 /// Idle time, probe interval and probe count of TCP keep-alive. They free the file descriptor of a half-open
-/// connection, if libzmq was built with keep-alive. The engine bases no decision on them. While sent data is
+/// connection, unless libzmq lacks keep-alive. The engine bases no decision on them. While sent data is
 /// not acknowledged, Linux retransmits it and sends no keep-alive probes. It gives up only after some 15
 /// minutes.
-const KEEP_ALIVE: (Duration, Duration, i32) = (Duration::from_secs(15), Duration::from_secs(5), 3);
+pub(super) const KEEP_ALIVE: (Duration, Duration, i32) = (Duration::from_secs(15), Duration::from_secs(5), 3);
 /// How long keep-alive takes to end an idle connection whose peer is gone.
 #[allow(dead_code, reason = "Rust 1.85 does not count the use in a constant assertion")]
 pub(crate) const KEEP_ALIVE_PATIENCE: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
 
-/// The bytes that encryption adds to a frame: a header of 16 bytes, the flags and a code of 16 bytes. libzmq
-/// checks the size of the encrypted frame.
-const CURVE_BYTES: i64 = 33;
+/// Identifies a lane, open or closed. The id of a closed lane never means another lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct LaneId(pub(super) Key);
 
 /// High-water marks: how many records each connection of a lane may queue in each direction. A pack counts as
 /// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
@@ -83,8 +68,15 @@ pub(crate) enum Listen {
         /// The identity by which a dialling ROUTER addresses this one: one byte, not zero (WIRE.md).
         identity: u8,
     },
-    /// A publisher's lane, which queues this many frames to each subscriber, and this many filters from it.
-    Pub(u32, u32),
+    /// A publisher's lane.
+    Pub {
+        /// How many frames it queues to each subscriber.
+        frames: u32,
+        /// How many changes of filters libzmq queues from each subscriber.
+        filters_queued: u32,
+        /// How many filters a subscriber may have on the direct transport.
+        filters_max: u32,
+    },
 }
 
 /// The fate of records that were sent but have not left when a lane is closed.
@@ -92,224 +84,113 @@ pub(crate) enum Listen {
 pub(crate) enum Linger {
     /// They are dropped.
     None,
-    /// They have 200 ms to leave, in the background.
+    /// They have 200 ms to leave.
     Orderly,
-    /// They have this long to leave, in the background, and at least 200 ms.
+    /// They have this long to leave, and at least 200 ms.
     For(Duration),
+    /// The last one is a reject to a peer that was never ready. That peer has a second to close first. If it saw the end
+    /// sooner, a peer on libzmq would report the end and not read the reason.
+    Refusal,
 }
 
 impl Linger {
-    pub(super) fn millis(self) -> i32 {
+    pub(super) fn time(self) -> Duration {
         match self {
-            Self::None => 0,
-            Self::Orderly => ORDERLY.as_millis() as i32,
-            Self::For(time) => i32::try_from(time.max(ORDERLY).as_millis()).unwrap_or(i32::MAX),
+            Self::None => Duration::ZERO,
+            Self::Orderly => ORDERLY,
+            Self::Refusal => Duration::from_secs(1),
+            Self::For(time) => time.max(ORDERLY),
         }
     }
 }
 
-/// The options to open a lane with.
-pub(super) struct Plan<'k> {
-    pub(super) socket: zmq::SocketType,
-    pub(super) dialled: bool,
-    pub(super) identity: Option<u8>,
-    pub(super) ipv6: bool,
-    pub(super) frame_bytes_max: u32,
-    /// The high-water marks for sending and receiving, if the lane has its own.
-    marks: Option<(u32, u32)>,
-    pub(super) owner: u32,
-    pub(super) mechanism: Mechanism<'k>,
-}
-
-impl<'k> Plan<'k> {
-    pub(super) fn dial(
-        kind: Dial,
-        endpoint: &Endpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'k>,
-    ) -> Self {
-        let socket = match kind {
-            Dial::Dealer => zmq::DEALER,
-            Dial::Router => zmq::ROUTER,
-            Dial::Sub(_) => zmq::SUB,
-        };
-        let ipv6 = endpoint.is_ipv6();
-        // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
-        let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
-        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, mechanism }
-    }
-
-    pub(super) fn listen(
-        kind: Listen,
-        endpoint: &BindEndpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'k>,
-    ) -> Self {
-        let (socket, identity) = match kind {
-            Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
-            Listen::Pub(..) => (zmq::PUB, None),
-        };
-        let ipv6 = endpoint.is_ipv6();
-        let marks = if let Listen::Pub(frames, filters) = kind { Some((frames, filters)) } else { None };
-        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, mechanism }
-    }
-
-    /// Returns whether clients of this lane must pass authentication.
-    pub(super) fn needs_zap(&self) -> bool {
-        matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
-    }
-
-    fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
-        socket.set_linger(0)?;
-        let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
-        socket.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
-        socket.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
-        let added = if matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
-            CURVE_BYTES
-        } else {
-            0
-        };
-        let unlimited = self.frame_bytes_max == 0;
-        socket.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
-        // The engine reconnects by itself. If libzmq reconnected, it would send queued records to whichever
-        // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
-        // records that are still unread.
-        socket.set_reconnect_ivl(i32::MAX)?;
-        socket.set_connect_timeout(PATIENCE.as_millis() as i32)?;
-        socket.set_handshake_ivl(PATIENCE.as_millis() as i32)?;
-        socket.set_backlog(BACKLOG)?;
-        let (idle, interval, tries) = KEEP_ALIVE;
-        socket.set_tcp_keepalive(1)?;
-        socket.set_tcp_keepalive_idle(idle.as_secs() as i32)?;
-        socket.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
-        socket.set_tcp_keepalive_cnt(tries)?;
-        socket.set_ipv6(self.ipv6)?;
-        if !self.dialled {
-            // With a domain, libzmq closes a connection that does not begin with ZMTP 3, even under NULL. Without
-            // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
-            socket.set_zap_domain(&ZapSocket::domain(key))?;
-        }
-        match self.mechanism {
-            Mechanism::Null => {}
-            Mechanism::PlainListener => socket.set_plain_server(true)?,
-            Mechanism::PlainDialler(secret) => {
-                socket.set_plain_username(Some("wakeful"))?;
-                socket.set_plain_password(Some(secret.presented()))?;
-            }
-            Mechanism::CurveListener(own) => {
-                socket.set_curve_server(true)?;
-                socket.set_curve_secretkey(own.secret.expose())?;
-            }
-            Mechanism::CurveDialler(own, other) => {
-                socket.set_curve_serverkey(other.as_bytes())?;
-                socket.set_curve_publickey(own.public.as_bytes())?;
-                socket.set_curve_secretkey(own.secret.expose())?;
-            }
-        }
-        if self.socket == zmq::ROUTER {
-            // Without this option, libzmq silently drops a record for an unknown routing id.
-            socket.set_router_mandatory(true)?;
-        }
-        self.identity.map_or(Ok(()), |identity| socket.set_identity(&[identity]))
-    }
-}
-
-/// The state of a lane's input.
+/// An event of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Input {
-    /// The last check found no input. New input signals the file descriptor.
-    Quiet,
-    /// There may be input. The lane is on the list of lanes to check.
-    Listed,
-    /// The lane belongs to the caller, and the caller has not yet found it empty.
-    Unread,
-    /// Like `Unread`, but the last receive ended inside a record with too many frames.
-    UnreadExcess,
+pub(crate) enum LaneEvent {
+    /// The connection of a dialled lane is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
+    /// addressed.
+    Connected,
+    /// A listening lane accepted a connection. ZeroMQ's own handshake is still to come.
+    Accepted {
+        /// The connection's file descriptor. The kernel may reuse the number as soon as the connection is
+        /// closed.
+        fd: i32,
+    },
+    /// The attempt to connect failed: nothing answers at the endpoint. The dialled lane is useless now.
+    Unreachable,
+    /// The other side did not complete ZeroMQ's own handshake. A dialled lane is useless now. A listening
+    /// lane continues. `Disconnected` follows.
+    HandshakeFailed(Handshake),
+    /// An established connection is gone. Records that arrived before may still be readable, or become
+    /// readable only now.
+    Disconnected {
+        /// The file descriptor that the connection had.
+        fd: i32,
+    },
+    /// The closed lane's connections are physically gone, and its id is no longer valid. Its endpoint can be
+    /// dialled again.
+    Stopped,
+    /// A listener with a lane for each connection has taken file descriptors, or has found none.
+    UsedDescriptors,
+    /// A publisher that knows its subscribers now has this many whose filters have arrived.
+    Subscribers(usize),
 }
 
-pub(super) struct Lane {
-    pub(super) owner: u32,
-    /// The number of the context that the lane belongs to.
-    pub(super) context: usize,
-    pub(super) dialled: bool,
-    /// Whether records carry a routing id.
-    pub(super) routed: bool,
-    /// `None` once the lane is closed. The reader stays open until the monitor reports that the socket is
-    /// gone.
-    pub(super) socket: Option<zmq::Socket>,
-    pub(super) reader: zmq::Socket,
-    pub(super) input: Input,
-    /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
-    pub(super) known: bool,
-    pub(super) handshakes: Handshakes,
-    /// The place of a lane that listens at `ipc://*`.
-    pub(super) path: Option<TemporaryPath>,
+/// The way in which ZeroMQ's own handshake failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handshake {
+    /// Authentication refused the key: on a dialled lane the other side refused our key, on a listening lane
+    /// we refused theirs.
+    KeyRefused,
+    /// The two sides use different security mechanisms: one uses keys, and the other does not.
+    Mechanism,
+    /// The other side closed the connection, or the handshake timed out. A wrong key looks the same.
+    CutOff,
+    /// The other side is a ZeroMQ socket of a type that does not fit. libzmq reports this only as a disconnect.
+    WrongType,
+    /// The other side sent something that is not a ZeroMQ handshake.
+    Broken,
 }
 
-impl Lane {
-    /// Opens both sockets and sets all their options. `key` is the key that the lane will have. No connection
-    /// starts yet.
-    pub(super) fn open(
-        plan: &Plan<'_>,
-        key: Key,
-        limits: Limits,
-        (context, shared): (usize, &zmq::Context),
-    ) -> Result<Self, IoError> {
-        let socket = catch_panic(|| shared.socket(plan.socket))?;
-        let reader = catch_panic(|| shared.socket(zmq::PAIR))?;
-        plan.configure(&socket, limits, key)?;
-        // A full reader would block libzmq's I/O thread, for the whole context. So the reader has no limit.
-        reader.set_rcvhwm(0)?;
-        reader.set_linger(0)?;
-        Ok(Self {
-            owner: plan.owner,
-            context,
-            dialled: plan.dialled,
-            routed: plan.socket == zmq::ROUTER,
-            socket: Some(socket),
-            reader,
-            input: Input::Quiet,
-            known: false,
-            handshakes: Handshakes::default(),
-            path: None,
-        })
-    }
+/// A connection that a listener has accepted, with a lane of its own. Its first record has arrived, or the beginning
+/// of a large one. The caller must adopt the lane or close it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival {
+    pub(crate) lane: LaneId,
+    /// The owner of the listener.
+    pub(crate) listener: u32,
+    pub(crate) remote: Option<IpAddr>,
+}
 
-    /// Starts the monitor. `number` must be unique among all lanes. From now on the reader must outlive the
-    /// socket.
-    pub(super) fn watch(&self, number: u32) -> Result<(), IoError> {
-        let Some(socket) = &self.socket else { return Ok(()) };
-        let name = format!("inproc://{number}");
-        catch_panic(|| socket.monitor(&name, monitor::MONITORED_EVENTS))?;
-        catch_panic(|| self.reader.connect(&name))
-    }
+/// What a publisher knows of one subscriber.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SubscriberCounts {
+    pub(crate) remote: Option<IpAddr>,
+    pub(crate) filters: usize,
+    pub(crate) queued: usize,
+    pub(crate) dropped: u64,
+}
 
-    /// Binds the socket. Returns the endpoint that it got.
-    pub(super) fn bind(&self, endpoint: &BindEndpoint) -> Result<BindEndpoint, IoError> {
-        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
-        let endpoint = self.path.as_ref().map_or(endpoint, |path| &path.endpoint);
-        catch_panic(|| socket.bind(endpoint.as_str()))?;
-        let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint.clone()) };
-        let bound = socket.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
-        // Only the port can be new. libzmq also replaces the number of an interface by its name, and an
-        // endpoint cannot have a name there.
-        let port = bound.rsplit(':').next().and_then(|port| port.parse().ok());
-        address.set_port(port.ok_or(IoError::Unnamed)?);
-        Ok(address.into())
-    }
+/// What a client has shown.
+#[derive(Clone, Copy)]
+pub(crate) enum Credential<'a> {
+    /// The client has proved that it has the secret key for this one.
+    Key(PublicKey),
+    Secret(&'a [u8]),
+    /// The lane is open to all. libzmq asks only because another lane of its context needs this socket.
+    Nothing,
+}
 
-    /// Starts to connect, in the background.
-    pub(super) fn connect(&self, endpoint: &Endpoint) -> Result<(), IoError> {
-        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
-        catch_panic(|| socket.connect(endpoint.as_str()))
-    }
-
-    /// Returns whether a record can be read now. The call makes libzmq process all pending commands,
-    /// including those of new connections. It also consumes the edge.
-    pub(super) fn has_input(&self) -> bool {
-        let events = self.socket.as_ref().map(|socket| retry(|| socket.get_events()));
-        matches!(events, Some(Ok(events)) if events.contains(zmq::POLLIN))
-    }
+/// The result of an authentication request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answered {
+    Allowed,
+    /// The client with this key was refused.
+    Refused(PublicKey),
+    /// The client has shown a wrong secret.
+    WrongSecret,
+    /// The lane was open to all, but has closed.
+    Closed,
+    /// The client was refused, because libzmq's request had an unexpected form.
+    Malformed,
 }

@@ -20,7 +20,7 @@ pub(crate) struct Records {
 impl Records {
     /// Takes the record that was just read, so that it can be held.
     pub(crate) fn take(&mut self) -> Inbound {
-        self.inbound.forget_rest(SPARE_BYTES_MAX);
+        self.inbound.set_aside(SPARE_BYTES_MAX);
         std::mem::replace(&mut self.inbound, self.spares.pop().unwrap_or_default())
     }
 

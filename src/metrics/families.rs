@@ -449,6 +449,14 @@ pub(super) static FAMILIES: &[Family] = &[
         |end| !sends(end),
         |row, emit| count(emit, row.totals.missed_records),
     ),
+    topology(
+        counter(
+            "wakeful_published_dropped",
+            "Records dropped for slow subscribers; only the direct transport counts them",
+        ),
+        |end| matches!(end, Registration::Publisher(_)),
+        |row, emit| row.status.dropped.into_iter().for_each(|dropped| count(emit, dropped)),
+    ),
     engine(
         counter("wakeful_secrets_refused", "Connection attempts with a wrong secret, or without one"),
         |all, emit| count(emit, all.snapshot.counters.secrets_refused),

@@ -29,15 +29,54 @@ pub(crate) fn send_message(
     parts: &[&[u8]],
 ) -> Result<ConnectionIx, SendError> {
     let named = peer_channel(core, to, parts, false)?;
-    let record = to
-        .channel()
-        .or(named.as_ref())
-        .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) });
+    let record = message(to, named.as_ref());
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes)?;
     send_payload(core, connection, &record, parts, bytes, false)
         .inspect_err(|error| note_refusal(core, to, connection, *error))?;
     Ok(connection)
+}
+
+/// Accepts a message if it joins an open pack, which touches no socket. Otherwise returns the connection that was picked
+/// for it.
+#[inline(always)]
+pub(crate) fn join_message(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+) -> Result<Option<ConnectionIx>, SendError> {
+    let named = peer_channel(core, to, parts, false)?;
+    let record = message(to, named.as_ref());
+    let bytes = size(&record, parts);
+    let index = pick(core, to, parts, bytes)?;
+    let packed = pack::packed_bytes(bytes, parts.len());
+    if !core.table.get(index).is_some_and(|it| it.queue.joins(packed) && it.queue.has_room(packed)) {
+        return Ok(Some(index));
+    }
+    send_payload(core, index, &record, parts, bytes, false).map(|()| None)
+}
+
+/// Sends a message on the connection that [`join_message`] has picked, unless the engine has stopped since.
+pub(crate) fn send_message_on(
+    core: &mut Core,
+    index: ConnectionIx,
+    to: Target<'_>,
+    parts: &[&[u8]],
+) -> Result<(), SendError> {
+    if core.host_state == HostState::Stopped {
+        return Err(SendError::ShuttingDown);
+    }
+    let named = peer_channel(core, to, parts, false)?;
+    let record = message(to, named.as_ref());
+    send_payload(core, index, &record, parts, size(&record, parts), false)
+        .inspect_err(|error| note_refusal(core, to, index, *error))
+}
+
+#[inline(always)]
+fn message<'a>(to: Target<'a>, named: Option<&'a ChannelName>) -> Record<'a> {
+    to.channel()
+        .or(named)
+        .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) })
 }
 
 /// Sends a request to one peer. The request is pending from now on.

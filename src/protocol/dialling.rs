@@ -334,7 +334,7 @@ fn dial_lane(
     (connection.pair_lane, connection.bound_as, connection.pair) = (pair_lane, bound_as, pair);
     (connection.key, connection.dialled_at) = (key, Some(core.watch.moment().now));
     connection.is_ipc = endpoint.is_ipc();
-    core.table.insert(connection);
+    core.add_connection(connection);
     core.timers.handshake(&core.watch.moment(), id);
     Some(id.index())
 }

@@ -3,14 +3,14 @@
 
 use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
-use crate::io::SendRefused;
+use crate::io::{LaneId, SendRefused};
 use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, PendingControl, Side};
 use crate::state::events::HostEvent;
-use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::ids::ConnectionIx;
 use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
@@ -236,6 +236,9 @@ pub(super) fn is_paused(core: &Core, connection: &Connection) -> bool {
 /// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
 /// closing allowance go. Drops the rest.
 pub(super) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
+    if let Some(lane) = core.table.get(index).and_then(|connection| core.table.lane(connection.lane)) {
+        core.io.allow_last(lane.id);
+    }
     let Some(connection) = core.table.get_mut(index) else { return };
     let Connection { queue, ledger, .. } = connection;
     if queue.has_payload() {
@@ -244,7 +247,7 @@ pub(super) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     if ledger.owes_confirmation {
         queue.controls.insert(Control::Grant);
     }
-    if queue.has_payload() || ledger.owes_confirmation {
+    if queue.has_payload() || ledger.owes_confirmation || queue.controls.contains(Control::Update) {
         let _ = flush(core, index);
     }
     if let Some(connection) = core.table.get_mut(index) {
@@ -359,11 +362,10 @@ pub(super) fn send_reject(
     send_now(core, index, &Record::Reject(reason))
 }
 
-/// Sends a reject to a route that has no place in the table.
-pub(super) fn send_reject_to_route(core: &mut Core, lane: LaneIx, route: &[u8], reason: RejectReason) {
-    let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
+/// Sends a reject to a peer that has no place in the table.
+pub(super) fn send_reject_on(core: &mut Core, lane: LaneId, route: Option<&[u8]>, reason: RejectReason) {
     write_head(core, &Record::Reject(reason));
-    let _ = core.io.send(id, Some(route), &core.head, &[]);
+    let _ = core.io.send(lane, route, &core.head, &[]);
 }
 
 /// Writes the head of a record into `core.head`, the buffer that every send uses. No other file touches that

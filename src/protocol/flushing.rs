@@ -30,8 +30,16 @@ pub(crate) fn flush_open(core: &mut Core) {
         lifecycle::flush(core, index);
     }
     core.sending.open.clear();
+    core.sending.is_deferred = false;
     output::flush_all(core);
     publishing::flush(core);
+}
+
+/// Returns whether [`flush_open`] has anything to do.
+#[inline]
+pub(crate) fn has_open(core: &Core) -> bool {
+    !(core.sending.open.is_empty() && core.sending.batches.is_empty() && core.sessions.unflushed.is_empty())
+        || core.io.has_unflushed()
 }
 
 /// Flushes the open queues if the last flush was at least `share_time_max` before `now`. The engine calls this
@@ -39,11 +47,7 @@ pub(crate) fn flush_open(core: &mut Core) {
 /// the lane is done.
 #[inline]
 pub(crate) fn flush_in_time(core: &mut Core, now: RealTime) {
-    if !(core.sending.open.is_empty()
-        && core.sending.batches.is_empty()
-        && core.sessions.unflushed.is_empty())
-        && now.since(core.sending.flushed_at) >= core.config.share_time_max
-    {
+    if has_open(core) && now.since(core.sending.flushed_at) >= core.config.share_time_max {
         flush_open(core);
         core.sending.flushed_at = now;
     }

@@ -33,7 +33,7 @@ const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
 /// half-close. Then the engine looks a last time, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this look, because a slow host can use up the whole wait without a poll.
 ///
-/// In two cases the connection ends earlier. After [`STANDING_LANE_PATIENCE`], a connection whose transport
+/// A connection ends at once if its own lane was read to its end. In two further cases it ends earlier. After [`STANDING_LANE_PATIENCE`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
 /// connection whose transport is lost does not wait if libzmq has neither a route to the peer nor unread
 /// input.
@@ -52,6 +52,10 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
     let (now, watched) = (core.clock.now(), core.watch.moment().watched);
     let mut half_closed = std::mem::take(&mut core.half_closed);
     half_closed.retain(|&index| {
+        if let Some(reason) = read_to_the_end(core, index) {
+            finish(core, index, reason);
+            return false;
+        }
         report_backlog(core, index);
         let Some(connection) = core.table.get_mut(index) else { return false };
         let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
@@ -86,6 +90,14 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
         false
     });
     core.half_closed.append(&mut half_closed);
+}
+
+/// Returns why a half-closed connection has ended, if its own lane shows that every record has been delivered.
+fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
+    let connection = core.table.get(index)?;
+    let Phase::HalfClosed(HalfClosed { reason, .. }) = connection.phase() else { return None };
+    let has_ended = core.io.has_ended(core.table.lane(connection.lane)?.id);
+    (has_ended && !core.rotation.has_held(connection.account)).then_some(reason)
 }
 
 /// Tells the host of the end now, once, if the rotation has left records of this connection for later.

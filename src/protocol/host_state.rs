@@ -133,6 +133,7 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
 fn close_listening(core: &mut Core, lane: LaneIx) {
     let accepted: Vec<ConnectionIx> = core.table.accepted_on(lane).collect();
     for index in accepted {
+        teardown::close_own_lane(core, index);
         teardown::keep_counts(core, index);
     }
     let Some((id, key)) = core.table.close_listener(lane) else { return };

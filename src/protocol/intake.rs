@@ -50,18 +50,20 @@ pub(crate) fn mark_readable(core: &mut Core) {
 /// Reads the lane that is being served, as long as the rotation allows.
 pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handler: &mut impl Handler) {
     let Some(entry) = core.table.lane(index) else { return };
-    let (lane, dialled) = match entry.attached {
-        Attached::Dialled { connection } => (entry.id, Some(connection)),
+    let (lane, only) = match entry.attached {
+        Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
+            (entry.id, Some(connection))
+        }
         _ => (entry.id, None),
     };
-    if dialled.is_none() && core.rotation.may_read() {
+    if only.is_none() && core.rotation.may_read() {
         core.io.refresh_once(lane);
     }
     let mut is_first = true;
     while core.rotation.may_read() {
         match core.io.receive(lane, &mut records.inbound) {
             Reading::Record => {
-                let from = dialled.or_else(|| sender(core, index, &mut records.inbound));
+                let from = only.or_else(|| sender(core, index, &mut records.inbound));
                 offer(core, index, from, records, handler);
                 // A lone request is answered before the read that finds the lane empty.
                 if std::mem::take(&mut is_first) {

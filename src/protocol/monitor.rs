@@ -26,6 +26,10 @@ pub(crate) fn drain_events(core: &mut Core) {
                 let Some(lane) = core.io.owner(id).map(LaneIx::of_number) else { continue };
                 match core.table.lane(lane).map(|entry| &entry.attached) {
                     Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
+                    // The end of its transport is the only event of such a lane.
+                    Some(&Attached::Accepted { connection, .. }) => {
+                        lifecycle::transport_lost(core, connection);
+                    }
                     Some(Attached::Listener(_)) => listening(core, lane, event),
                     Some(Attached::Publisher) => {
                         publishing::note(core, lane, event);
@@ -55,7 +59,10 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
         LaneEvent::Unreachable | LaneEvent::Disconnected { .. } => {
             lifecycle::transport_lost(core, connection);
         }
-        LaneEvent::Accepted { .. } | LaneEvent::Stopped => {}
+        LaneEvent::Accepted { .. }
+        | LaneEvent::Stopped
+        | LaneEvent::UsedDescriptors
+        | LaneEvent::Subscribers(_) => {}
     }
 }
 
@@ -63,6 +70,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
 fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
     match (how, has_key) {
         (Handshake::CutOff, _) if took >= CUT_OFF_AT_ONCE => Failure::TimedOut,
+        (Handshake::WrongType, _) => Failure::Unreachable,
         (Handshake::KeyRefused, true) => Failure::KeyRefused,
         (Handshake::CutOff, true) => Failure::WrongKey,
         (Handshake::Mechanism, true) => Failure::NoKeys,
@@ -86,7 +94,10 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
                 lifecycle::transport_lost(core, gone);
             }
         }
-        LaneEvent::HandshakeFailed(Handshake::Mechanism | Handshake::CutOff | Handshake::Broken) => {
+        LaneEvent::UsedDescriptors => core.file_descriptors.note_use(),
+        LaneEvent::HandshakeFailed(
+            Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken,
+        ) => {
             core.counters.failed_handshakes += 1;
             core.counters.secrets_refused +=
                 u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));
@@ -95,6 +106,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(Handshake::KeyRefused)
         | LaneEvent::Connected
         | LaneEvent::Unreachable
+        | LaneEvent::Subscribers(_)
         | LaneEvent::Stopped => {}
     }
 }

@@ -5,12 +5,12 @@
 use super::lifecycle::{self, REJECT_INTERVAL};
 use super::{egress, monitor};
 use crate::endpoint::BindEndpoint;
-use crate::io::{Inbound, Received};
+use crate::io::{Arrival, Inbound, Linger, Reading, Received};
 use crate::state::Core;
 use crate::state::connection::phase::{HalfClosed, Phase};
 use crate::state::connection::{Connection, Route, Side};
 use crate::state::ids::{ConnectionIx, LaneIx};
-use crate::state::table::Traffic;
+use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::wire::{PairLane, Record, RejectReason};
 
 /// The most rejects sent in one `REJECT_INTERVAL` to peers without a place. Any further peer waits until its
@@ -25,9 +25,7 @@ pub(crate) const ROUTE_BYTES_MAX: usize = 255;
 pub(crate) fn add_newcomer(core: &mut Core, lane: LaneIx, route: &[u8]) -> Option<ConnectionIx> {
     let topology = core.table.listener(lane)?.topology;
     let entry = core.table.lane(lane)?;
-    let key = entry.key;
-    let pair_lane =
-        if entry.traffic == Traffic::Completion { PairLane::Completion } else { PairLane::Application };
+    let (key, pair_lane) = (entry.key, pair_lane_of(entry.traffic));
     if is_full(core) {
         return None;
     }
@@ -36,16 +34,76 @@ pub(crate) fn add_newcomer(core: &mut Core, lane: LaneIx, route: &[u8]) -> Optio
     let side = Side::Accepted { route: Route::from_slice(route), fd: None };
     let mut connection = Connection::new(id, topology, lane, side, Phase::AwaitingHello, account);
     connection.pair_lane = pair_lane;
-    Some(core.table.insert(connection))
+    Some(core.add_connection(connection))
+}
+
+fn pair_lane_of(traffic: Traffic) -> PairLane {
+    if traffic == Traffic::Completion { PairLane::Completion } else { PairLane::Application }
+}
+
+/// Adds the accepted connections that come with lanes of their own.
+#[inline]
+pub(crate) fn take_arrivals(core: &mut Core) {
+    while let Some(arrival) = core.io.next_arrival() {
+        if adopt(core, arrival).is_none() {
+            turn_away(core, arrival);
+        }
+    }
+}
+
+/// Adds a connection and its lane. Returns `None` if the table is full.
+fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
+    let listener = LaneIx::of_number(arrival.listener);
+    let (topology, traffic) = (core.table.listener(listener)?.topology, core.table.lane(listener)?.traffic);
+    if is_full(core) {
+        return None;
+    }
+    let (lane, id) = (core.table.next_lane(), core.table.next_id());
+    let (key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
+    let attached = Attached::Accepted { connection: id.index(), listener };
+    core.add_lane(LaneEntry { id: arrival.lane, key, attached, traffic }, Some(topology));
+    core.io.adopt(arrival.lane, lane.number());
+    let side = Side::Accepted { route: Route::new(), fd: None };
+    let mut connection = Connection::new(id, topology, lane, side, Phase::AwaitingHello, account);
+    (connection.pair_lane, connection.remote) = (pair_lane_of(traffic), arrival.remote);
+    connection.is_ipc = arrival.remote.is_none();
+    Some(core.add_connection(connection))
+}
+
+/// Closes a connection that finds no place, after a reject to its hello.
+#[cold]
+fn turn_away(core: &mut Core, Arrival { lane, listener, .. }: Arrival) {
+    let mut records = std::mem::take(&mut core.records);
+    // A first record that is too large to be there yet is taken for a hello.
+    let is_whole = core.io.receive(lane, &mut records.inbound) == Reading::Record;
+    let is_hello = !is_whole || is_hello(&records.inbound.look());
+    core.records = records;
+    let reason = refuse_without_place(core, LaneIx::of_number(listener), is_hello);
+    if let Some(reason) = reason {
+        egress::send_reject_on(core, lane, None, reason);
+    }
+    core.io.close_as(lane, if reason.is_some() { Linger::Refusal } else { Linger::None }, true);
 }
 
 /// Rejects the hello of a peer that has no place in the table: the table is full, or the peer has taken over
 /// the route of another connection. Without a place there is no memory of earlier rejects, so all such peers
 /// share one limit.
 pub(crate) fn reject_without_place(core: &mut Core, lane: LaneIx, route: &[u8], received: &Received<'_>) {
+    let reason = refuse_without_place(core, lane, is_hello(received));
+    if let Some((reason, id)) = reason.zip(core.table.lane(lane).map(|entry| entry.id)) {
+        egress::send_reject_on(core, id, Some(route), reason);
+    }
+}
+
+fn is_hello(received: &Received<'_>) -> bool {
+    matches!(Record::parse(received.head, received.parts.len()), Ok(Record::Hello(_)))
+}
+
+/// Counts a record without a place. Returns the reason to send, if its peer gets a reject.
+fn refuse_without_place(core: &mut Core, lane: LaneIx, is_hello: bool) -> Option<RejectReason> {
     core.counters.unadmitted += 1;
-    if !matches!(Record::parse(received.head, received.parts.len()), Ok(Record::Hello(_))) {
-        return;
+    if !is_hello {
+        return None;
     }
     let reason = if is_full(core) { RejectReason::ResourceLimit } else { RejectReason::NotAdmitted };
     core.counters.refused += 1;
@@ -58,10 +116,10 @@ pub(crate) fn reject_without_place(core: &mut Core, lane: LaneIx, route: &[u8], 
         (*since, *told) = (now, 0);
     }
     if *told >= TURNED_AWAY_MAX {
-        return;
+        return None;
     }
     *told += 1;
-    egress::send_reject_to_route(core, lane, route, reason);
+    Some(reason)
 }
 
 fn is_full(core: &Core) -> bool {

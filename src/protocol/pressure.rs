@@ -18,7 +18,9 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
     for (_, lane) in core.table.lanes().filter(|(_, lane)| lane.traffic == Traffic::Application) {
         let topology = match &lane.attached {
             Attached::Listener(listener) => Some(listener.topology),
-            Attached::Dialled { connection } => core.table.get(*connection).map(|it| it.topology),
+            Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
+                core.table.get(*connection).map(|it| it.topology)
+            }
             Attached::Publisher | Attached::Closed { .. } => None,
         };
         if topology.is_some_and(|topology| core.is_paused(topology)) {

@@ -93,6 +93,7 @@ pub(super) fn flush(core: &mut Core) {
             socket.send_batch(numbers);
         }
     }
+    core.io.flush();
 }
 
 /// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
@@ -131,7 +132,8 @@ pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::Connected => state.audience.succeeded(),
         LaneEvent::HandshakeFailed(_) => state.audience.failed(),
         LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
-        LaneEvent::Unreachable | LaneEvent::Stopped => {}
+        LaneEvent::Subscribers(count) => state.audience.count = count,
+        LaneEvent::Unreachable | LaneEvent::Stopped | LaneEvent::UsedDescriptors => {}
     }
     if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {
         let next = now.plus(SETTLING.0);

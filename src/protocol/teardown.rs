@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use super::{credit, deadlines, dialling, egress, fanout, lifecycle, mesh, replacement};
+use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::io::KEEP_ALIVE_PATIENCE;
+use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
@@ -13,7 +14,7 @@ use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, Peer};
 use crate::state::timers::HANDSHAKE_PATIENCE;
-use crate::wire::{PairLane, RejectReason};
+use crate::wire::{HostState, PairLane, RejectReason};
 
 /// The most ended connections that one turn frees. The next turn frees the rest. A mesh peer counts as one
 /// connection, plus one for each [`CHANNELS_PER_CONNECTION`] channels that it serves.
@@ -87,7 +88,15 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
     let lane = connection.lane;
     let account = connection.account;
     let pair_lane = connection.pair_lane;
-    let linger = core.linger_of(connection);
+    let (linger, is_confirmed) = (core.linger_of(connection), connection.is_confirmed());
+    if core.table.listener_of(lane).is_some() {
+        // The completion lane is freed next, and closes in the same way.
+        let (ready_at, partner) = (connection.ready_at, connection.partner);
+        if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
+            completion.ready_at = completion.ready_at.or(ready_at);
+        }
+        return close_own_lane(core, index);
+    }
     core.table.unlink_pair(index);
     let Some(connection) = core.table.get_mut(index) else { return };
     match connection.side {
@@ -100,7 +109,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             core.rotation.remove_peer(account);
             core.table.remove(index);
         }
-        // Only the peer can close an accepted connection. Until it does, the connection is fenced. Its
+        // Only the peer can close a connection on a shared lane. Until it does, the connection is fenced. Its
         // admission may take 1 MiB, and its held records would fill a paused lane. So drop both now.
         Side::Accepted { .. } => {
             connection.admission = None;
@@ -116,13 +125,39 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             core.rotation.remove_peer(account);
             core.table.remove(index);
             if let Some((id, _)) = core.table.close_lane(lane, Some(intent)) {
-                core.io.close(id, linger);
+                core.io.close_as(id, linger, is_confirmed);
             }
             if pair_lane == PairLane::Application {
                 dialling::ended(core, intent, how);
             }
         }
     }
+}
+
+/// Frees an accepted connection that has a lane of its own, and closes that lane. The peer's reject gets time to leave.
+pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get(index) else { return };
+    let (lane, account, is_confirmed) = (connection.lane, connection.account, connection.is_confirmed());
+    let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
+    let linger = match core.linger_of(connection) {
+        _ if !has_stopped && connection.ready_at.is_none() => Linger::Refusal,
+        Linger::None => Linger::Orderly,
+        linger => linger,
+    };
+    let Some(id) = core.table.remove_own_lane(lane) else { return };
+    keep_counts(core, index);
+    core.counters.unadmitted += u64::from(core.rotation.remove_peer(account).unwrap_or(0));
+    core.table.remove(index);
+    core.io.close_as(id, linger, is_confirmed);
+}
+
+/// Returns when a turn must end a closed lane whose peer has not closed. That time is real, so it can lie before
+/// the time of a host's turn. An engine that has stopped asks for no turn: its lanes end when it is dropped.
+#[inline]
+pub(crate) fn lane_closes_at(core: &mut Core) -> Option<ClockTime> {
+    let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
+    let at = if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) };
+    (core.host_state != HostState::Stopped).then_some(at)
 }
 
 /// Adds the traffic of a connection to its topology's totals, before the connection is freed.

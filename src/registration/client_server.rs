@@ -274,7 +274,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         return Err(RegisterError::SecondServer { channel });
     }
     let topology = core.topologies.client_server(&channel)?;
-    let keys = keys::settle_listener(node.keys.clone(), std::iter::once(&bind))?;
+    let keys = keys::settle_listener(core, node.keys.clone(), std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
     let lane = core.table.next_lane();
@@ -322,7 +322,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     };
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
-    let keys = keys::settle(node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let keys = keys::settle(core, node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
     let body = body(core, service, &node, None, Vec::new());

@@ -63,6 +63,7 @@ pub struct Publisher {
     allowed: Option<Vec<AllowedKey>>,
     queue: Queue,
     filters_queued_max: u32,
+    filters_max: u32,
     reports: bool,
 }
 
@@ -77,6 +78,7 @@ impl Publisher {
             allowed: None,
             queue: Queue::default(),
             filters_queued_max: 16,
+            filters_max: 1 << 16,
             reports: false,
         }
     }
@@ -105,9 +107,18 @@ impl Publisher {
 
     /// Sets how many filters of one subscriber wait for the next turn. Default 16, 2 to 65,536. A host with a fixed step
     /// learns at least this many in each step: with 1,024, it takes 20,000 filters in under a second at 60 Hz. But a
-    /// longer queue lets a subscriber that changes its filters without a pause block a call for longer.
+    /// longer queue lets a subscriber that changes its filters without a pause block a call for longer. The direct
+    /// transport has no such queue, and takes over 1,000 filters in each turn.
     pub fn filters_queued_max(mut self, filters: u32) -> Self {
         self.filters_queued_max = filters;
+        self
+    }
+
+    /// Sets how many filters one subscriber may have on the direct transport. Default 65,536, 1 to 16,777,216. The
+    /// publisher closes the connection of a subscriber that sets more. Each filter takes 200 to 500 bytes. libzmq has no
+    /// such limit.
+    pub fn filters_max(mut self, filters: u32) -> Self {
+        self.filters_max = filters;
         self
     }
 }
@@ -262,7 +273,9 @@ queues!(Publisher Subscriber);
 
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-    let Publisher { channel, bind, secret, keys, allowed, queue, filters_queued_max, reports } = publisher;
+    let Publisher { channel, bind, secret, keys, allowed, queue, filters_queued_max, filters_max, reports } =
+        publisher;
+    bound("filters_max", filters_max.into(), 1..=1 << 24)?;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
@@ -273,7 +286,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
         return Err(RegisterError::SecondPublisher { channel });
     }
     let topology = core.topologies.fanout(&channel)?;
-    let keys = keys::settle_listener(keys, std::iter::once(&bind))?;
+    let keys = keys::settle_listener(core, keys, std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
     let lane = core.table.next_lane();
@@ -282,7 +295,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
     let (id, bound) = core
         .io
         .listen(
-            Listen::Pub(frames, filters_queued_max),
+            Listen::Pub { frames, filters_queued: filters_queued_max, filters_max },
             &bind,
             lane.number(),
             frame_bytes_max,
@@ -331,7 +344,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let manual = endpoints.into_iter().map(|endpoint| (endpoint, Expected::default()));
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
-    let keys = keys::settle(keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let keys = keys::settle(core, keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
     // once, so one removal is enough.

@@ -20,6 +20,7 @@ use crate::state::topology::allowed::{Allowed, AllowedKey};
 /// Returns the keys of a topology that dials these endpoints. These are its own keys if it has some, or new
 /// ones if only its peers have keys. Without any key, returns `None`.
 pub(super) fn settle<'e>(
+    core: &Core,
     own: Option<KeyPair>,
     listens: bool,
     endpoints: impl Iterator<Item = &'e Endpoint> + Clone,
@@ -27,9 +28,7 @@ pub(super) fn settle<'e>(
     if own.is_none() && endpoints.clone().all(|endpoint| endpoint.key().is_none()) {
         return Ok(None);
     }
-    if !io::has_curve() {
-        return Err(RegisterError::NoCurve);
-    }
+    check_curve(core)?;
     for endpoint in endpoints {
         if endpoint.is_ipc() {
             return Err(RegisterError::KeysOverIpc { path: endpoint.as_str().into() });
@@ -50,13 +49,12 @@ pub(super) fn settle<'e>(
 
 /// Returns the keys of a topology that listens at these endpoints.
 pub(super) fn settle_listener<'b>(
+    core: &Core,
     own: Option<KeyPair>,
     binds: impl Iterator<Item = &'b BindEndpoint>,
 ) -> Result<Option<KeyPair>, RegisterError> {
     let Some(own) = own else { return Ok(None) };
-    if !io::has_curve() {
-        return Err(RegisterError::NoCurve);
-    }
+    check_curve(core)?;
     for bind in binds {
         if bind.as_str().starts_with("ipc://") {
             return Err(RegisterError::KeysOverIpc { path: bind.as_str().into() });
@@ -83,7 +81,7 @@ pub(super) fn settle_again(
     let others = endpoints(core, index, |intent| intent.is_described != is_described);
     let all = wanted.iter().map(|(endpoint, _)| endpoint).chain(others.iter().copied());
     let listens = topology.end.listening()[0].is_some();
-    let keys = settle(topology.keys.clone(), listens, all)?;
+    let keys = settle(core, topology.keys.clone(), listens, all)?;
     check_alone(keys.as_ref(), topology.secret.as_ref())?;
     core.topologies.get_mut(index).keys = keys;
     Ok(())
@@ -161,7 +159,7 @@ pub(super) fn set_own(core: &mut Core, index: TopologyIx, own: KeyPair) -> Resul
     }
     check_alone(Some(&own), topology.secret.as_ref())?;
     let wanted = endpoints(core, index, |_| true);
-    let keys = settle(Some(own), false, wanted.iter().copied())?;
+    let keys = settle(core, Some(own), false, wanted.iter().copied())?;
     let topology = core.topologies.get_mut(index);
     let is_new = topology.keys != keys;
     topology.keys = keys;
@@ -190,4 +188,12 @@ pub(super) fn set_secret(core: &mut Core, index: TopologyIx, secret: Secret) -> 
     }
     topology.secret = Some(secret);
     Ok(())
+}
+
+/// Refuses keys where the engine cannot encrypt.
+fn check_curve(core: &Core) -> Result<(), RegisterError> {
+    if !core.io.takes_keys() {
+        return Err(RegisterError::KeysNeedLibzmq);
+    }
+    if io::has_curve() { Ok(()) } else { Err(RegisterError::NoCurve) }
 }

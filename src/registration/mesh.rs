@@ -253,8 +253,8 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     check(core, &node)?;
     let name = TopologyName::RouteMesh(node.mesh.clone());
     let wanted = wanted_of(&name, &node.rid, &node.peers)?;
-    let own = keys::settle_listener(node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
-    let keys = keys::settle(own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let own = keys::settle_listener(core, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
+    let keys = keys::settle(core, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let enters = if node.bind.is_some() { ClientKind::AsPeer } else { ClientKind::Nobody };
     let allowed = keys::settle_allowed(keys.as_ref(), enters, node.allowed.as_deref())?;

@@ -39,6 +39,7 @@ impl fmt::Display for Snapshot {
         all(f, self.left_out.connections, "connections")?;
         self.sources.iter().try_for_each(|source| writeln!(f, "{source}"))?;
         all(f, self.left_out.sources, "publishers")?;
+        self.subscribers.iter().filter(|each| each.dropped > 0).try_for_each(|each| writeln!(f, "{each}"))?;
         self.session_groups.iter().try_for_each(|group| writeln!(f, "{group}"))?;
         self.losses.iter().try_for_each(|loss| writeln!(f, "{loss}"))
     }
@@ -53,7 +54,7 @@ impl fmt::Display for LossStatus {
 
 impl fmt::Display for TopologyStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { registration, state, ready, late, not_connected, not_required, pressure } = self;
+        let Self { registration, state, ready, late, not_connected, not_required, pressure, dropped } = self;
         write!(f, "{registration}: {state}, {ready} ready")?;
         if *pressure == Pressure::Paused {
             f.write_str(", paused")?;
@@ -64,7 +65,7 @@ impl fmt::Display for TopologyStatus {
                 write!(f, ", {count} {what}")?;
             }
         }
-        Ok(())
+        dropped.filter(|count| *count > 0).map_or(Ok(()), |count| write!(f, ", {count} dropped"))
     }
 }
 

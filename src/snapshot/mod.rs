@@ -3,9 +3,11 @@
 
 mod display;
 mod sessions;
+mod subscribers;
 mod take;
 
 pub use sessions::{SessionGroupStatus, SessionStatus};
+pub use subscribers::SubscriberStatus;
 
 use std::fmt;
 use std::sync::Arc;
@@ -89,6 +91,8 @@ pub struct Snapshot {
     pub session_groups: Vec<SessionGroupStatus>,
     /// The open sessions.
     pub sessions: Vec<SessionStatus>,
+    /// The subscribers of this host's publishers. Empty on libzmq, which does not tell them apart.
+    pub subscribers: Vec<SubscriberStatus>,
     /// A tally for each entry of `topologies`, in the same order.
     tallies: Vec<Tally>,
 }
@@ -116,6 +120,8 @@ pub struct LeftOut {
     pub sources: usize,
     /// Open sessions.
     pub sessions: usize,
+    /// Missing entries of [`Snapshot::subscribers`].
+    pub subscribers: usize,
 }
 
 /// A late turn. The gap before it was longer than 1 s, the most watched time that one turn can add.
@@ -161,6 +167,9 @@ pub struct TopologyStatus {
     pub not_required: usize,
     /// The pressure that the host has set for this registration alone.
     pub pressure: Pressure,
+    /// For a publisher, the records that it has dropped for slow subscribers, once for each subscriber. `None` on
+    /// libzmq, which does not count them.
+    pub dropped: Option<u64>,
 }
 
 /// The state of a topology. It is independent of other topologies and does not change the state of the host.
@@ -493,6 +502,7 @@ impl Default for Snapshot {
             left_out: LeftOut::default(),
             session_groups: Vec::new(),
             sessions: Vec::new(),
+            subscribers: Vec::new(),
             tallies: Vec::new(),
         }
     }

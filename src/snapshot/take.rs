@@ -36,7 +36,7 @@ impl Snapshot {
         self.pressure = core.pressure;
         (self.stalls, self.unwatched, self.longest_gap) =
             (watch.stalls(), watch.unwatched(), watch.longest_gap());
-        self.silent = core.table.silent();
+        self.silent = core.table.silent() + core.io.silent();
         self.descriptors_exhausted_for =
             core.file_descriptors.exhausted_since().map(|since| now.since(since));
         (self.requests, self.replies, self.contexts) =
@@ -55,6 +55,7 @@ impl Snapshot {
         self.take_connections(core, limit);
         self.finish_topologies(core);
         self.take_sessions(core, limit);
+        self.take_subscribers(core, limit);
     }
 
     fn take_meshes(&mut self, core: &Core, limit: usize) {
@@ -106,6 +107,7 @@ impl Snapshot {
                 not_connected: 0,
                 not_required: 0,
                 pressure: topology.pressure,
+                dropped: None,
             });
         }
     }

@@ -279,6 +279,14 @@ impl Core {
         self.table.insert_lane(entry)
     }
 
+    /// Adds a connection that has a socket.
+    pub(crate) fn add_connection(&mut self, mut connection: Connection) -> ConnectionIx {
+        if !self.io.queues_frames() {
+            connection.queue.widen(self.config.queue_frames_max);
+        }
+        self.table.insert(connection)
+    }
+
     /// Returns the index for the next topology.
     pub(crate) fn next_topology(&self) -> TopologyIx {
         self.topologies.next(|index| !self.table.belongs_to(index))
@@ -428,6 +436,7 @@ impl Core {
     pub(crate) fn has_pending_work(&self) -> bool {
         self.rotation.work_left()
             || self.verdicts_left
+            || self.sending.is_deferred
             || !self.sending.cancelling.is_empty()
             || !self.sessions.draining.is_empty()
             || self.handlers == Handlers::JustPrepared

@@ -43,7 +43,9 @@ pub(crate) enum Traffic {
 pub(crate) enum Attached {
     /// The one peer that we dialled.
     Dialled { connection: ConnectionIx },
-    /// All peers whose connections this listening lane accepted.
+    /// One peer whose connection that listening lane accepted, and gave a lane of its own.
+    Accepted { connection: ConnectionIx, listener: LaneIx },
+    /// All peers whose connections this listening lane accepted, unless they have lanes of their own.
     Listener(Listener),
     /// The subscribers of our publisher. They send no records.
     Publisher,
@@ -280,7 +282,7 @@ impl Table {
         let dialled = self.iter().filter_map(|(_, connection)| connection.intent());
         let closing = self.lanes().filter_map(|(_, lane)| match lane.attached {
             Attached::Closed { intent } => intent,
-            Attached::Dialled { .. } | Attached::Listener(_) | Attached::Publisher => None,
+            _ => None,
         });
         for busy in dialled.chain(closing) {
             is_free[busy.place()] = false;
@@ -324,8 +326,25 @@ impl Table {
 
     /// Returns every connection that a lane accepted.
     pub(crate) fn accepted_on(&self, lane: LaneIx) -> impl Iterator<Item = ConnectionIx> {
-        let is_there = move |connection: &Connection| connection.lane == lane && connection.route().is_some();
+        let is_there = move |connection: &Connection| {
+            self.listener_of(connection.lane).unwrap_or(connection.lane) == lane
+                && connection.route().is_some()
+        };
         self.iter().filter(move |(_, connection)| is_there(connection)).map(|(index, _)| index)
+    }
+
+    /// Returns the listening lane that has handed out this lane, if it is the own lane of an accepted connection.
+    pub(crate) fn listener_of(&self, lane: LaneIx) -> Option<LaneIx> {
+        if let Attached::Accepted { listener, .. } = self.lane(lane)?.attached {
+            Some(listener)
+        } else {
+            None
+        }
+    }
+
+    /// Removes the own lane of an accepted connection. Returns its key in `io`.
+    pub(crate) fn remove_own_lane(&mut self, lane: LaneIx) -> Option<LaneId> {
+        self.listener_of(lane).map(|_| self.lanes.remove(lane.place()).id)
     }
 
     /// Returns the index for the next lane.
@@ -356,7 +375,7 @@ impl Table {
         let (lane, _) = self.lanes.iter().find(|(_, entry)| entry.id == id)?;
         match self.lanes.remove(lane).attached {
             Attached::Closed { intent } => intent,
-            Attached::Dialled { .. } | Attached::Listener(_) | Attached::Publisher => None,
+            _ => None,
         }
     }
 
@@ -386,14 +405,14 @@ impl Table {
     pub(crate) fn listener(&self, lane: LaneIx) -> Option<&Listener> {
         match &self.lane(lane)?.attached {
             Attached::Listener(listener) => Some(listener),
-            Attached::Dialled { .. } | Attached::Publisher | Attached::Closed { .. } => None,
+            _ => None,
         }
     }
 
     pub(crate) fn listener_mut(&mut self, lane: LaneIx) -> Option<&mut Listener> {
         match &mut self.lanes.get_mut(lane.place())?.attached {
             Attached::Listener(listener) => Some(listener),
-            Attached::Dialled { .. } | Attached::Publisher | Attached::Closed { .. } => None,
+            _ => None,
         }
     }
 
@@ -438,7 +457,11 @@ impl Table {
                 );
                 assert!(partner.pair == connection.pair && partner.topology == connection.topology);
             }
-            if let Some(route) = connection.route() {
+            if let Some(LaneEntry { attached: Attached::Accepted { connection: own, listener }, .. }) =
+                self.lane(connection.lane)
+            {
+                assert!(*own == index && self.listener(*listener).is_some(), "{connection:?}");
+            } else if let Some(route) = connection.route() {
                 assert_eq!(
                     self.listener(connection.lane).and_then(|listener| listener.at_route(route)),
                     Some(index)

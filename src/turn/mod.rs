@@ -16,7 +16,7 @@ use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
 use crate::protocol::half_close;
 use crate::protocol::{authentication, credit, drain, flushing, parting, publishing, reclaim, session};
-use crate::protocol::{host_state, monitor, teardown, writable};
+use crate::protocol::{host_state, monitor, newcomers, teardown, writable};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -144,7 +144,12 @@ pub(crate) fn run<H: Host + ?Sized>(
         let unwatched = core.watch.note_stall();
         core.tell(HostEvent::Stalled { unwatched });
     }
+    if core.sending.is_deferred {
+        flushing::flush_open(core);
+    }
+    core.io.advance(&moment);
     monitor::drain_events(core);
+    newcomers::take_arrivals(core);
     session::timers::take_wakeups(core);
     authentication::answer_requests(core);
     timers::check_file_descriptors(core, &moment);
@@ -169,6 +174,7 @@ pub(crate) fn run<H: Host + ?Sized>(
     writable::emit_channels(core);
     events::deliver(core, host);
     if host_state::stop_if_done(core) {
+        monitor::drain_events(core);
         tell_all(core, host);
     }
     // The handlers of the last events may have sent, too.
@@ -219,6 +225,7 @@ pub(crate) fn next_due_between_turns(core: &mut Core) -> Option<(ClockTime, DueR
 pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     let moment = core.watch.moment();
     let work_left = core.io.has_work() || core.has_pending_work();
+    let (opening, closing) = (core.io.watch_at(), teardown::lane_closes_at(core));
     let table = &core.table;
     let handshake =
         core.timers.handshake_at(&moment, |id| table.find(id).is_some_and(Connection::is_opening));
@@ -231,6 +238,8 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
         work_left.then_some((moment.now, DueReason::WorkLeft)),
         liveness,
         handshake.map(|at| (at, DueReason::Watch)),
+        opening.map(|at| (at, DueReason::Watch)),
+        closing.map(|at| (at, DueReason::Closing)),
         half_close::look_at(core).map(|at| (at, DueReason::HalfClosed)),
         half_close::held_back_ends_at(core).map(|at| (at, DueReason::Watch)),
         flushing::retry_at(core).map(|at| (at, DueReason::QueueFull)),

@@ -23,6 +23,7 @@ pub(crate) mod session;
 #[cfg(test)]
 mod tests;
 mod values;
+pub(crate) mod zmtp;
 
 pub(crate) use self::{
     admission::{Admission, AdmissionChange, KeptAdmission, RevisionOrder, UpdateFault},

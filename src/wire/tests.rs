@@ -4,6 +4,7 @@
 mod admission;
 mod properties;
 mod records;
+mod zmtp;
 
 use super::*;
 use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, Weight};

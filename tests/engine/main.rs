@@ -9,6 +9,7 @@ mod calls;
 mod client_server;
 mod contract;
 mod curve;
+mod direct;
 mod fanout;
 mod hostile;
 mod invalid_calls;

@@ -56,7 +56,7 @@ fn without_an_authenticator_every_client_is_admitted() {
     assert_eq!(await_record(&router)[1], b"hello");
 }
 
-// `io/zap.rs` relies on this: it reads the request and writes the answer. The engine takes the client's key
+// `io/libzmq/zap.rs` relies on this: it reads the request and writes the answer. The engine takes the client's key
 // from the client's records.
 #[test]
 #[ignore = "needs a libzmq with CURVE"]

@@ -1,5 +1,6 @@
 //! The known ways in which a client makes libzmq abort its server, and the settings that prevent them.
-//! `docs/security.md` states each. If a later libzmq survives one, take it from there.
+//! `docs/security.md` states each. If a later libzmq survives one, take it from there. The direct transport
+//! survives all.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,9 +9,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Instant;
 
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
-use wakeful::{Client, Config, Endpoint, Secret, Server};
+use wakeful::{Client, Config, Endpoint, Secret, Server, Transport};
 use wakeful_testkit::zmtp::{connect, greeting, ready, shake_hands};
-use wakeful_testkit::{Node, channel, ms, rid, s, seeded, until_ready, wait_until};
+use wakeful_testkit::{Node, channel, ms, rid, s, seeded, transport, until_ready, wait_until};
 
 use crate::child::{self, Process};
 
@@ -24,6 +25,7 @@ fn secret() -> Secret {
 pub fn serve(bind: &str, guard: &str) {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
     child::limit(64);
+    transport::pin(if guard == "direct" { Transport::Direct } else { Transport::Libzmq });
     let queue_frames_max = if guard == "long-queue" { 10_000 } else { seeded().queue_frames_max };
     let mut node = Node::with(Config { queue_frames_max, ..seeded() });
     let server = Server::new(channel(), rid("server"), bind.parse().unwrap());
@@ -104,6 +106,7 @@ fn a_peer_that_knows_the_secret_can_still_make_libzmq_abort() {
     let (mut server, at) = start(TCP, "secret");
     drop(server.stdin.take());
     let _claim = claim_with(*b"right", &at).unwrap();
+    transport::only_libzmq("its thread shakes hands after a single turn");
     let mut next = Node::new();
     next.engine.connect(Client::new(channel(), rid("client")).server(at).secret(secret())).unwrap();
     let _ = next.turn();
@@ -143,5 +146,31 @@ fn a_heartbeat_behind_a_full_queue_makes_libzmq_abort_when_its_sender_has_gone()
 fn a_heartbeat_does_no_harm_while_the_queue_has_room() {
     let (server, at) = start(TCP, "long-queue");
     leave_a_heartbeat_behind(&at);
+    serves(server, Client::new(channel(), rid("client")).server(at));
+}
+
+#[test]
+fn none_of_the_three_inputs_harms_the_direct_transport() {
+    let (mut server, at) = start(TCP, "direct");
+    drop(server.stdin.take());
+    let _open = [&next_id()[..], b""].map(|id| {
+        let mut stream = connect(&at);
+        shake_hands(&mut stream, "DEALER", id).unwrap();
+        stream
+    });
+    leave_a_heartbeat_behind(&at);
+    serves(server, Client::new(channel(), rid("client")).server(at));
+
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("socket");
+    let (mut server, at) = start(&format!("ipc://{}", path.display()), "direct");
+    drop(server.stdin.take());
+    let mut open: Vec<_> = (0..70).map(|_| UnixStream::connect(&path).unwrap()).collect();
+    // The listener rests with the last of these in its backlog, and accepts it when the others have gone.
+    open[50].read_exact(&mut [0; 64]).unwrap();
+    let mut last = open.pop().unwrap();
+    drop(open);
+    last.set_read_timeout(Some(s(30))).unwrap();
+    last.read_exact(&mut [0; 64]).unwrap();
     serves(server, Client::new(channel(), rid("client")).server(at));
 }

@@ -96,6 +96,8 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["open", what, limit] => scarcity::open(what, limit.parse().unwrap()),
         ["dial", limit, port] => exhaustion::dial(limit.parse().unwrap(), port.parse().unwrap()),
         ["blind", file] => failing_poller::play(file),
+        ["direct-price"] => crate::direct::price(),
+        ["direct-pipe"] => crate::direct::broken_pipe(),
         ["id"] => println!("id: {}", std::process::id()),
         ["few-descriptors"] => crate::strangers::serves_with_few_file_descriptors(),
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),

@@ -4,9 +4,9 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use wakeful::{Client, Config, Endpoint, Engine, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
+use wakeful::{Client, Config, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::{channel, ms, rid, wait_until};
+use wakeful_testkit::{channel, ms, rid, transport, wait_until};
 
 use crate::child;
 
@@ -39,6 +39,7 @@ fn each_part_of_an_engine_takes_the_documented_number_of_file_descriptors() {
 
 /// Creates one part after another, and prints how many descriptors each took.
 pub fn say() {
+    transport::only_libzmq("`direct.rs` has the numbers of the direct transport");
     let any = || "tcp://127.0.0.1:0".parse().unwrap();
     let mutes = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [mute, other]: [Endpoint; 2] =
@@ -50,7 +51,7 @@ pub fn say() {
         println!("{what}: {}", child::descriptors() - before - spare);
         before = child::descriptors();
     };
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     say("engine", 0);
     engine.broadcast(Publisher::new(channel(), any())).unwrap();
     say("first lane", 0);

@@ -11,9 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-use wakeful::{Client, Config, Endpoint, Engine, Event, LastFailure, Outbox, Server};
+use wakeful::{Client, Config, Endpoint, Event, LastFailure, Outbox, Server};
 use wakeful_testkit::raw::{ACK, ADMIT, HELLO, Raw, head, probe};
-use wakeful_testkit::{channel, ms, rid, s};
+use wakeful_testkit::{channel, ms, rid, s, transport};
 
 use crate::child;
 
@@ -87,8 +87,9 @@ fn sixty_endpoints_with_too_few_file_descriptors_fail_with_at_most_one_event_eac
 
 /// Runs a client of 60 servers that never answer, under this limit of file descriptors.
 pub fn dial(limit: u64, port: u16) {
-    child::limit(limit);
-    let mut engine = Engine::new(Config { retry_wait_max: ms(200), ..Config::default() }).unwrap();
+    let mut engine = transport::engine(Config { retry_wait_max: ms(200), ..Config::default() });
+    // A dial of the direct transport takes one file descriptor, not seven.
+    child::limit(if engine.transport() == wakeful::Transport::Direct { limit / 4 } else { limit });
     let client = Client::new(channel(), rid("client"));
     let client = (1..=60)
         .fold(client, |client, host| client.server(format!("tcp://127.0.0.{host}:{port}").parse().unwrap()));
@@ -117,7 +118,7 @@ pub fn dial(limit: u64, port: u16) {
 /// Runs a server under this limit of file descriptors, until standard input closes.
 pub fn serve(limit: u64) {
     child::limit(limit);
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     let bound =
         engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap())).unwrap();
     println!("listening: {}", Endpoint::try_from(&bound).unwrap());

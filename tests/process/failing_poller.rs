@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::{env, process};
 
-use wakeful::{Config, Engine, Inbox, IoError};
+use wakeful::{Config, Inbox, IoError};
 use wakeful_testkit::ms;
+use wakeful_testkit::transport;
 
 use crate::child;
 
@@ -27,7 +28,7 @@ const EBADF: IoError = IoError::System { errno: 9 };
 /// Waits and turns with a working poller, then a hundred times with a failing one, then with a working one
 /// again.
 pub fn play(file: &str) {
-    let (mut engine, mut inbox) = (Engine::new(Config::default()).unwrap(), Inbox::default());
+    let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
     let mut look = || {
         let waited = engine.wait(Some(ms(1)));
         format!("{waited:?} {:?}", engine.turn(&mut inbox).poll_error)

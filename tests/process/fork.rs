@@ -11,7 +11,7 @@ use wakeful::{
     Server, StateError,
 };
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{channel, rid};
+use wakeful_testkit::{channel, rid, transport};
 
 use crate::child;
 use crate::exhaustion::{round_trips, shake_hands};
@@ -39,7 +39,7 @@ fn case_58_after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_
 
 /// Runs a server that forks for each line of standard input, until that input closes.
 pub fn play() {
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     let any = "tcp://127.0.0.1:0".parse().unwrap();
     let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
     println!("listening: {}", Endpoint::try_from(&bound).unwrap());

@@ -8,7 +8,7 @@ use wakeful::{
     Subscriber,
 };
 use wakeful_testkit::mesh::{mesh, named};
-use wakeful_testkit::{channel, ms, rid, s, wait_until};
+use wakeful_testkit::{channel, ms, rid, s, transport, wait_until};
 
 use crate::child;
 
@@ -72,12 +72,14 @@ fn come_to_be_ready(engine: &mut Engine, inbox: &mut Inbox) {
 }
 
 pub fn play() {
-    // The engine keeps one context, with two threads, until it is dropped.
-    let context = (child::per_context(), 2);
+    let chosen = transport::next();
+    transport::pin(chosen);
+    // On libzmq the engine keeps one context, with two threads, until it is dropped.
+    let context = if chosen == wakeful::Transport::Libzmq { (child::per_context(), 2) } else { (0, 0) };
     println!("context: {context:?}");
     for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
         let outside = held();
-        let (mut engine, mut inbox) = (Engine::new(Config::default()).unwrap(), Inbox::default());
+        let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
         let engine_alone = held();
         register_all(&mut engine);
         come_to_be_ready(&mut engine, &mut inbox);

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use wakeful::{Config, Endpoint, Engine, Event, Outbox, Server};
+use wakeful::{Config, Endpoint, Event, Outbox, Server};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{channel, rid, wait_until};
+use wakeful_testkit::{channel, rid, transport, wait_until};
 
 use crate::child;
 
@@ -22,7 +22,7 @@ fn a_thousand_protocol_errors_log_at_most_ten_lines_a_second() {
 pub fn play() {
     log::set_max_level(log::LevelFilter::Trace);
     let begin = Instant::now();
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     let any = "tcp://127.0.0.1:0".parse().unwrap();
     let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
     let endpoint = Endpoint::try_from(&bound).unwrap();

@@ -10,6 +10,7 @@ mod aborts;
 mod child;
 mod curve;
 mod descriptor_counts;
+mod direct;
 mod exhaustion;
 mod failing_poller;
 mod fork;

@@ -4,9 +4,9 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use wakeful::{Client, Config, Endpoint, Engine, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
+use wakeful::{Client, Config, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::{channel, ms, rid};
+use wakeful_testkit::{channel, ms, rid, transport};
 
 use crate::child;
 
@@ -39,7 +39,7 @@ pub fn open(kind: &str, limit: u64) {
     let nobody: Endpoint = "tcp://127.0.0.1:1".parse().unwrap();
     let any = || "tcp://127.0.0.1:0".parse().unwrap();
     child::limit(limit);
-    let Ok(mut engine) = Engine::new(Config::default()) else { return };
+    let Ok(mut engine) = transport::builder(Config::default()).build() else { return };
     let _ = match kind {
         "server" => engine.serve(Server::new(channel(), rid("a"), any())).map(drop),
         "client" => engine.connect(Client::new(channel(), rid("a")).server(mute).server(nobody)),

@@ -6,9 +6,9 @@ use std::io::Write;
 use std::time::Instant;
 use std::{env, process, thread};
 
-use wakeful::{Config, Endpoint, Engine, Event, Outbox, Server};
+use wakeful::{Config, Endpoint, Event, Outbox, Server};
 use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
-use wakeful_testkit::{CHANNEL, channel, ms, rid, zmtp};
+use wakeful_testkit::{CHANNEL, channel, ms, rid, transport, zmtp};
 
 use crate::child;
 
@@ -28,7 +28,8 @@ fn setting_the_wall_clock_back_does_not_delay_a_drop() {
 
 /// Drops an engine while it sends to a peer that reads nothing, and sets the clock back meanwhile.
 pub fn play(file: &str) {
-    let mut engine = Engine::new(Config::default()).unwrap();
+    transport::only_libzmq("only its timers follow the wall clock");
+    let mut engine = transport::engine(Config::default());
     let any = "tcp://127.0.0.1:0".parse().unwrap();
     let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
     let endpoint = Endpoint::try_from(&bound).unwrap();

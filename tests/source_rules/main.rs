@@ -51,16 +51,18 @@ const FILES: [(&str, &[&[&str]]); 4] = [
         &[
             &["error"],
             &["calls"],
-            &["curve"],
+            &["lane"],
+            &["poller"],
+            &["block"],
+            &["parts"],
+            &["framed"],
             &["inbound"],
             &["records"],
-            &["monitor"],
             &["ipc"],
-            &["zap"],
-            &["contexts"],
-            &["lane"],
+            &["stream"],
             &["tcp"],
-            &["tests"],
+            &["libzmq"],
+            &["direct"],
         ],
     ),
     (
@@ -128,7 +130,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
 /// `src/lib.rs`, the public interface. It may import from every module; no module imports from it.
 const FACE: &str = "lib";
 /// The only crates that the library may depend on.
-const DEPENDENCIES: [&str; 6] = ["log", "mio", "slab", "smallvec", "thiserror", "zmq"];
+const DEPENDENCIES: [&str; 7] = ["log", "mio", "slab", "smallvec", "socket2", "thiserror", "zmq"];
 const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 
@@ -266,8 +268,8 @@ fn only_the_clock_module_reads_the_clock() {
 }
 
 #[test]
-fn only_io_touches_zmq_and_mio() {
-    const NAMES: [&str; 6] = ["zmq ::", "mio ::", "use zmq", "use mio", "crate zmq", "crate mio"];
+fn only_io_touches_zmq_mio_and_socket2() {
+    const NAMES: [&str; 7] = ["zmq ::", "mio ::", "use zmq", "use mio", "crate zmq", "crate mio", "socket2"];
     const RULE: Rule = |file| match file.room() {
         "io" => Vec::new(),
         _ => file.bans(&NAMES, TestsToo, "reach the transport through crate::io"),
@@ -375,7 +377,7 @@ fn every_module_opens_with_a_documentation_paragraph() {
 }
 
 #[test]
-fn the_library_depends_on_six_crates_and_has_no_features() {
+fn the_library_depends_on_seven_crates_and_has_no_features() {
     let tokio = "[dependencies]\nmio = \"1\"\n# Why.\ntokio = \"1\"\n\n[dev-dependencies]\nproptest = \"1\"";
     assert_eq!(strangers(tokio).len(), 1);
     assert_eq!(strangers("[target.'cfg(unix)'.dependencies]\nlibc = \"1\"").len(), 1);
@@ -572,7 +574,7 @@ fn opening(file: &File) -> Vec<String> {
     if opens.is_some() { Vec::new() } else { vec![file.breach(1, what)] }
 }
 
-/// Returns the lines of the manifest that add a dependency beyond the six crates, or a feature.
+/// Returns the lines of the manifest that add a dependency beyond the seven crates, or a feature.
 fn strangers(manifest: &str) -> Vec<String> {
     let mut section = "";
     let mut strangers = Vec::new();

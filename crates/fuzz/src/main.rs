@@ -44,6 +44,7 @@ mod files;
 mod records;
 mod streams;
 mod words;
+mod zmtp;
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -61,9 +62,10 @@ fn select() {
     let (check, seeds): (Check, _) = match corpus.file_name().and_then(|name| name.to_str()) {
         Some("records") => (records::check, records::seeds()),
         Some("streams") => (streams::check, streams::seeds()),
+        Some("zmtp") => (zmtp::check, zmtp::seeds()),
         Some("words") => (words::check, words::seeds()),
         Some("files") => (files::check, files::seeds()),
-        _ => panic!("the targets are records, streams, words and files"),
+        _ => panic!("the targets are records, streams, zmtp, words and files"),
     };
     std::fs::create_dir_all(&corpus).unwrap();
     for (number, seed) in seeds.iter().enumerate() {

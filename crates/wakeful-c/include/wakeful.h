@@ -17,6 +17,12 @@
 // A time without an end.
 #define WAKEFUL_FOREVER 18446744073709551615ull
 
+// The library libzmq, with its own threads. Only it can use keys.
+#define WAKEFUL_TRANSPORT_LIBZMQ 0
+
+// The engine's own sockets, without a thread.
+#define WAKEFUL_TRANSPORT_DIRECT 1
+
 // The result of a call. Later versions may add codes.
 enum wakeful_status
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
@@ -371,6 +377,10 @@ typedef struct wakeful_config {
     uint64_t spin_time_max;
     // Makes the engine's random choices repeatable, for tests.
     uint64_t seed;
+    // `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
+    uint32_t transport;
+    // 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
+    uint32_t deferred_flush;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -656,6 +666,9 @@ wakeful_status wakeful_turn_for(struct wakeful_engine *engine,
 
 // Sleeps until a turn is due, a signal arrives or `timeout` is over. Not inside a callback.
 wakeful_status wakeful_wait(struct wakeful_engine *engine, uint64_t timeout);
+
+// Sends the calls that were deferred, or that wait in a pack for the end of a callback.
+wakeful_status wakeful_flush(struct wakeful_engine *engine);
 
 // Gives the file descriptor for the host's own poller: turn when it is readable. It stays the same, and belongs
 // to the engine. Not inside a callback.

@@ -217,6 +217,7 @@ public:
     }
 
     void wait(Time timeout = forever) { check(wakeful_wait(get(), nanos(timeout))); }
+    void flush() { check(wakeful_flush(get())); }
     int descriptor() { return ask(wakeful_descriptor); }
     Time next_due() {
         const uint64_t time = ask(wakeful_next_due);

@@ -5,13 +5,18 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, Report};
+use wakeful::{Config, Engine, Report, Transport};
 
 use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit};
 use crate::event::wakeful_on_event;
-use crate::handle::{enter, wakeful_engine};
+use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::host::Foreign;
-use crate::status::{Result, guard, wakeful_status};
+use crate::status::{Result, guard, invalid, wakeful_status};
+
+/// The library libzmq, with its own threads. Only it can use keys.
+pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
+/// The engine's own sockets, without a thread.
+pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
 
 /// The settings of an engine. `Config` and `EngineBuilder` of the Rust crate give their defaults and bounds.
 #[repr(C)]
@@ -44,6 +49,10 @@ pub struct wakeful_config {
     pub spin_time_max: u64,
     /// Makes the engine's random choices repeatable, for tests.
     pub seed: u64,
+    /// `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
+    pub transport: u32,
+    /// 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
+    pub deferred_flush: u32,
 }
 
 /// What a turn has done.
@@ -81,6 +90,11 @@ impl wakeful_config {
         copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
         copy!(Duration::from_nanos: share_time_max, receiving_time_max, retry_wait_max);
         let mut builder = Engine::builder(config).spin_time_max(Duration::from_nanos(self.spin_time_max));
+        builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {
+            WAKEFUL_TRANSPORT_LIBZMQ => Transport::Libzmq,
+            WAKEFUL_TRANSPORT_DIRECT => Transport::Direct,
+            _ => return Err(invalid("config", "no transport has this number")),
+        });
         if self.window_bytes_max != 0 {
             builder = builder.window_bytes_max(self.window_bytes_max);
         }
@@ -193,6 +207,15 @@ unsafe fn run(
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_wait(engine: Option<&wakeful_engine>, timeout: u64) -> wakeful_status {
     enter(engine, |handle| handle.engine(|engine| Ok(engine.wait(time_limit(timeout))?)))
+}
+
+/// Sends the calls that were deferred, or that wait in a pack for the end of a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_flush(engine: Option<&wakeful_engine>) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        outbox.flush();
+        Ok(())
+    })
 }
 
 /// Gives the file descriptor for the host's own poller: turn when it is readable. It stays the same, and belongs

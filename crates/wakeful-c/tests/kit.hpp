@@ -56,6 +56,8 @@ struct Seen {
 };
 
 struct Node : Engine {
+    using Engine::Engine;
+
     std::vector<Seen> seen;
     // The last request, unless there is a handler.
     Token token;
@@ -75,7 +77,9 @@ struct Pair {
     Bound bound;
     Target orders = Target::channel("orders");
 
-    Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr)) {
+    Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr),
+         const wakeful_config& of_far = sized<wakeful_config>())
+        : far(of_far) {
         listener.bind = any_port;
         bound = far.add(listener);
         to.endpoint = bound.endpoint.c_str();

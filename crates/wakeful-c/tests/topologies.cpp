@@ -261,3 +261,31 @@ TEST(a_record_needs_no_allocation) {
     }
     assert(allocations == 0);
 }
+
+TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
+    auto config = sized<wakeful_config>();
+    config.transport = WAKEFUL_TRANSPORT_DIRECT + 1;
+    wakeful_engine* made = nullptr;
+    FAILS(wakeful_engine_new(&config, &made), INVALID, "no transport");
+    config.transport = WAKEFUL_TRANSPORT_DIRECT;
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    OK(p.near.send(p.orders, {"one", "two"}));
+    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "one|two");
+}
+
+TEST(a_deferred_reply_leaves_with_a_flush) {
+    auto config = sized<wakeful_config>();
+    config.deferred_flush = 1;
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    p.ask();
+    OK(p.far.token.reply("answer"));
+    assert(p.far.next_due() == 0s);
+    p.far.flush();
+    for (int turns = 0; p.near.seen.empty() || p.near.seen.back().kind != WAKEFUL_EVENT_REPLY; turns++) {
+        assert(turns < 20);
+        p.near.wait(1s);
+        p.near.turn(p.near);
+    }
+}

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use wakeful::{
-    CHECK_INTERVAL, ChannelName, Client, Completion, Config, Engine, Event, Failure, HostState, MeshName,
-    MeshNode, RejectReason, Rid, SendError, Subscriber, Target, host_fn,
+    CHECK_INTERVAL, ChannelName, Client, Completion, Engine, Event, Failure, HostState, MeshName, MeshNode,
+    RejectReason, Rid, SendError, Subscriber, Target, host_fn,
 };
 
 use crate::credentials::Credentials;
@@ -17,6 +17,7 @@ use crate::node::flags::millis;
 use crate::node::names::{known, name};
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::{RESPONSE_MAX, random_generation};
+use crate::transport::TransportFlag;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -72,6 +73,8 @@ struct CallerFlags {
     timeout: u64,
     #[command(flatten)]
     credentials: Credentials,
+    #[command(flatten)]
+    transport: TransportFlag,
 }
 
 enum Remote<'a> {
@@ -90,7 +93,7 @@ struct Caller {
 impl Caller {
     fn dial(remote: &Remote<'_>, connect: Vec<String>, flags: &CallerFlags) -> Outcome<Self> {
         let end = Instant::now() + Duration::from_millis(flags.timeout);
-        let mut engine = Engine::new(Config::default())?;
+        let mut engine = flags.transport.engine()?;
         // Process ids repeat among containers, and a peer takes one connection for each RID.
         let rid =
             flags.rid.clone().map_or_else(|| Rid::new(format!("cli-{:x}", random_generation().get())), Ok)?;

@@ -8,6 +8,7 @@ mod call;
 mod credentials;
 pub mod input;
 mod node;
+mod transport;
 mod watch;
 
 use std::error::Error;

@@ -143,6 +143,7 @@ impl RawSubscriber {
         };
         while self.0.poll(zmq::POLLIN, 1) != Ok(1) {
             assert!(begin.elapsed() < s(10), "not in 10 s: the subscription takes effect");
+            let _ = node.turn();
             publish(node);
         }
         let last = publish(node);

@@ -19,6 +19,7 @@ pub mod raw_mesh;
 pub mod scene;
 pub mod steps;
 pub mod stream;
+pub mod transport;
 pub mod zmtp;
 
 use std::time::{Duration, Instant};
@@ -107,12 +108,12 @@ impl Node {
     }
 
     pub fn with(config: Config) -> Self {
-        Self::of(Engine::new(config).unwrap())
+        Self::of(transport::engine(config))
     }
 
     /// Makes a node that offers no flow control, like a peer of an earlier release.
     pub fn without_credit() -> Self {
-        Self::of(Engine::builder(seeded()).flow_control(false).build().unwrap())
+        Self::of(transport::builder(seeded()).flow_control(false).build().unwrap())
     }
 
     pub fn of(engine: Engine) -> Self {
@@ -149,6 +150,16 @@ impl Node {
     /// Creates a client of the usual channel.
     pub fn client(name: &str, server: &Endpoint) -> Self {
         Self::new().dialling(name, server)
+    }
+
+    pub fn is_direct(&self) -> bool {
+        self.engine.transport() == wakeful::Transport::Direct
+    }
+
+    /// Returns whether the engine keeps as many ended connections as it must, if their peers have not closed `open`.
+    /// libzmq cannot close an accepted connection, so the engine fences it. The direct transport keeps none.
+    pub fn fences(&self, open: usize) -> bool {
+        self.engine.snapshot().fenced_open == if self.is_direct() { 0 } else { open }
     }
 
     /// Turns the engine once. No virtual time passes.

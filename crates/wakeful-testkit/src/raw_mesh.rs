@@ -8,7 +8,7 @@ use wakeful::{Endpoint, MeshNode};
 
 use super::mesh::{MESH, listening, plain};
 use super::raw::{self, ACK, ADMIT, Admission, HELLO, PROBE, REPLY, Seen, UPDATE, head, probe, reply};
-use super::{Node, ms, s};
+use super::{Node, ms, s, transport};
 
 pub const APPLICATION: usize = 0;
 pub const COMPLETION: usize = 1;
@@ -51,7 +51,7 @@ pub struct RawLane {
 
 impl RawLane {
     fn listen(leg: usize) -> Self {
-        let (socket, monitor) = open();
+        let (socket, monitor) = open(zmq::ROUTER);
         socket.set_identity(BOUND[leg]).unwrap();
         socket.bind("tcp://127.0.0.1:*").unwrap();
         let endpoint: Endpoint = socket.get_last_endpoint().unwrap().unwrap().parse().unwrap();
@@ -59,9 +59,12 @@ impl RawLane {
     }
 
     pub fn dial(leg: usize, endpoint: &Endpoint) -> Self {
-        let (socket, monitor) = open();
+        // A ROUTER cannot send before its handshake, for which the direct transport needs turns. A DEALER can.
+        let (kind, route) =
+            if transport::has_direct() { (zmq::DEALER, &[][..]) } else { (zmq::ROUTER, BOUND[leg]) };
+        let (socket, monitor) = open(kind);
         socket.connect(endpoint.as_str()).unwrap();
-        Self::new(socket, monitor, endpoint.clone(), BOUND[leg].to_vec())
+        Self::new(socket, monitor, endpoint.clone(), route.to_vec())
     }
 
     fn new(socket: zmq::Socket, monitor: zmq::Socket, endpoint: Endpoint, route: Vec<u8>) -> Self {
@@ -73,7 +76,8 @@ impl RawLane {
     /// Sends one record. Returns whether libzmq took it.
     pub fn try_send(&self, head: &[u8], parts: &[&[u8]]) -> bool {
         let Some(socket) = &self.socket else { return false };
-        let frames = [&self.route, head].into_iter().chain(parts.iter().copied());
+        let route = Some(&self.route[..]).filter(|route| !route.is_empty());
+        let frames = route.into_iter().chain([head]).chain(parts.iter().copied());
         socket.send_multipart(frames, zmq::DONTWAIT).is_ok()
     }
 
@@ -97,8 +101,9 @@ impl RawLane {
             }
         }
         let Some(socket) = &self.socket else { return };
+        let is_routed = socket.get_socket_type() == Ok(zmq::ROUTER);
         while let Some(mut frames) = raw::receive(socket) {
-            let route = frames.remove(0);
+            let route = if is_routed { frames.remove(0) } else { Vec::new() };
             self.seen.push(Seen { route, frames });
         }
     }
@@ -336,8 +341,8 @@ thread_local! {
 }
 
 /// Opens a ROUTER and the reader of its monitor.
-fn open() -> (zmq::Socket, zmq::Socket) {
-    let [socket, monitor] = [zmq::ROUTER, zmq::PAIR].map(|kind| {
+fn open(kind: zmq::SocketType) -> (zmq::Socket, zmq::Socket) {
+    let [socket, monitor] = [kind, zmq::PAIR].map(|kind| {
         let socket = CONTEXT.with(|context| context.socket(kind)).unwrap();
         socket.set_linger(0).unwrap();
         socket.set_sndhwm(0).unwrap();
@@ -346,7 +351,9 @@ fn open() -> (zmq::Socket, zmq::Socket) {
     });
     // This socket never reconnects, so an ended connection stays ended.
     socket.set_reconnect_ivl(i32::MAX).unwrap();
-    socket.set_router_mandatory(true).unwrap();
+    if kind == zmq::ROUTER {
+        socket.set_router_mandatory(true).unwrap();
+    }
     let number = MONITORS.get();
     MONITORS.set(number + 1);
     let at = format!("inproc://monitor-{number}");

@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{channel, ms, rid, s};
+use crate::{channel, ms, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -102,11 +102,11 @@ impl Way {
     }
 
     pub fn receiver(self) -> (End, Endpoint) {
-        self.end(Engine::new(Config::default()).unwrap()).listening()
+        self.end(transport::engine(Config::default())).listening()
     }
 
     pub fn sender(self, to: &[Endpoint]) -> End {
-        self.end(Engine::new(Config::default()).unwrap()).dialling(to)
+        self.end(transport::engine(Config::default())).dialling(to)
     }
 
     /// Returns a receiver and its sender, both ready.

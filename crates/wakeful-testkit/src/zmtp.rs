@@ -61,6 +61,29 @@ pub fn shake_hands(stream: &mut TcpStream, kind: &str, routing_id: &[u8]) -> Res
     stream.read_exact(&mut vec![0; usize::from(answer[65])])
 }
 
+/// Does the same as [`shake_hands`] with an engine of this test, and turns it until it has answered.
+pub fn shake_hands_with(
+    node: &mut Node,
+    stream: &mut TcpStream,
+    kind: &str,
+    routing_id: &[u8],
+) -> Result<()> {
+    beside(node, || shake_hands(stream, kind, routing_id))
+}
+
+/// Runs calls that block until an engine has acted. An engine on the direct transport is turned meanwhile. No virtual
+/// time passes.
+pub fn beside<T: Send>(node: &mut Node, calls: impl FnOnce() -> T + Send) -> T {
+    if !node.is_direct() {
+        return calls();
+    }
+    std::thread::scope(|scope| {
+        let calls = scope.spawn(calls);
+        until(&mut [node], "the calls beside the engine", |_| calls.is_finished());
+        calls.join().unwrap()
+    })
+}
+
 /// Returns whether the other side closes the connection within 5 s. Discards everything it sends before.
 pub fn is_closed(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(s(5))).unwrap();
@@ -103,7 +126,7 @@ impl Trap {
     /// Accepts the next connection and completes the handshake as a publisher.
     pub fn met(&self, node: &mut Node) -> TcpStream {
         let mut stream = self.caught(node);
-        shake_hands(&mut stream, "PUB", b"").unwrap();
+        shake_hands_with(node, &mut stream, "PUB", b"").unwrap();
         stream
     }
 }

@@ -41,7 +41,7 @@ pub(crate) enum Side {
     /// We dialled for this intent.
     Dialled { intent: IntentIx },
     /// The peer dialled. ZeroMQ gave the connection this route, and the monitor reports its end by this file
-    /// descriptor.
+    /// descriptor. A connection with a lane of its own needs neither: its route is empty.
     Accepted { route: Route, fd: Option<i32> },
     /// Both ends: a mesh node's connection to itself. Its records never leave the engine, and it has no
     /// deadline.
@@ -377,6 +377,11 @@ impl Connection {
     #[inline]
     pub(crate) fn has_credit(&self) -> bool {
         self.queue.credit().is_some()
+    }
+
+    /// Returns whether the peer is known to have read every message and reply that was sent.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.ledger.is_acknowledged() || self.queue.credit().is_some_and(|credit| credit.in_flight() == 0)
     }
 
     /// Returns whether the connection is ready, and neither end has begun to close it.

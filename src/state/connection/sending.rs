@@ -40,6 +40,8 @@ pub(crate) struct Sending {
     pub(crate) moved_at: Option<ClockTime>,
     /// When the queues were last flushed while records were being received.
     pub(crate) flushed_at: RealTime,
+    /// Whether calls between turns wait for a flush. A turn is due then.
+    pub(crate) is_deferred: bool,
     /// Whether a flush has left payload behind since the engine last looked for grants.
     pub(crate) is_starved: bool,
     /// When a turn or a call between turns last looked for grants.
@@ -73,6 +75,7 @@ impl Default for Sending {
             stuck: Vec::new(),
             moved_at: None,
             flushed_at: RealTime::START,
+            is_deferred: false,
             is_starved: false,
             looked_at: RealTime::START,
             withheld: Vec::new(),

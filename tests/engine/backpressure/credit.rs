@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{Client, Config, Engine, LostReason, Pressure, SendError, Silence, Target};
+use wakeful::{Client, Config, LostReason, Pressure, SendError, Silence, Target};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, STEP, TCP, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{channel, ms, rid, s};
+use wakeful_testkit::{channel, ms, rid, s, transport};
 
 /// Sends `total` messages. `time_of` says how long a turn of the receiver took that handled some of them.
 fn flood(mut ends: [End; 2], total: u64, time_of: impl Fn(u32) -> Duration) {
@@ -35,7 +35,7 @@ fn a_handler_of_20_ms_gets_1200_messages() {
     for way in TCP {
         // As with 20 ms and the default, each message uses up the whole time of its turn.
         let config = Config { receiving_time_max: ms(1) / 4, ..Config::default() };
-        let (mut receiver, at) = way.end(Engine::new(config).unwrap()).listening();
+        let (mut receiver, at) = way.end(transport::engine(config)).listening();
         receiver.host.cost = ms(1) / 4;
         flood(ready([receiver, way.sender(&[at])]), 1_200, |messages| ms(20) * messages);
     }
@@ -153,8 +153,9 @@ fn a_frozen_peer_with_a_full_window_is_judged_at_15_s() {
 #[test]
 fn the_host_gets_one_event_when_room_has_come() {
     for (way, has_credit, bytes) in [(TCP[0], true, 64), (TCP[1], true, 50_000), (TCP[0], false, 50_000)] {
-        let (receiver, at) =
-            way.end(Engine::builder(Config::default()).flow_control(has_credit).build().unwrap()).listening();
+        let (receiver, at) = way
+            .end(transport::builder(Config::default()).flow_control(has_credit).build().unwrap())
+            .listening();
         let mut ends = ready([receiver, way.sender(&[at])]);
         ends[1].fill(u64::MAX, bytes);
         if has_credit {
@@ -224,7 +225,7 @@ fn a_sender_that_retries_without_a_turn_still_gets_credit() {
 
 #[test]
 fn a_window_grows_up_to_the_ceiling_of_its_host() {
-    let build = |bytes| Engine::builder(Config::default()).window_bytes_max(bytes).build();
+    let build = |bytes| transport::builder(Config::default()).window_bytes_max(bytes).build();
     assert!(build(1_000).unwrap_err().to_string().contains("window_bytes_max is 1000"));
     let (receiver, at) = TCP[0].end(build(300_000).unwrap()).listening();
     let mut ends = ready([receiver, TCP[0].sender(&[at])]);

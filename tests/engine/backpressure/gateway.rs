@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use wakeful::{
-    ChannelName, Client, Completion, Config, Endpoint, Engine, Event, Host, Outbox, Pressure, Publisher,
+    ChannelName, Client, Completion, Config, Endpoint, Event, Host, Outbox, Pressure, Publisher,
     RegisterError, Registration, ReplyToken, RequestId, Server,
 };
 use wakeful_testkit::mesh::{mesh, plain, weight};
 use wakeful_testkit::stream::{End, TCP, Way, run};
-use wakeful_testkit::{Node, any, channel, rid, s};
+use wakeful_testkit::{Node, any, channel, rid, s, transport};
 
 fn back() -> ChannelName {
     ChannelName::new("back").unwrap()
@@ -45,7 +45,7 @@ impl Host for Forwarder {
 #[test]
 fn a_gateway_that_pauses_its_front_still_gets_the_replies_of_its_back() {
     for way in TCP {
-        let mut worker = way.end(Engine::new(Config::default()).unwrap());
+        let mut worker = way.end(transport::engine(Config::default()));
         let bound = worker.engine.serve(Server::new(back(), rid("worker"), any())).unwrap();
         let (mut gateway, at) = way.receiver();
         let client = Client::new(back(), rid("gateway")).server(Endpoint::try_from(&bound).unwrap());
@@ -102,7 +102,7 @@ fn the_pause_of_one_mesh_node_holds_only_its_own_calls_to_itself() {
 
 #[test]
 fn only_a_registration_that_carries_calls_can_be_paused() {
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     engine.broadcast(Publisher::new(back(), any())).unwrap();
     let mut pause = |end| engine.set_registration_pressure(&end, Pressure::Paused);
     assert_eq!(pause(Registration::Publisher(back())), Err(RegisterError::NotApplicable));

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, Engine, Pressure, RequestId, SendError};
+use wakeful::{Config, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run};
-use wakeful_testkit::{Dice, ms, s};
+use wakeful_testkit::{Dice, ms, s, transport};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
 /// the real clock decides no time-out.
 fn without_credit_yet(way: Way, sender: impl FnOnce(End, &[wakeful::Endpoint]) -> End) -> [End; 2] {
     let (mut receiver, at) = way.receiver();
     receiver.engine.set_pressure(Pressure::Paused);
-    let mut ends = [receiver, sender(way.end(Engine::new(Config::default()).unwrap()), &[at])];
+    let mut ends = [receiver, sender(way.end(transport::engine(Config::default())), &[at])];
     pass(&mut ends, s(3_600));
     ready(ends)
 }
@@ -138,7 +138,7 @@ fn one_record_always_fits_the_bound() {
 
 #[test]
 fn small_messages_of_a_server_get_in_behind_its_upload() {
-    let server = TCP[0].end(Engine::new(Config::default()).unwrap());
+    let server = TCP[0].end(transport::engine(Config::default()));
     let (server, at) = server.listening_as(|it| it.queue_bytes_max(8 << 20), |it| it);
     let [mut server, _client] = ready([server, TCP[0].sender(&[at])]);
     let to = wakeful::Target::Peer(server.status().peer.connection());

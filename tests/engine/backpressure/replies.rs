@@ -1,9 +1,9 @@
 //! Requests wait while their replies would find no place.
 
-use wakeful::{Config, DueReason, Engine, Event, LostReason, Pressure, SendError, host_fn};
+use wakeful::{Config, DueReason, Event, LostReason, Pressure, SendError, host_fn};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass_seconds, ready, run};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::{ms, s, transport};
 
 #[test]
 fn pipelined_requests_all_get_their_replies_at_any_size() {
@@ -116,7 +116,7 @@ fn a_handler_that_first_fills_the_queue_still_has_a_place_for_its_own_reply() {
 #[test]
 fn two_hosts_that_flood_each_other_and_answer_in_their_handlers_do_not_deadlock() {
     for way in TCP {
-        let config = || Engine::new(Config { queue_frames_max: 4, ..Config::default() }).unwrap();
+        let config = || transport::engine(Config { queue_frames_max: 4, ..Config::default() });
         let ((mut one, at_one), (mut other, at_other)) =
             (way.end(config()).listening(), way.end(config()).listening());
         if way.is_mesh {

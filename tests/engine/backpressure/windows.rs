@@ -1,8 +1,8 @@
 //! Credit follows use, and a window's ceiling suits its link.
 
-use wakeful::{Config, Engine, Pressure, RegisterError, Secret, Server};
+use wakeful::{Config, Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{any, channel, ms, rid};
+use wakeful_testkit::{any, channel, ms, rid, transport};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -15,7 +15,7 @@ fn free(end: &End) -> u64 {
 
 /// Returns a server, clients that have each sent 2 MB, and last a client that has sent nothing.
 fn once_busy(way: Way) -> Vec<End> {
-    let engine = Engine::builder(Config::default()).window_budget_bytes(BUDGET).build().unwrap();
+    let engine = transport::builder(Config::default()).window_budget_bytes(BUDGET).build().unwrap();
     let (server, at) = way.end(engine).listening();
     let clients = (0..=CLIENTS).map(|_| way.sender(std::slice::from_ref(&at)));
     let mut ends = ready(std::iter::once(server).chain(clients).collect::<Vec<_>>());
@@ -139,7 +139,8 @@ fn grown_window(mut ends: [End; 2]) -> u64 {
 fn the_ceiling_is_that_of_the_registration_or_else_of_the_engine_or_else_of_the_link() {
     for way in ALL {
         assert_eq!(grown_window(way.pair()), if way.is_ipc { 16 << 20 } else { TCP_CEILING }, "{way:?}");
-        let end = || way.end(Engine::builder(Config::default()).window_bytes_max(1 << 20).build().unwrap());
+        let end =
+            || way.end(transport::builder(Config::default()).window_bytes_max(1 << 20).build().unwrap());
         let (receiver, at) = end().listening();
         assert_eq!(grown_window(ready([receiver, way.sender(&[at])])), 1 << 20);
         let (receiver, at) =
@@ -154,7 +155,7 @@ fn a_listener_with_a_secret_takes_the_frames_of_its_largest_window() {
         Secret::new("correct horse battery").unwrap()
     }
     for way in ALL.into_iter().filter(|way| way.is_ipc) {
-        let end = || way.end(Engine::new(Config::default()).unwrap());
+        let end = || way.end(transport::engine(Config::default()));
         let (receiver, at) = end().listening_as(|it| it.secret(secret()), |it| it.secret(secret()));
         let sender = end().dialling_as(&[at], |it| it.secret(secret()), |it| it.secret(secret()));
         assert_eq!(grown_window(ready([receiver, sender])), 16 << 20);
@@ -164,7 +165,7 @@ fn a_listener_with_a_secret_takes_the_frames_of_its_largest_window() {
 #[test]
 fn a_ceiling_out_of_bounds_is_refused() {
     let server = Server::new(channel(), rid("server"), any()).window_bytes_max(1_000);
-    let refused = Engine::new(Config::default()).unwrap().serve(server).unwrap_err();
+    let refused = transport::engine(Config::default()).serve(server).unwrap_err();
     assert!(matches!(refused, RegisterError::Setting(error) if error.setting == "window_bytes_max"));
 }
 

@@ -9,6 +9,7 @@ use wakeful::{
 use wakeful_testkit::bare::{ACK, PROBE, REJECT, RawClient, check, command};
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::steps::*;
+use wakeful_testkit::transport;
 use wakeful_testkit::*;
 
 #[test]
@@ -71,6 +72,7 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
 
 #[test]
 fn case_35_late_records_of_a_replaced_connection_change_nothing() {
+    transport::only_libzmq("a fenced connection exists only there");
     let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
     let old = RawClient::enter(&context, &endpoint, &mut server, "peer");
@@ -241,8 +243,7 @@ impl Host for Seen {
 
 impl Crowded {
     fn new(number: usize, server: &Endpoint) -> Self {
-        let mut engine =
-            wakeful::Engine::new(Config { seed: Some(number as u64), ..Config::default() }).unwrap();
+        let mut engine = transport::engine(Config { seed: Some(number as u64), ..Config::default() });
         let name = Rid::new(format!("client-{number}").as_str()).unwrap();
         engine.connect(Client::new(channel(), name).server(server.clone())).unwrap();
         Self { engine, now: Instant::now(), seen: Seen::default() }

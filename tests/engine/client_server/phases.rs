@@ -8,7 +8,7 @@ use wakeful::{
     Outbox, OwnedEvent, Pressure, RouteState, Server, Unanswered,
 };
 use wakeful_testkit::raw::{self, Raw, Seen};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, seeded, settle, until, until_lost};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, seeded, settle, transport, until, until_lost};
 
 /// The draining state in an admission. Such a node takes no new work.
 const DRAINING: u8 = 3;
@@ -18,7 +18,10 @@ fn a_reject_is_never_answered_even_as_the_first_record() {
     let (mut node, endpoint) = Node::server("server");
     let mut stranger = Raw::client("stranger", &endpoint);
     stranger.send(&raw::reject(10), &[]);
-    until(&mut [&mut node], "the peer is fenced", |nodes| nodes[0].engine.snapshot().fenced_open == 1);
+    until(&mut [&mut node], "the connection has ended", |nodes| {
+        stranger.poll();
+        nodes[0].fences(1) && stranger.disconnected == usize::from(nodes[0].is_direct())
+    });
     settle(&mut [&mut node]);
     stranger.poll();
     assert_eq!(stranger.seen, Vec::new());
@@ -67,6 +70,7 @@ fn a_peer_that_the_host_closes_during_another_event_delivers_nothing_more() {
 
 #[test]
 fn after_a_stop_nothing_is_due_and_no_attempt_is_reported_as_failed() {
+    transport::only_libzmq("only there does a lost connection wait for its last records");
     let mut greeted = Raw::server("greeted");
     let (mut lost, mut node) = Raw::ready_server("lost");
     let other = ChannelName::new("other").unwrap();
@@ -172,6 +176,7 @@ fn many_connection_attempts_due_at_once_start_over_several_turns() {
 
 #[test]
 fn input_found_by_a_call_between_turns_makes_the_next_turn_due_now() {
+    transport::only_libzmq("only there does a call consume the signal of input");
     let (server, mut node) = Raw::ready_server("server");
     settle(&mut [&mut node]);
     assert_ne!(node.engine.next_due().unwrap().reason, DueReason::WorkLeft);

@@ -158,8 +158,8 @@ fn a_half_open_connection_is_lost_at_exactly_15_s() {
     }
 }
 
-/// A client closes the transport of a half-open connection. A server fences the connection and sends reject
-/// 14.
+/// A client closes the transport of a half-open connection. A server sends reject 14, and closes the transport or, on
+/// libzmq, fences the connection.
 #[test]
 fn a_half_open_connection_is_closed_when_it_is_lost() {
     let mut at_client = Scene::at_client(1);
@@ -174,7 +174,12 @@ fn a_half_open_connection_is_closed_when_it_is_lost() {
     at_server.follow(s(15));
     let told = at_server.raws[0].wait(&mut at_server.node, raw::REJECT);
     assert_eq!(told.reason(), 14);
-    assert_eq!(at_server.node.engine.snapshot().fenced_open, 1);
+    assert!(at_server.node.fences(1));
+    let raw = &mut at_server.raws[0];
+    until(&mut [&mut at_server.node], "the close", |nodes| {
+        raw.poll();
+        raw.disconnected == usize::from(nodes[0].is_direct())
+    });
     at_server.raws[0].kill();
     until(&mut [&mut at_server.node], "the transport ends", |nodes| {
         nodes[0].engine.snapshot().fenced_open == 0

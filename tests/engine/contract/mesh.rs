@@ -16,8 +16,8 @@ fn send(scene: &mut MeshScene, peer: usize) -> Result<(), SendError> {
 
 // ---- Half-open, closed, disconnected ----
 
-/// A dialler closes both lanes of a half-open pair. A listener fences both lanes, sends reject 14, and drops
-/// later records.
+/// A dialler closes both lanes of a half-open pair. A listener sends reject 14 and does the same. On libzmq it
+/// fences both lanes, and drops later records.
 #[test]
 fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
     let mut dialling = MeshScene::dialling(1);
@@ -28,7 +28,10 @@ fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
     listening.follow(s(15));
     let (raw, node) = (&mut listening.raws[0], &mut listening.node);
     assert_eq!(raw.wait(node, APPLICATION, raw::REJECT).reason(), 14);
-    assert_eq!(node.engine.snapshot().fenced_open, 2);
+    assert!(node.fences(2));
+    if node.is_direct() {
+        return until(&mut [node], "both lanes end", |_| raw.disconnected() == 2);
+    }
     let before = node.engine.snapshot().counters;
     raw.send(APPLICATION, &node_send(), &[b"a ghost"]);
     raw.send(COMPLETION, &reply(1, 0), &[]);

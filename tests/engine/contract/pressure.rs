@@ -11,7 +11,7 @@ use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::{self, ACK, ADMIT, HELLO, Raw, channel_send, head, pack, probe, reply};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_send};
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, transport, until};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 
@@ -289,6 +289,7 @@ fn a_lost_peer_can_connect_again_during_short_pauses() {
 /// The hello uses up the client's share, so the first probe is held. Then the pause begins.
 #[test]
 fn a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message() {
+    transport::only_libzmq("only a shared lane is read beyond a share");
     let config = Config { share_bytes_max: 4 << 10, ..Config::default() };
     // The hello and the probe must arrive before the same turn. That is likely, but not certain.
     for _ in 0..100 {

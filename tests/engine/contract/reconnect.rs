@@ -12,7 +12,7 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send};
 use wakeful_testkit::scene::{MeshScene, Scene, name};
-use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, rid, s, seeded, token_in, until};
+use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, rid, s, seeded, token_in, transport, until};
 
 fn lose(scene: &mut Scene) {
     let ends = scene.lost().len();
@@ -241,6 +241,7 @@ fn a_reply_token_does_not_pass_to_the_next_connection() {
 /// connection.
 #[test]
 fn records_of_an_ended_connection_do_not_affect_its_successor() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = Scene::at_server(1);
     scene.follow(s(15));
     assert_eq!(scene.lost().len(), 1);
@@ -490,6 +491,7 @@ fn the_ready_state_does_not_pass_to_the_next_pair() {
 /// not affect the node's next pair.
 #[test]
 fn records_of_an_ended_pair_do_not_affect_its_successor() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = MeshScene::listening(1);
     scene.follow(s(15));
     assert_eq!(scene.lost().len(), 1);

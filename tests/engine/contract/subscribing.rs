@@ -416,7 +416,8 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
             first.set_nonblocking(true).unwrap();
             first.read_to_end(&mut Vec::new()).expect("the old socket must be closed first");
             assert!(node.events().is_empty(), "a publisher that was never ready must cause no event");
-            waits
+            // The direct transport closes this socket within the call, so no attempt has to wait.
+            waits || node.is_direct()
         };
         // libzmq closes a socket on its own threads. In some rounds the socket is closed before the attempt
         // is due, and the attempt need not wait.

@@ -166,7 +166,7 @@ fn a_client_that_stops_leaves_no_timer_behind() {
 fn a_server_that_stops_leaves_no_timer_behind() {
     let mut scene = Scene::at_server(1);
     scene.follow(s(15));
-    assert_eq!(scene.node.engine.snapshot().fenced_open, 1);
+    assert!(scene.node.fences(1));
     let endpoint = scene.raws[0].endpoint.clone();
     let ready = Raw::join("ready", &endpoint, &mut scene.node);
     ready.send(&channel_request(1, CHANNEL), &[b"?"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::FILTER_BYTES_MAX;
 use wakeful_testkit::fanout::{publisher_node, ticks};
-use wakeful_testkit::zmtp::{connect, record, shake_hands};
+use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
 
 /// How long the subscriber keeps changing its filters.
 const SPAN: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const SPAN: Duration = Duration::from_secs(2);
 fn storm(bytes: usize) -> Duration {
     let (mut node, endpoint) = publisher_node();
     let mut stream = connect(&endpoint);
-    shake_hands(&mut stream, "SUB", b"").unwrap();
+    shake_hands_with(&mut node, &mut stream, "SUB", b"").unwrap();
     let change = |kind: u8, fill: u8| record(&[&[&[kind][..], &vec![fill; bytes]].concat()]);
     let once = [change(1, 7), change(1, 8), change(0, 7), change(0, 8)].concat();
     let many = once.repeat(1 + (1 << 20) / once.len());

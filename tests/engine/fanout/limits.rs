@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use wakeful::{FILTER_BYTES_MAX, Failure, LostReason, MESSAGE_BYTES_MIN, OwnedEvent, Silence, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
-use wakeful_testkit::zmtp::{Trap, connect, is_closed, large, record, shake_hands};
+use wakeful_testkit::zmtp::{Trap, beside, connect, is_closed, large, record, shake_hands_with};
 use wakeful_testkit::{Node, ms, s};
 
 const LIMIT: usize = MESSAGE_BYTES_MIN as usize;
@@ -153,14 +153,14 @@ fn a_subscriber_with_a_filter_above_the_limit_is_disconnected_alone() {
     healthy.join(&mut node, b"join");
     for length in [FILTER_BYTES_MAX + 100, 1 << 20, 16 << 20] {
         let mut stream = connect(&endpoint);
-        shake_hands(&mut stream, "SUB", b"").unwrap();
+        shake_hands_with(&mut node, &mut stream, "SUB", b"").unwrap();
         // The publisher may close the connection before all bytes are written.
-        let _ = stream.write_all(&subscription(length));
-        assert!(is_closed(&mut stream), "{length}");
+        let _ = beside(&mut node, || stream.write_all(&subscription(length)));
+        assert!(beside(&mut node, || is_closed(&mut stream)), "{length}");
         beacon_comes(&mut node, &healthy);
     }
     let mut stream = connect(&endpoint);
-    shake_hands(&mut stream, "SUB", b"").unwrap();
+    shake_hands_with(&mut node, &mut stream, "SUB", b"").unwrap();
     stream.write_all(&subscription(FILTER_BYTES_MAX)).unwrap();
     let topic = [b'f'; FILTER_BYTES_MAX];
     stream.set_nonblocking(true).unwrap();

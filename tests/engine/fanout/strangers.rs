@@ -8,8 +8,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 
 use wakeful::{Endpoint, Failure, LastFailure, LostReason, OwnedEvent, RouteState, Silence, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
-use wakeful_testkit::zmtp::{Trap, connect, greeting, is_closed, large, ready, record, shake_hands};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::zmtp::{Trap, connect, greeting, is_closed, large, ready, record, shake_hands_with};
+use wakeful_testkit::{ms, s, transport};
 
 /// Creates a subscriber to a trap and to a publisher that sends beacons. The publisher is ready.
 fn beside_a_trap() -> (Stage, Trap) {
@@ -207,6 +207,7 @@ fn a_publishers_last_complete_record_is_delivered_and_its_incomplete_one_is_not(
 /// libzmq still speaks ZMTP 2. Such a publisher is ready with its first record, like any other.
 #[test]
 fn a_publisher_that_speaks_zmtp_2_is_ready_with_its_first_record() {
+    transport::only_libzmq("the direct transport needs ZMTP 3");
     let (mut stage, trap) = beside_a_trap();
     let mut stream = trap.caught(&mut stage.node);
     // The signature, revision 1, the socket type PUB, and an empty identity.
@@ -293,11 +294,12 @@ fn records_from_a_subscriber_that_are_no_subscriptions_change_nothing() {
     let said = [
         record(&[b"\x01E", b"more"]),
         record(&[b"\x00never asked"]),
-        record(&[&b""[..]; 300]),
+        // The direct transport closes a connection at a message of more than 256 frames.
+        record(&vec![&b""[..]; if node.is_direct() { 256 } else { 300 }]),
         record(&[b"\x05"]),
     ];
     let mut stream = connect(&endpoint);
-    shake_hands(&mut stream, "SUB", b"").unwrap();
+    shake_hands_with(&mut node, &mut stream, "SUB", b"").unwrap();
     stream.write_all(&said.concat()).unwrap();
     stream.write_all(&record(&[b"\x01EUR"])).unwrap();
     stream.write_all(&record(&[b"\x01USD"])[..4]).unwrap();

@@ -2,7 +2,7 @@
 
 use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, channel, ms, rid, seeded};
+use wakeful_testkit::{CHANNEL, channel, ms, rid, seeded, transport};
 
 use super::raw::{self, Stranger, hello};
 use super::server::ExposedServer;
@@ -24,6 +24,7 @@ fn first_twin(scene: &mut ExposedServer) -> Stranger {
 
 #[test]
 fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
     stranger.send(&[b"not a record"]);
@@ -63,6 +64,7 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
 
 #[test]
 fn a_full_table_refuses_hellos_until_a_peer_leaves() {
+    transport::only_libzmq("a fenced connection exists only there");
     let config = Config { connections_max: 3, ..seeded() };
     let mut scene = ExposedServer::with(config, |server| server);
     let first = scene.ready("first");
@@ -196,6 +198,7 @@ fn a_turn_closes_at_most_256_connections() {
 /// share of each turn, and no more.
 #[test]
 fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
     stranger.send(&[b"not a record"]);
@@ -342,6 +345,7 @@ fn a_peer_may_choose_a_routing_id_of_any_length() {
 /// libzmq takes the second peer's next frame for a routing id.
 #[test]
 fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
+    transport::only_libzmq("it takes the routing id that a peer claims");
     let mut scene = ExposedServer::new();
     let first = first_twin(&mut scene);
     let mut second = twin(&scene);
@@ -431,6 +435,7 @@ fn a_silent_peer_is_lost_and_may_reconnect() {
 /// bound.
 #[test]
 fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut fenced = scene.ready("fenced");
     fenced.send(&[b"no record"]);
@@ -487,7 +492,9 @@ fn other_zeromq_socket_types_that_connect_disturb_no_peer() {
         })
         .collect();
     // A REQ sends an empty frame first, so its record breaks the protocol.
-    scene.until("the REQ is fenced", |scene| scene.snapshot().fenced_open == 1);
+    scene.until("the REQ is ended", |scene| {
+        scene.snapshot().counters.protocol_errors == 1 && scene.server.fences(1)
+    });
     scene.neighbour_is_served();
     drop(sockets);
     scene.all_gone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, ms, s};
+use wakeful_testkit::{CHANNEL, ms, s, transport};
 
 use super::raw::{self, Admission, Frames, Stranger};
 use super::server::ExposedServer;
@@ -82,6 +82,7 @@ fn a_flood_of_messages_and_stale_acks_delays_no_other_peer() {
 
 #[test]
 fn a_flood_from_a_fenced_peer_delays_no_other_peer() {
+    transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("flooder");
     stranger.send(&[b"no record"]);
@@ -96,6 +97,7 @@ fn a_flood_from_a_fenced_peer_delays_no_other_peer() {
 #[test]
 fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection() {
     const PARTS: usize = 500_000;
+    transport::only_libzmq("it must read a record to its end");
     let mut scene = ExposedServer::new();
     let stranger = scene.ready("flooder");
     let mut record = vec![raw::send_head(CHANNEL)];
@@ -121,6 +123,7 @@ fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection()
 /// connection must not end before its last records are read.
 #[test]
 fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another() {
+    transport::only_libzmq("it must read a record to its end");
     let mut scene = ExposedServer::new();
     let (flooder, leaver) = (scene.ready("flooder"), scene.ready("leaver"));
     let mut record = vec![raw::send_head(CHANNEL)];

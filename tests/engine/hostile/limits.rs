@@ -8,7 +8,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
 use wakeful_testkit::peer::{Kind, Peer};
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::zmtp::{connect, greeting, is_closed, large};
+use wakeful_testkit::zmtp::{beside, connect, greeting, is_closed, large};
 use wakeful_testkit::{Node, any, channel, keys, rid, s, settle, until, until_lost, until_ready};
 
 const MIB: u64 = 1 << 20;
@@ -33,7 +33,7 @@ fn above(bytes: u64, mechanism: &str) -> Vec<u8> {
 fn closes_and_counts((mut node, at): (Node, Endpoint), bytes: &[u8]) {
     let mut stream = connect(&at);
     stream.write_all(bytes).unwrap();
-    assert!(is_closed(&mut stream));
+    assert!(beside(&mut node, || is_closed(&mut stream)));
     until(&mut [&mut node], "the count", |nodes| nodes[0].engine.snapshot().counters.failed_handshakes == 1);
 }
 

@@ -175,7 +175,7 @@ pub fn let_loose(scene: &mut ExposedServer, cases: &[Case]) {
                 && (case.lost.is_none() || loss_of(&scene.server, &name(at)).is_some())
         };
         let still = cases.iter().enumerate().find(|(at, case)| !is_done(*at, case));
-        still.is_none() && scene.snapshot().fenced_open == cases.len()
+        still.is_none() && scene.server.fences(cases.len()) && count(scene) - before >= cases.len() as u64
     });
     scene.settle();
     for (at, case) in cases.iter().enumerate() {

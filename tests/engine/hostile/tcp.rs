@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use wakeful::OwnedEvent;
 use wakeful_testkit::steps::Neighbours;
-use wakeful_testkit::zmtp::{connect, curve_greeting, greeting, ready, record, shake_hands};
-use wakeful_testkit::{CHANNEL, ms, s};
+use wakeful_testkit::zmtp::{
+    connect, curve_greeting, greeting, ready, record, shake_hands, shake_hands_with,
+};
+use wakeful_testkit::{CHANNEL, ms, s, transport};
 
 use super::raw::Admission;
 use super::server::ExposedServer;
@@ -80,7 +82,7 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
     for at in 0..CONNECTIONS {
         let mut stream = TcpStream::connect_timeout(&address, s(5)).unwrap();
         if (7..=10).contains(&(at % KINDS)) {
-            let shaken = shake_hands(&mut stream, "DEALER", b"");
+            let shaken = shake_hands_with(&mut scene.server, &mut stream, "DEALER", b"");
             assert_eq!(shaken.is_err(), has_keys, "a server with keys accepts no plain handshake");
         }
         // The server may have hung up already.
@@ -109,7 +111,13 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
     );
     assert!(median < ms(20) && worst < s(1), "{median:?}, {worst:?}");
     // If the server has keys, no connection without the server's key reaches the table.
-    let expected = if has_keys { 0..=0 } else { 1..=OPEN_AT_ONCE + 100 };
+    let expected = if has_keys {
+        0..=0
+    } else if scene.server.is_direct() {
+        0..=OPEN_AT_ONCE
+    } else {
+        1..=OPEN_AT_ONCE + 100
+    };
     assert!(expected.contains(&most), "{most} foreign connections in the table");
     drop(open);
     scene.pass(2);
@@ -127,6 +135,7 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
 /// and no limit of the engine would count it.
 #[test]
 fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
+    transport::only_libzmq("it takes the routing id that a peer claims");
     let mut scene = ExposedServer::without_keys();
     for (length, places) in [(255, 1), (256, 0), (1 << 20, 0)] {
         let mut stream = connect(&scene.endpoint);

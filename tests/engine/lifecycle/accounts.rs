@@ -1,9 +1,9 @@
 //! Each record of a connection that ends is handled or counted, and the host hears of the end at once.
 
-use wakeful::{Client, Config, Endpoint, Engine, LostReason, OwnedEvent, Pressure, Target};
+use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Pressure, Target};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, pass, ready, run};
-use wakeful_testkit::{channel, ms, rid, s};
+use wakeful_testkit::{channel, ms, rid, s, transport};
 
 /// Returns a receiver and its sender, whose link the proxy can tear. In a mesh it carries the application lane.
 fn linked(way: Way) -> ([End; 2], Proxy) {
@@ -82,7 +82,7 @@ fn an_end_without_a_backlog_is_one_event() {
 #[test]
 fn the_next_run_waits_for_the_backlog_until_the_host_gives_it_up() {
     let run_of = |at: &Endpoint| {
-        let mut end = TCP[0].end(Engine::new(Config::default()).unwrap());
+        let mut end = TCP[0].end(transport::engine(Config::default()));
         end.engine.connect(Client::new(channel(), rid("trader")).server(at.clone())).unwrap();
         end
     };
@@ -182,7 +182,7 @@ fn a_server_learns_of_each_of_very_many_cancelled_requests() {
     const COUNT: usize = 20_000;
     for way in TCP {
         let config = Config { replies_max: 4 * COUNT as u32, ..Config::default() };
-        let (receiver, at) = way.end(Engine::new(config).unwrap()).listening();
+        let (receiver, at) = way.end(transport::engine(config)).listening();
         let mut ends = ready([receiver, way.sender(&[at])]);
         let mut requests = Vec::new();
         run(&mut ends, |[receiver, sender]| {

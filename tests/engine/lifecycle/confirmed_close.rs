@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use wakeful::{Config, Delivery, Engine, LostReason, OwnedEvent, Pressure, Registration, SendError};
+use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError};
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, pass, pass_seconds, ready, run};
-use wakeful_testkit::{CHANNEL, channel, ms, mute, s};
+use wakeful_testkit::{CHANNEL, channel, ms, mute, s, transport};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
 fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
@@ -46,7 +46,7 @@ fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
 fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
     for (way, has_credit) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
         let (server, at) = way.receiver();
-        let client = way.end(Engine::builder(Config::default()).flow_control(has_credit).build().unwrap());
+        let client = way.end(transport::builder(Config::default()).flow_control(has_credit).build().unwrap());
         let mut ends = ready([server, client.dialling(&[at])]);
         for round in 1..=3 {
             ends[1].ask(1_000);

@@ -298,6 +298,10 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     let begin = Instant::now();
     while came < RECORDS {
         assert!(begin.elapsed() < s(10), "only {came} of {RECORDS} records arrived");
+        if node.is_direct() {
+            // Without a thread, bytes move only in turns, or while the engine is dropped.
+            let _ = node.engine.turn(&mut node.inbox);
+        }
         if slow.recv_multipart(zmq::DONTWAIT).is_ok_and(|record| record[1].len() == body.len()) {
             came += 1;
         }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, Engine, LostReason};
+use wakeful::{Config, LostReason};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, pass, ready, run};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::{ms, s, transport};
 
 /// Returns the longest wait between the attempts of a client in the 12 s after the end of its server.
 fn longest_wait(mut client: End) -> Duration {
@@ -28,7 +28,7 @@ fn the_waits_stay_short_after_an_orderly_end_and_grow_after_a_crash() {
     for (way, is_orderly) in TCP.into_iter().flat_map(|way| [(way, true), (way, false)]) {
         let (server, at) = way.receiver();
         let proxy = Proxy::to(&at);
-        let client = way.end(Engine::new(Config { seed: Some(7), ..Config::default() }).unwrap());
+        let client = way.end(transport::engine(Config { seed: Some(7), ..Config::default() }));
         let mut ends = ready([server, client.dialling(std::slice::from_ref(&proxy.endpoint))]);
         if is_orderly {
             let deadline = ends[0].now + s(60);

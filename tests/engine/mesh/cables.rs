@@ -15,7 +15,7 @@ use wakeful::{
     NodeEndpoint, Outbox, OwnedEvent, Report, RouteState, SendError,
 };
 use wakeful_testkit::mesh::{application, mesh, node_descriptor};
-use wakeful_testkit::{ms, rid, s, seeded};
+use wakeful_testkit::{ms, rid, s, seeded, transport};
 
 /// An engine with one node. Its host sends to each peer from the moment that the peer is ready.
 pub struct Talker {
@@ -82,7 +82,7 @@ impl Host for TalkingHost {
 
 impl Talker {
     pub fn join(node: MeshNode) -> (Self, Option<Lanes<BindEndpoint>>) {
-        let mut engine = Engine::new(seeded()).unwrap();
+        let mut engine = transport::engine(seeded());
         let bound = engine.join(node).unwrap();
         (Self { engine, host: TalkingHost::default(), now: Instant::now() }, bound)
     }

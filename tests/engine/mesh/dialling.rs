@@ -401,7 +401,9 @@ fn the_smaller_rid_keeps_its_dial_if_the_larger_rids_dial_ends_in_the_same_turn(
     admit(&dialled, COMPLETION);
     dialled.sync(&mut node);
     is_one(&node, true);
-    assert_eq!(kinds(&node.events()), ["admitted", "transport", "admitted", "ready"]);
+    // The direct transport reports a close in the order of its lanes, which is behind the admit here.
+    let end = if node.is_direct() { "replaced" } else { "transport" };
+    assert_eq!(kinds(&node.events()), ["admitted", end, "admitted", "ready"]);
 }
 
 /// The peer completes both dials, which no engine does. The host already knows the peer's dial when the

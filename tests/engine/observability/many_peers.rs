@@ -9,7 +9,7 @@ use std::time::Instant;
 use wakeful::{LostReason, Silence, Snapshot, Whom};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, PROBE, Seen, channel_send, head};
-use wakeful_testkit::zmtp::{connect, record, shake_hands};
+use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
 use wakeful_testkit::{CHANNEL, Node, ms, s, unhurried};
 
 const PEERS: usize = 1_000;
@@ -27,10 +27,10 @@ struct Peer {
 
 impl Peer {
     /// Connects to the server and sends the hello. A peer can send nothing more before its admission.
-    fn dial(at: &wakeful::Endpoint, rid: String) -> Self {
+    fn dial(node: &mut Node, at: &wakeful::Endpoint, rid: String) -> Self {
         let mut stream = connect(at);
         let hello = head(HELLO, &Admission::client(&rid).bytes());
-        shake_hands(&mut stream, "DEALER", b"").unwrap();
+        shake_hands_with(node, &mut stream, "DEALER", b"").unwrap();
         stream.write_all(&record(&[&hello])).unwrap();
         stream.set_nonblocking(true).unwrap();
         Self { stream, rid, input: Vec::new(), output: Vec::new() }
@@ -90,7 +90,7 @@ impl Crowd {
         let name = |number| if number == PEERS - 1 { FLOODER.to_owned() } else { format!("peer-{number}") };
         let mut scene = Self { node, peers: Vec::new(), frozen: BTreeSet::new(), is_flooding: false };
         for number in 0..PEERS {
-            scene.peers.push(Peer::dial(&at, name(number)));
+            scene.peers.push(Peer::dial(&mut scene.node, &at, name(number)));
             if number % 50 == 49 {
                 scene.until("admitted", |scene| scene.node.ready_peers() > number);
             }

@@ -152,6 +152,7 @@ fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     client.engine.subscribe(subscriber.filter(b"")).unwrap();
     until(&mut [&mut client], "all publishers are ready", |nodes| {
         for publisher in &mut publishers {
+            let _ = publisher.turn();
             publisher.engine.publish(&ticks, b"topic", &[b"x"]).unwrap();
         }
         let snapshot = nodes[0].engine.snapshot();

@@ -196,7 +196,9 @@ fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
     let report = node.turn();
     let came = heard(&node.events());
     let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
-    assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, 10));
+    // The direct transport need not read past the loud peer to reach the quiet one.
+    let held = if node.is_direct() { 0 } else { 10 };
+    assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, held));
 }
 
 // ---- Malformed packs ----

@@ -12,7 +12,7 @@ use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
 use wakeful_testkit::raw::{self, ACK, PROBE, REPLY, Raw, Seen, UPDATE};
 use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request};
 use wakeful_testkit::{
-    CHANNEL, Node, channel, ms, rid, s, seeded, settle, unhurried, until, until_lost, until_ready,
+    CHANNEL, Node, channel, ms, rid, s, seeded, settle, transport, unhurried, until, until_lost, until_ready,
 };
 
 use super::{heard, let_arrive, numbers, pack};
@@ -509,6 +509,7 @@ fn a_drain_waits_for_the_records_that_found_no_slot() {
 /// The host's `preparing` update waits for a slot. Slots come free before the engine's next turn.
 #[test]
 fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
+    transport::only_libzmq("slots come free between turns only there");
     for unregisters in [false, true] {
         let (mut server, mut client, sent) = full(LARGE);
         client.engine.prepare().unwrap();
@@ -531,6 +532,7 @@ fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
 /// Packs wait for a slot. The peer reads, and slots come free, but the engine does not turn before the end.
 #[test]
 fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
+    transport::only_libzmq("slots come free between turns only there");
     let check = |what, (mut receiver, mut sender, sent): (Node, Node, usize), end: &dyn Fn(&mut Node)| {
         let waiting = WAITING_MAX * PACKED_MAX;
         let mut came = Vec::new();

@@ -6,7 +6,7 @@ use wakeful::{
     Client, Endpoint, Failure, OwnedEvent, Publisher, RegisterError, Registration, Secret, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
-use wakeful_testkit::{Node, any, channel, keys, ms, rid, s, settle, until, zmtp};
+use wakeful_testkit::{Node, any, channel, keys, ms, rid, s, settle, transport, until, zmtp};
 
 #[derive(Debug, Clone, Copy)]
 enum Topology {
@@ -201,6 +201,7 @@ fn with_curve_keys_and_a_secret_exclude_each_other() {
 
 #[test]
 fn a_turn_answers_32_authentication_requests_and_more_after_a_long_gap() {
+    transport::only_libzmq("its thread queues the requests between turns");
     let (mut server, at) = ClientServer.listener("right");
     let _ = server.turn();
     let mut knock = [&zmtp::greeting()[..], b"\x04\x0d\x05HELLO\0\x05wrong"].concat();

@@ -262,8 +262,8 @@ fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
             let _ = server.engine.turn_at(server.now, &mut host);
             assert!(begin.elapsed() < s(10), "no lost event in 10 s");
         }
-        // The engine reads the closed peer's other records and drops them.
-        while server.engine.snapshot().counters.unadmitted < 99 {
+        // On a shared lane, the engine reads the closed peer's other records and drops them.
+        while !server.is_direct() && server.engine.snapshot().counters.unadmitted < 99 {
             let _ = server.engine.turn_at(server.now, &mut host);
             assert!(begin.elapsed() < s(10), "the closed peer's other records did not arrive");
         }
@@ -323,7 +323,7 @@ fn case_59_foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
             3 => [greeting(), random].concat(),
             4 => Vec::new(),
             _ => {
-                speak(&mut stranger);
+                wakeful_testkit::zmtp::beside(&mut server, || speak(&mut stranger));
                 speaking.push(stranger);
                 continue;
             }

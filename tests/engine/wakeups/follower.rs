@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use wakeful::{Client, Config, DueReason, Endpoint, Engine, Event, Host, Outbox, Report, Server};
+use wakeful_testkit::transport;
 use wakeful_testkit::*;
 
 /// How the host waits on the engine's descriptor. That descriptor is itself a poller, so it is nested in the
@@ -41,7 +42,7 @@ pub struct Follower<H> {
 
 impl<H: Host> Follower<H> {
     pub fn new(config: Config, trigger: Trigger, host: H) -> Self {
-        Self::of(Engine::new(config).unwrap(), trigger, host)
+        Self::of(transport::engine(config), trigger, host)
     }
 
     pub fn of(engine: Engine, trigger: Trigger, host: H) -> Self {

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, DueReason, Event, Outbox, OwnedEvent, Report, SendError};
+use wakeful_testkit::transport;
 use wakeful_testkit::*;
 
 use super::follower::{Cause, Counts, Follower, Trigger, follow_until, rest};
@@ -19,7 +20,7 @@ fn roomy() -> Config {
 
 /// Without credit, records wait in the transport.
 fn engine(config: Config, has_credit: bool) -> wakeful::Engine {
-    wakeful::Engine::builder(config).flow_control(has_credit).build().unwrap()
+    transport::builder(config).flow_control(has_credit).build().unwrap()
 }
 
 fn case_17(trigger: Trigger) {

@@ -8,7 +8,7 @@ use wakeful::{
     ChannelName, Config, Engine, Event, Outbox, Packet, Publisher, SessionDialler, SessionEvent,
     SessionOutcome, host_fn,
 };
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::{ms, s, transport};
 
 use super::keys::File;
 use super::process::{Node, binary, text};
@@ -122,7 +122,7 @@ fn commands_are_obeyed_after_bad_bytes_and_an_endless_line() {
 fn the_sessions_role_echoes_a_request() {
     let mut node = Node::start("sessions --channel players --bind tcp://127.0.0.1:0 --echo");
     let at = text(&node.next("listening")["endpoint"]).parse().unwrap();
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = transport::engine(Config::default());
     engine.dial_session(SessionDialler::new("players".parse().unwrap(), at)).unwrap();
     turn_until(&mut engine, |event, outbox| match event {
         Event::Session(SessionEvent::Opened { session, .. }) => {
@@ -145,7 +145,7 @@ fn the_sessions_role_echoes_a_request() {
 fn a_numbered_subscriber_prints_what_it_missed_while_it_was_frozen() {
     let folder = tempfile::tempdir().unwrap();
     let at = format!("ipc://{}/p", folder.path().display());
-    let (mut engine, ticks) = (Engine::new(Config::default()).unwrap(), ChannelName::new("ticks").unwrap());
+    let (mut engine, ticks) = (transport::engine(Config::default()), ChannelName::new("ticks").unwrap());
     engine
         .broadcast(Publisher::new(ticks.clone(), at.parse().unwrap()).numbered().queue_records_max(4))
         .unwrap();

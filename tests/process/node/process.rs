@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use wakeful_testkit::example;
+use wakeful_testkit::{example, transport};
 
 /// Returns the path of the node example. The first call builds it.
 pub fn binary() -> &'static PathBuf {
@@ -42,6 +42,9 @@ impl Node {
     }
 
     fn run(command: &mut Command) -> Self {
+        if command.get_args().all(|flag| flag != "--transport") {
+            command.args(["--transport", transport::name(transport::next())]);
+        }
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let parse = |line: String| {

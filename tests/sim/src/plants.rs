@@ -29,7 +29,7 @@ const PLANTS: [Plant; 19] = [
     // input.
     Plant {
         name: "forgotten-edge",
-        file: "io/mod.rs",
+        file: "io/libzmq/mod.rs",
         text: "        self.list(lane.0.index());\n        sent\n",
         by: "if !PLANTED { self.list(lane.0.index()); } sent\n",
     },

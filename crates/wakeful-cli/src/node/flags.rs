@@ -11,6 +11,7 @@ use wakeful::{
 use crate::credentials::{Credentials, read_allowed};
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
+use crate::transport::TransportFlag;
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
@@ -276,6 +277,21 @@ pub struct CommonFlags {
     /// Sleep this number of milliseconds for each received record.
     #[arg(long, value_name = "MS", default_value = "0")]
     pub slow: u64,
+    #[command(flatten)]
+    pub transport: TransportFlag,
+}
+
+impl Role {
+    pub fn common(&self) -> &CommonFlags {
+        match self {
+            Self::Server(ServerFlags { common, .. })
+            | Self::Client(ClientFlags { common, .. })
+            | Self::Mesh(MeshFlags { common, .. })
+            | Self::Publisher(PublisherFlags { common, .. })
+            | Self::Subscriber(SubscriberFlags { common, .. })
+            | Self::Sessions(SessionsFlags { common, .. }) => common,
+        }
+    }
 }
 
 /// Accepts a time of at least 1 and at most `u32::MAX`. So no sum of times overflows.

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use wakeful::{Config, Engine, Generation};
+use wakeful::Generation;
 
 use flags::Role;
 pub use host::RESPONSE_MAX;
@@ -39,7 +39,7 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     let commands = commands::read();
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = role.common().transport.engine()?;
     let (mut node, common) = roles::begin(&mut engine, role)?;
     let began = node.lines.began;
     let end = common.seconds.map(|seconds| began + Duration::from_secs(seconds));

@@ -51,12 +51,14 @@ impl Watch {
             }),
             Self::Stream(end) => tcp::with(|network| {
                 let end = &mut network.ends[end];
+                let is_writable = end.reports_room && end.output.len() < network.buffer_bytes;
                 let is_error = end.stage == Stage::Broken;
                 let is_read_closed = is_error || end.has_input_ended;
                 let is_readable = is_read_closed || !end.input.is_empty();
                 std::mem::take(&mut end.has_edge).then_some(Event {
                     token,
                     is_readable,
+                    is_writable,
                     is_read_closed,
                     is_error,
                 })
@@ -70,13 +72,14 @@ impl Watch {
 pub struct Event {
     token: Token,
     is_readable: bool,
+    is_writable: bool,
     is_read_closed: bool,
     is_error: bool,
 }
 
 impl Event {
     pub(crate) fn readable(token: Token) -> Self {
-        Self { token, is_readable: true, is_read_closed: false, is_error: false }
+        Self { token, is_readable: true, is_writable: false, is_read_closed: false, is_error: false }
     }
 
     /// Returns the token of the source.
@@ -87,6 +90,11 @@ impl Event {
     /// Returns whether a read would not wait.
     pub fn is_readable(&self) -> bool {
         self.is_readable
+    }
+
+    /// Returns whether a write would not wait, if the poller was asked for that.
+    pub fn is_writable(&self) -> bool {
+        self.is_writable
     }
 
     /// Returns whether no more input will arrive.

@@ -4,6 +4,7 @@
 pub mod event;
 pub mod net;
 pub mod tcp;
+mod uds;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,22 +23,24 @@ use event::{Event, Source, Watch};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub usize);
 
-/// The kind of event to report. A source reports all kinds that it has.
+/// The kind of event to report. Input is always reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Interest;
+pub struct Interest {
+    has_writable: bool,
+}
 
 impl Interest {
     /// The source became readable.
-    pub const READABLE: Self = Self;
+    pub const READABLE: Self = Self { has_writable: false };
     /// The source became writable.
-    pub const WRITABLE: Self = Self;
+    pub const WRITABLE: Self = Self { has_writable: true };
 }
 
 impl std::ops::BitOr for Interest {
     type Output = Self;
 
-    fn bitor(self, _: Self) -> Self {
-        self
+    fn bitor(self, other: Self) -> Self {
+        Self { has_writable: self.has_writable || other.has_writable }
     }
 }
 
@@ -141,12 +144,19 @@ pub struct Registry {
 
 impl Registry {
     /// Adds a file descriptor.
-    pub fn register(&self, source: &mut impl Source, token: Token, _: Interest) -> io::Result<()> {
+    pub fn register(&self, source: &mut impl Source, token: Token, interest: Interest) -> io::Result<()> {
         self.watched.lock().unwrap().sources.insert(source.watch(), token);
-        if let Watch::Descriptor(fd) = source.watch() {
-            world::with(|world| world.look_at(fd));
+        match source.watch() {
+            Watch::Descriptor(fd) => world::with(|world| world.look_at(fd)),
+            Watch::Stream(end) => tcp::with(|network| network.watch(end, interest.has_writable)),
+            Watch::Listener(_) => {}
         }
         Ok(())
+    }
+
+    /// Changes what is reported of a file descriptor.
+    pub fn reregister(&self, source: &mut impl Source, token: Token, interest: Interest) -> io::Result<()> {
+        self.register(source, token, interest)
     }
 
     /// Removes a file descriptor.

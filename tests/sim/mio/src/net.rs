@@ -6,6 +6,7 @@ use std::simulated;
 
 use crate::event::{Source, Watch};
 use crate::tcp::{self, End, Port, Stage};
+pub use crate::uds::{UnixListener, UnixStream};
 
 /// Returns the process that gets a new socket, unless it has no file descriptor left.
 fn owner() -> Result<usize> {
@@ -47,7 +48,7 @@ impl TcpListener {
         owner()?;
         let end = tcp::with(|network| network.ports.get_mut(&self.0)?.backlog.pop_front())
             .ok_or(ErrorKind::WouldBlock)?;
-        tcp::with(|network| (network.ends[end].is_held, network.ends[end].has_edge) = (true, true));
+        tcp::with(|network| network.ends[end].is_held = true);
         Ok((TcpStream(end), address(end ^ 1)))
     }
 }
@@ -140,7 +141,7 @@ impl Read for TcpStream {
     }
 }
 
-impl Write for TcpStream {
+impl Write for &TcpStream {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
         tcp::with(|network| {
             let end = &mut network.ends[self.0];
@@ -153,6 +154,16 @@ impl Write for TcpStream {
             network.schedule(self.0, 0);
             if taken == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(taken) }
         })
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl Write for TcpStream {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        (&*self).write(bytes)
     }
 
     fn flush(&mut self) -> Result<()> {

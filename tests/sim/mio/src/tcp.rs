@@ -50,6 +50,8 @@ pub struct End {
     pub(crate) has_edge: bool,
     /// Only a socket that has refused bytes gets an edge for new room.
     pub(crate) wants_room: bool,
+    /// Whether its poller was asked to report room.
+    pub(crate) reports_room: bool,
     is_scheduled: bool,
 }
 
@@ -121,6 +123,18 @@ impl Network {
         }
     }
 
+    /// Like epoll, a poller that is told about a socket reports at once what it is ready for.
+    pub(crate) fn watch(&mut self, end: usize, reports_room: bool) {
+        let this = &mut self.ends[end];
+        this.reports_room = reports_room;
+        let has_room = this.stage == Stage::Up && this.output.len() < self.buffer_bytes;
+        this.wants_room |= this.stage == Stage::Up && !has_room;
+        this.has_edge = this.stage == Stage::Broken
+            || this.has_input_ended
+            || !this.input.is_empty()
+            || reports_room && has_room;
+    }
+
     pub(crate) fn close(&mut self, end: usize) {
         let this = &mut self.ends[end];
         (this.is_held, this.is_closed, this.is_shut) = (false, true, true);
@@ -163,7 +177,7 @@ impl Network {
         let ends = from.is_shut && from.output.is_empty() && !to.has_input_ended;
         to.has_input_ended |= ends;
         to.has_edge |= bytes > 0 || ends;
-        from.has_edge |= bytes > 0 && std::mem::take(&mut from.wants_room);
+        from.has_edge |= bytes > 0 && std::mem::take(&mut from.wants_room) && from.reports_room;
         if to.is_closed && bytes > 0 {
             self.schedule(end ^ 1, 0);
         }

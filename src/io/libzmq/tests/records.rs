@@ -89,8 +89,7 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
 #[test]
 fn a_subscriber_receives_only_topics_that_match_its_filters() {
     let io = &mut io();
-    let (publisher, bound) =
-        io.listen(Listen::Pub(1000, 16), &text("tcp://127.0.0.1:*"), 0, 0, Mechanism::Null).unwrap();
+    let (publisher, bound) = io.listen(PUBLISHER, &text("tcp://127.0.0.1:*"), 0, 0, Mechanism::Null).unwrap();
     let subscriber =
         io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
     assert!(io.filter(subscriber, b"a", true));

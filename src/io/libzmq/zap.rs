@@ -5,10 +5,11 @@
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
 //! its first lane listens under keys, and never closes the socket.
 
-use super::calls::{catch_panic, send_whole};
-use super::error::IoError;
-use super::inbound::{Inbound, Reading};
 use crate::collections::slots::Key;
+use crate::io::calls::{catch_panic, send_whole};
+use crate::io::error::IoError;
+use crate::io::inbound::{Inbound, Reading};
+use crate::io::lane::Credential;
 use crate::keys::{KEY_CHARS, PublicKey};
 
 /// The address that libzmq sends its requests to.
@@ -20,30 +21,6 @@ const REQUEST: usize = 1;
 const DOMAIN: usize = 2;
 const ASKED_FOR: usize = 5;
 const CREDENTIALS: usize = 6;
-
-/// What a client has shown.
-#[derive(Clone, Copy)]
-pub(crate) enum Credential<'a> {
-    /// The client has proved that it has the secret key for this one.
-    Key(PublicKey),
-    Secret(&'a [u8]),
-    /// The lane is open to all. libzmq asks only because another lane of its context needs this socket.
-    Nothing,
-}
-
-/// The result of an authentication request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answered {
-    Allowed,
-    /// The client with this key was refused.
-    Refused(PublicKey),
-    /// The client has shown a wrong secret.
-    WrongSecret,
-    /// The lane was open to all, but has closed.
-    Closed,
-    /// The client was refused, because libzmq's request had an unexpected form.
-    Malformed,
-}
 
 pub(super) struct ZapSocket {
     pub(super) socket: zmq::Socket,

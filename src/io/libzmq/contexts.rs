@@ -1,8 +1,8 @@
 //! ZeroMQ contexts, opened on demand. A context has an authentication socket if it needs one. This module
 //! counts lanes, and must not know what they are for.
 
-use super::error::IoError;
 use super::zap::ZapSocket;
+use crate::io::error::IoError;
 
 /// The most lanes of one context. A lane takes three of the context's 1,023 sockets: its own, its monitor and
 /// the monitor's reader. The rest is for closed sockets that ZeroMQ has not removed yet.
@@ -84,11 +84,6 @@ impl Contexts {
     /// Stops counting a lane that is gone.
     pub(super) fn give_back(&mut self, number: usize) {
         self.all[number].lanes -= 1;
-    }
-
-    /// Leaks all contexts without ending them.
-    pub(super) fn abandon(&mut self) {
-        std::mem::forget(std::mem::take(&mut self.all));
     }
 
     /// Returns how many contexts were opened.

@@ -236,7 +236,7 @@ fn one_poll_reads_a_bounded_number_of_monitor_events() {
         }
         most = most.max(heard);
         looks += usize::from(heard > 0);
-        assert!(io.unheard.len() <= 1, "a lane is on the list more than once");
+        assert!(io.libzmq().unheard.len() <= 1, "a lane is on the list more than once");
         (accepted == STRANGERS && gone == STRANGERS).then_some(())
     });
     // A poll reads a lane twice if the lane woke and was also on the list.

@@ -3,49 +3,8 @@
 
 use zmq::SocketEvent;
 
-use super::calls::retry;
-
-/// An event of a lane.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LaneEvent {
-    /// The connection of a dialled lane is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
-    /// addressed.
-    Connected,
-    /// A listening lane accepted a connection. ZeroMQ's own handshake is still to come.
-    Accepted {
-        /// The connection's file descriptor. The kernel may reuse the number as soon as the connection is
-        /// closed.
-        fd: i32,
-    },
-    /// The attempt to connect failed: nothing answers at the endpoint. The dialled lane is useless now.
-    Unreachable,
-    /// The other side did not complete ZeroMQ's own handshake. A dialled lane is useless now. A listening
-    /// lane continues. `Disconnected` follows.
-    HandshakeFailed(Handshake),
-    /// An established connection is gone. Records that arrived before may still be readable, or become
-    /// readable only now.
-    Disconnected {
-        /// The file descriptor that the connection had.
-        fd: i32,
-    },
-    /// The closed lane's connections are physically gone, and its id is no longer valid. Its endpoint can be
-    /// dialled again.
-    Stopped,
-}
-
-/// The way in which ZeroMQ's own handshake failed, as far as libzmq reports it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handshake {
-    /// Authentication refused the key: on a dialled lane the other side refused our key, on a listening lane
-    /// we refused theirs.
-    KeyRefused,
-    /// The two sides use different security mechanisms: one uses keys, and the other does not.
-    Mechanism,
-    /// The other side closed the connection, or the handshake timed out. A wrong key looks the same.
-    CutOff,
-    /// The other side sent something that is not a ZeroMQ handshake.
-    Broken,
-}
+use crate::io::calls::retry;
+use crate::io::lane::{Handshake, LaneEvent};
 
 /// The handshakes of a listener that have no result yet.
 ///
@@ -78,7 +37,10 @@ impl Handshakes {
                     self.open.pop();
                 }
             }
-            LaneEvent::Unreachable | LaneEvent::Stopped => {}
+            LaneEvent::Unreachable
+            | LaneEvent::Stopped
+            | LaneEvent::UsedDescriptors
+            | LaneEvent::Subscribers(_) => {}
         }
         false
     }

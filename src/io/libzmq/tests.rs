@@ -1,18 +1,43 @@
 //! Tests of this module with real sockets on loopback. Each wait calls `poll` and has a time limit.
 
+mod assumptions;
 mod edge;
 mod ends;
-mod libzmq;
 mod opening;
 mod records;
 
+use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
 use super::*;
 use crate::clock::Clock;
+use crate::io::{Io, Lanes};
 
 const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
+
+const PUBLISHER: Listen = Listen::Pub { frames: 1000, filters_queued: 16, filters_max: 16 };
+
+impl Io {
+    fn libzmq(&self) -> &Libzmq {
+        let Lanes::Libzmq(lanes) = &self.lanes else { panic!("these tests use libzmq") };
+        lanes
+    }
+
+    fn lane(&self, id: LaneId) -> Option<&Lane> {
+        self.libzmq().lane(id)
+    }
+
+    fn woken(&mut self, token: Token) {
+        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
+        lanes.woken(self.poller.registry(), token);
+    }
+
+    fn settle(&mut self) -> bool {
+        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
+        lanes.settle()
+    }
+}
 
 fn io() -> Io {
     Io::new(LIMITS).unwrap()

@@ -65,7 +65,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             wait(io, "the directory to go", |_| (!directory.exists()).then_some(()));
         }
     }
-    let (_, bound) = io.listen(Listen::Pub(1000, 16), &text("tcp://*:0"), 0, 0, Mechanism::Null).unwrap();
+    let (_, bound) = io.listen(PUBLISHER, &text("tcp://*:0"), 0, 0, Mechanism::Null).unwrap();
     assert!(bound.is_wildcard() && bound.as_str() != "tcp://0.0.0.0:0");
 }
 
@@ -102,7 +102,7 @@ fn a_path_left_behind_by_a_dead_process_is_taken_over() {
     let io = &mut io();
     let path = Path::new("left");
     drop(std::os::unix::net::UnixListener::bind(&path.0).unwrap());
-    io.listen(Listen::Pub(1000, 16), &text(&path.endpoint()), 0, 0, Mechanism::Null).unwrap();
+    io.listen(PUBLISHER, &text(&path.endpoint()), 0, 0, Mechanism::Null).unwrap();
 }
 
 #[test]

@@ -1,0 +1,62 @@
+//! The transport of the engines that a test makes. The variable `TRANSPORT` chooses it for a whole run:
+//!
+//! | value | engines |
+//! |---|---|
+//! | none, or `libzmq` | all on libzmq |
+//! | `direct` | all on the direct transport |
+//! | `direct-first`, `libzmq-first` | on both in turn, in the order in which a test makes them |
+
+use std::cell::Cell;
+
+use wakeful::{Config, Engine, EngineBuilder, Transport};
+
+pub const TRANSPORT: &str = "TRANSPORT";
+pub const BOTH: [Transport; 2] = [Transport::Libzmq, Transport::Direct];
+
+thread_local! {
+    static PINNED: Cell<Option<Transport>> = const { Cell::new(None) };
+    static HAS_DIRECT: Cell<bool> = const { Cell::new(false) };
+    static MADE: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Puts all further engines of this test on one transport, because the test is about that transport.
+pub fn pin(transport: Transport) {
+    PINNED.set(Some(transport));
+}
+
+/// Keeps a test on libzmq, because it is about something that only libzmq has.
+pub fn only_libzmq(_why: &str) {
+    pin(Transport::Libzmq);
+}
+
+/// Returns whether this test has made an engine that shakes hands only in its turns.
+pub fn has_direct() -> bool {
+    HAS_DIRECT.get()
+}
+
+/// Returns the transport of this test's next engine.
+pub fn next() -> Transport {
+    let made = MADE.replace(MADE.get() + 1);
+    let transport = PINNED.get().unwrap_or_else(|| match std::env::var(TRANSPORT).as_deref() {
+        Err(_) | Ok("libzmq") => Transport::Libzmq,
+        Ok("direct") => Transport::Direct,
+        Ok("libzmq-first") => BOTH[made % 2],
+        Ok("direct-first") => BOTH[1 - made % 2],
+        Ok(other) => panic!("{TRANSPORT} is {other}, which is no transport"),
+    });
+    HAS_DIRECT.set(HAS_DIRECT.get() || transport == Transport::Direct);
+    transport
+}
+
+/// Returns the name of a transport, for the command and for `TRANSPORT`.
+pub fn name(transport: Transport) -> &'static str {
+    if transport == Transport::Direct { "direct" } else { "libzmq" }
+}
+
+pub fn builder(config: Config) -> EngineBuilder {
+    Engine::builder(config).transport(next())
+}
+
+pub fn engine(config: Config) -> Engine {
+    builder(config).build().unwrap()
+}

@@ -1,0 +1,146 @@
+//! The steps of ZeroMQ's own handshake, under the mechanisms NULL and PLAIN. This module must not know a socket.
+
+use crate::io::lane::Handshake as Failure;
+use crate::secret::Secret;
+use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
+
+const USER: &[u8] = b"wakeful";
+/// The status with which libzmq refuses credentials.
+const REFUSED: &[u8] = b"400";
+
+/// What one end is, as far as its handshakes say it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Own {
+    pub(super) socket_type: SocketType,
+    pub(super) mechanism: Mechanism,
+    pub(super) identity: Option<u8>,
+    pub(super) listens: bool,
+}
+
+/// What a handshake waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Awaited {
+    Connection,
+    Greeting,
+    Hello,
+    /// The engine's decision about the password in the HELLO.
+    Decision,
+    Welcome,
+    Initiate,
+    Ready,
+}
+
+/// What a complete handshake has shown of the peer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Met {
+    pub(super) greeting: Greeting,
+    /// Its identity, if that has one byte.
+    pub(super) identity: Option<u8>,
+}
+
+pub(super) struct Handshake {
+    own: Own,
+    /// The password of a dialler.
+    secret: Option<Secret>,
+    pub(super) awaited: Awaited,
+    greeting: Greeting,
+    /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
+    filters: Vec<u8>,
+}
+
+impl Handshake {
+    pub(super) fn new(own: Own, secret: Option<Secret>) -> Self {
+        let greeting = Greeting { has_commands: false };
+        Self { own, secret, awaited: Awaited::Connection, greeting, filters: Vec::new() }
+    }
+
+    /// Writes what leaves as soon as the connection is up.
+    ///
+    /// A listener sends all that it can. A dialler sends only the beginning of its greeting. If libzmq got the
+    /// whole, it would close on another mechanism before it has named its own, and the dialler could not say why.
+    pub(super) fn begin(&mut self, out: &mut Vec<u8>) {
+        let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
+        out.extend_from_slice(if self.own.listens { &greeting } else { &greeting[..GREETING_BEGINNING] });
+        if self.own.listens && self.own.mechanism == Mechanism::Null {
+            Command::Ready(self.metadata()).emit(out);
+        }
+        self.awaited = Awaited::Greeting;
+    }
+
+    /// Takes the peer's greeting from the beginning of `input`. Returns whether it is complete.
+    pub(super) fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
+        let read = zmtp::read_greeting(input, self.own.mechanism);
+        if !self.own.listens && matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism)) {
+            out.extend_from_slice(&zmtp::greeting(self.own.mechanism, false)[GREETING_BEGINNING..]);
+        }
+        self.greeting = match read {
+            Ok(Some(greeting)) => greeting,
+            Ok(None) => return Ok(false),
+            Err(zmtp::Fault::Mechanism) => return Err(Failure::Mechanism),
+            Err(_) => return Err(Failure::Broken),
+        };
+        self.awaited = match (&self.secret, self.own.listens) {
+            (_, true) if self.own.mechanism == Mechanism::Plain => Awaited::Hello,
+            (_, true) => Awaited::Ready,
+            (None, false) => {
+                Command::Ready(self.metadata()).emit(out);
+                Awaited::Ready
+            }
+            (Some(secret), false) => {
+                Command::Hello { user: USER, password: secret.presented().as_bytes() }.emit(out);
+                Awaited::Welcome
+            }
+        };
+        Ok(true)
+    }
+
+    /// Takes a command. Returns what is known of the peer if the handshake is complete.
+    pub(super) fn take(&mut self, command: Command<'_>, out: &mut Vec<u8>) -> Result<Option<Met>, Failure> {
+        match (self.awaited, command) {
+            (Awaited::Hello, Command::Hello { .. }) => self.awaited = Awaited::Decision,
+            (Awaited::Welcome, Command::Welcome) => {
+                Command::Initiate(self.metadata()).emit(out);
+                self.awaited = Awaited::Ready;
+            }
+            (Awaited::Ready, Command::Ready(peer)) | (Awaited::Initiate, Command::Initiate(peer)) => {
+                if !self.own.socket_type.meets(peer.socket_type) {
+                    return Err(Failure::WrongType);
+                }
+                return Ok(Some(self.finish(peer, out)));
+            }
+            (_, Command::Error { reason: [b'3'..=b'5', b'0', b'0'] }) if !self.own.listens => {
+                return Err(Failure::KeyRefused);
+            }
+            _ => return Err(Failure::Broken),
+        }
+        Ok(None)
+    }
+
+    /// Tells the dialler the engine's decision about its password.
+    pub(super) fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
+        if is_let_in { Command::Welcome } else { Command::Error { reason: REFUSED } }.emit(out);
+        self.awaited = Awaited::Initiate;
+    }
+
+    /// Keeps a change of a filter until the handshake is complete.
+    pub(super) fn keep_filter(&mut self, prefix: &[u8], is_wanted: bool) {
+        zmtp::put_filter(&mut self.filters, Greeting { has_commands: false }, prefix, is_wanted);
+    }
+
+    fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> Met {
+        if self.awaited == Awaited::Initiate {
+            Command::Ready(self.metadata()).emit(out);
+        }
+        let mut filters = &self.filters[..];
+        while let Some(([is_wanted, prefix @ ..], rest)) = zmtp::next_frame(filters) {
+            zmtp::put_filter(out, self.greeting, prefix, *is_wanted == 1);
+            filters = rest;
+        }
+        let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
+        Met { greeting: self.greeting, identity }
+    }
+
+    fn metadata(&self) -> Metadata<'_> {
+        Metadata::of(self.own.socket_type, self.own.identity.as_slice())
+    }
+}

@@ -1,0 +1,166 @@
+//! The bytes that were read from one socket and are not used yet. Messages are handed out where they lie. This module
+//! must not know what a message means.
+
+use std::sync::Arc;
+
+use super::pool::Pool;
+use crate::io::framed::{BUFFER_PARTS, Buffer, Framed};
+use crate::io::stream::Stream;
+use crate::wire::zmtp::{Decoded, Decoder, Fault, Message};
+
+/// So few bytes move to the front of their buffer before each read.
+const MOVED_BYTES_MAX: usize = 4 << 10;
+/// A read of messages of this size ends just behind one, so that little is left to move.
+const LARGE_BYTES: usize = 16 << 10;
+const HEADERS_BYTES: usize = 256;
+
+/// The result of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Filled {
+    Bytes(usize),
+    Empty,
+    /// No more input will come, or there is no memory for it.
+    Ended,
+}
+
+/// What is known of the input in the socket.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unread {
+    /// There is none, and the poller reports any new input.
+    #[default]
+    Nothing,
+    Maybe,
+    /// The connection has ended, and the poller will not say so again.
+    ToTheEnd,
+}
+
+#[derive(Default)]
+pub(super) struct Input {
+    /// `None` while no byte is unused.
+    buffer: Option<Buffer>,
+    at: usize,
+    end: usize,
+    decoder: Decoder,
+    /// The size of the last message.
+    last: usize,
+    pub(super) unread: Unread,
+}
+
+impl Input {
+    #[inline]
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.at..self.end])
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.is_none()
+    }
+
+    #[inline]
+    pub(super) fn decode(&mut self, frame_bytes_max: u32) -> Result<Decoded, Fault> {
+        match &self.buffer {
+            None => Ok(Decoded::Needs(1)),
+            Some(buffer) => self.decoder.next(&buffer[self.at..self.end], frame_bytes_max),
+        }
+    }
+
+    /// Passes on the message that was just decoded.
+    #[inline]
+    pub(super) fn hand_over(&mut self, message: Message, to: &mut Framed, pool: &mut Pool) {
+        if let Some(buffer) = &self.buffer {
+            to.share(buffer, self.at, message);
+        }
+        self.last = self.last.max(message.encoded);
+        self.consume(message.encoded, pool);
+    }
+
+    #[inline]
+    pub(super) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
+        self.at += bytes;
+        if self.at == self.end {
+            self.replace(None, 0, pool);
+        }
+    }
+
+    /// Drops all unused bytes.
+    pub(super) fn discard(&mut self, pool: &mut Pool) {
+        self.decoder = Decoder::default();
+        self.replace(None, 0, pool);
+    }
+
+    /// Reads once, into a buffer of at least `size_min`. The next message has at least `needed` bytes. The buffer
+    /// grows only when it is full, so memory follows the bytes that have come and not the length that was announced.
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        stream: &mut Stream,
+        needed: usize,
+        size_min: usize,
+        pool: &mut Pool,
+    ) -> Filled {
+        let have = self.end - self.at;
+        let is_usable =
+            |buffer: &Buffer| buffer.len() >= size_min.max(have + 1) && Arc::strong_count(buffer) == 1;
+        let size = needed.min(have.saturating_mul(BUFFER_PARTS)).max(size_min);
+        if !self.buffer.as_ref().is_some_and(is_usable) && !self.move_to(size, pool) {
+            return Filled::Ended;
+        }
+        let Some(buffer) = self.buffer.as_mut().and_then(Arc::get_mut) else { return Filled::Ended };
+        if self.at > 0 && (have <= MOVED_BYTES_MAX || needed > buffer.len() - self.at) {
+            buffer.copy_within(self.at..self.end, 0);
+            (self.at, self.end) = (0, have);
+        }
+        let stride = if needed >= LARGE_BYTES { needed } else { std::mem::take(&mut self.last) };
+        let limit = self.at + span(buffer.len() - self.at, stride, needed);
+        let read = stream.read(&mut buffer[self.end..limit]);
+        self.end += read.unwrap_or(0);
+        // A short read has emptied the socket. That saves the read which would only say so.
+        if self.end < limit && self.unread == Unread::Maybe {
+            self.unread = Unread::Nothing;
+        }
+        self.consume(0, pool);
+        match read {
+            Some(0) if self.unread == Unread::Nothing => Filled::Empty,
+            None | Some(0) => Filled::Ended,
+            Some(bytes) => Filled::Bytes(bytes),
+        }
+    }
+
+    /// Moves the unused bytes to a smaller buffer, unless they fill a good part of theirs.
+    pub(super) fn shrink(&mut self, pool: &mut Pool) {
+        let have = self.end - self.at;
+        if self.buffer.as_ref().is_some_and(|buffer| have.max(1 << 10) < buffer.len() / (BUFFER_PARTS + 1)) {
+            self.move_to(have, pool);
+        }
+    }
+
+    /// Moves the unused bytes to another buffer of at least this size. Returns false if there is no memory.
+    #[inline]
+    fn move_to(&mut self, size: usize, pool: &mut Pool) -> bool {
+        let Some(mut other) = pool.take(size) else { return false };
+        let bytes = self.bytes();
+        if !bytes.is_empty() {
+            let Some(other) = Arc::get_mut(&mut other) else { return false };
+            other[..bytes.len()].copy_from_slice(bytes);
+        }
+        self.replace(Some(other), bytes.len(), pool);
+        true
+    }
+
+    #[inline]
+    fn replace(&mut self, buffer: Option<Buffer>, end: usize, pool: &mut Pool) {
+        if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
+            pool.give_back(before);
+        }
+        (self.at, self.end) = (0, end);
+    }
+}
+
+/// Returns how much of `room` a read may fill, if messages have `stride` bytes and the next has at least `needed`.
+#[inline]
+fn span(room: usize, stride: usize, needed: usize) -> usize {
+    if stride < LARGE_BYTES || stride > room {
+        return room;
+    }
+    (room / stride * stride + HEADERS_BYTES).max(needed).min(room)
+}

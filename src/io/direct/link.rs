@@ -1,0 +1,398 @@
+//! Links: one socket each, with its unused input and the output that it has not taken. This module reads and writes,
+//! and lists the links that need attention. It must not know a listener, or what a record means.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::mem;
+use std::net::IpAddr;
+
+use mio::{Registry, Token};
+
+use super::handshake::{Handshake, Met};
+use super::input::{Filled, Input, Unread};
+use super::pool::Pool;
+use crate::collections::slots::{Key, Slots};
+use crate::io::block::Block;
+use crate::io::error::SendRefused;
+use crate::io::stream::Stream;
+use crate::wire::zmtp;
+
+/// A frame up to this size is copied behind its header. That costs less than a slice of its own in the write.
+const COPIED_BYTES_MAX: usize = 2 << 10;
+/// The most slices of one write.
+const SLICES_MAX: usize = 64;
+
+pub(super) enum Stage {
+    Shaking(Handshake),
+    /// Accepted and past ZeroMQ's handshake. The first record has not come.
+    Silent(Met),
+    /// The caller receives its records.
+    Open(Met),
+    /// Like `Open`, but a message has exceeded a bound, so the input has no meaning any more.
+    Spoiled(Met),
+    /// It leads to a subscriber, and brings filters.
+    Subscribed,
+    /// The socket is gone, and all its input was read. The caller still has to close the lane.
+    Ended,
+    /// The caller has closed the lane. The last output leaves, and input is discarded until the peer closes, too.
+    Closing {
+        writing: Writing,
+        is_confirmed: bool,
+    },
+}
+
+/// What becomes of the writing of a closing link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writing {
+    /// It is shut down when the last output has left.
+    Finishing,
+    Shut,
+    /// It stays open, because the peer shall close first.
+    Waiting,
+}
+
+/// Whether the caller knows that an open link may have input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listing {
+    Quiet,
+    Listed,
+    /// The lane belongs to the caller, who has not yet found it empty.
+    Taken,
+}
+
+#[derive(Default)]
+struct Output {
+    /// Bytes that the socket has not taken, from `at` on.
+    rest: Block,
+    at: usize,
+    /// Whether the poller reports room.
+    wants_room: bool,
+    /// A write has failed. All further output is dropped.
+    is_broken: bool,
+    /// How many more messages may wait behind the rest, because the link is about to close.
+    last_slots: u16,
+}
+
+pub(super) struct Link {
+    stream: Option<Stream>,
+    pub(super) stage: Stage,
+    pub(super) input: Input,
+    output: Output,
+    pub(super) frame_bytes_max: u32,
+    /// The caller's number. An accepted link has none before it is adopted, and none after it is closed.
+    pub(super) owner: Option<u32>,
+    /// The listener that accepted it.
+    pub(super) listener: Option<Key>,
+    /// Its place among the subscribers of that listener.
+    pub(super) subscriber: Option<u32>,
+    pub(super) remote: Option<IpAddr>,
+    /// Whether it counts among the handshakes of its listener.
+    pub(super) is_opening: bool,
+    pub(super) listing: Listing,
+    /// Whether it is on the list of links with work for the next turn.
+    pub(super) is_busy: bool,
+}
+
+impl Link {
+    pub(super) fn new(stage: Stage, frame_bytes_max: u32) -> Self {
+        Self {
+            stream: None,
+            stage,
+            input: Input::default(),
+            output: Output::default(),
+            frame_bytes_max,
+            owner: None,
+            listener: None,
+            subscriber: None,
+            remote: None,
+            is_opening: false,
+            listing: Listing::Quiet,
+            is_busy: false,
+        }
+    }
+
+    pub(super) fn stream(&self) -> Option<&Stream> {
+        self.stream.as_ref()
+    }
+
+    #[inline]
+    pub(super) fn has_rest(&self) -> bool {
+        !self.output.rest.is_empty()
+    }
+
+    pub(super) fn wants_room(&self) -> bool {
+        self.output.wants_room
+    }
+
+    /// Returns whether there may be input that nobody has looked at.
+    pub(super) fn may_have_input(&self) -> bool {
+        self.input.unread != Unread::Nothing || self.listing != Listing::Quiet
+    }
+
+    pub(super) fn allow_last(&mut self, slots: u16) {
+        self.output.last_slots = slots;
+    }
+}
+
+pub(super) struct Links {
+    pub(super) all: Slots<Link>,
+    pub(super) pool: Pool,
+    /// What the next call of [`Links::put`] writes.
+    pub(super) out: Vec<u8>,
+    /// Open links that may have input. An index may be out of date.
+    pub(super) listed: VecDeque<u32>,
+    /// Other links with work for the next turn. An index may be out of date.
+    pub(super) busy: VecDeque<u32>,
+    /// The only link that may keep a large buffer for few bytes.
+    last_reader: u32,
+}
+
+const fn token(index: u32) -> Token {
+    Token((index as usize) << 1)
+}
+
+impl Links {
+    pub(super) fn new() -> Self {
+        Self {
+            all: Slots::new(),
+            pool: Pool::default(),
+            out: Vec::new(),
+            listed: VecDeque::new(),
+            busy: VecDeque::new(),
+            last_reader: 0,
+        }
+    }
+
+    /// Adds a link with its socket. The poller reports room to a socket that is still connecting.
+    pub(super) fn insert(
+        &mut self,
+        registry: &Registry,
+        mut link: Link,
+        mut stream: Stream,
+    ) -> std::io::Result<Key> {
+        link.output.wants_room = link.listener.is_none();
+        stream.watch(registry, token(self.all.next_key().index()), link.output.wants_room)?;
+        stream.keep_alive();
+        link.stream = Some(stream);
+        Ok(self.all.insert(link))
+    }
+
+    /// Closes the socket of a link, and frees its buffers.
+    pub(super) fn disconnect(&mut self, registry: &Registry, index: u32) {
+        let link = &mut self.all[index];
+        if let Some(stream) = link.stream.take() {
+            // A forked child may have a copy of the socket. The peer must see the end all the same.
+            stream.end_writing();
+            stream.close(registry);
+        }
+        link.input.discard(&mut self.pool);
+        self.pool.give_back_rest(mem::take(&mut link.output).rest);
+        (link.stage, link.listing, link.input.unread) = (Stage::Ended, Listing::Quiet, Unread::Nothing);
+    }
+
+    /// Lists a link for the caller if it is open, and otherwise for the next turn.
+    #[inline]
+    pub(super) fn attend(&mut self, index: u32) {
+        let link = &mut self.all[index];
+        match link.stage {
+            Stage::Open(_) if link.listing == Listing::Quiet => {
+                link.listing = Listing::Listed;
+                self.listed.push_back(index);
+            }
+            Stage::Open(_) | Stage::Spoiled(_) | Stage::Ended => {}
+            _ if link.is_busy => {}
+            _ => {
+                link.is_busy = true;
+                self.busy.push_back(index);
+            }
+        }
+    }
+
+    /// Notes that the input of this link is about to be used. The link that was used before gives up its buffer.
+    #[inline]
+    pub(super) fn turn_to(&mut self, index: u32) {
+        let before = mem::replace(&mut self.last_reader, index);
+        if let Some(link) = self.all.at_mut(before).filter(|link| before != index && !link.input.is_empty()) {
+            link.input.shrink(&mut self.pool);
+        }
+    }
+
+    /// Reads once, unless the socket is known to be empty.
+    #[inline]
+    pub(super) fn read(&mut self, index: u32, needed: usize, size_min: usize) -> Filled {
+        let Link { stream, input, .. } = &mut self.all[index];
+        match stream {
+            None => Filled::Ended,
+            Some(_) if input.unread == Unread::Nothing => Filled::Empty,
+            Some(stream) => input.read(stream, needed, size_min, &mut self.pool),
+        }
+    }
+
+    pub(super) fn consume(&mut self, index: u32, bytes: usize) {
+        self.all[index].input.consume(bytes, &mut self.pool);
+    }
+
+    /// Sends a message, whole or not at all. The link keeps what its socket does not take at once.
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        registry: &Registry,
+        index: u32,
+        head: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendRefused> {
+        let is_behind = self.all[index].has_rest() && !self.flush(registry, index);
+        if is_behind {
+            let slots = &mut self.all[index].output.last_slots;
+            *slots = slots.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
+        }
+        if is_behind {
+            zmtp::put_message(&mut self.all[index].output.rest, head, parts);
+        } else if head.len() + parts.iter().map(|part| part.len()).sum::<usize>() <= COPIED_BYTES_MAX {
+            zmtp::put_message(&mut self.out, head, parts);
+            self.put(registry, index);
+        } else {
+            self.send_large(registry, index, head, parts);
+        }
+        Ok(())
+    }
+
+    /// Writes the large frames of a message from where they are.
+    fn send_large(&mut self, registry: &Registry, index: u32, head: &[u8], parts: &[&[u8]]) {
+        let frames = || std::iter::once(head).chain(parts.iter().copied());
+        let mut out = mem::take(&mut self.out);
+        let mut total = 0;
+        for (number, frame) in frames().enumerate() {
+            zmtp::put_frame_header(&mut out, frame.len(), number < parts.len());
+            if frame.len() <= COPIED_BYTES_MAX {
+                out.extend_from_slice(frame);
+            } else {
+                total += frame.len();
+            }
+        }
+        let slices = || slices_of(&out, frames());
+        let mut skipped = self.write(index, slices());
+        if skipped < total + out.len() {
+            let mut rest = self.pool.take_rest();
+            rest.reserve(total + out.len() - skipped);
+            for slice in slices() {
+                rest.extend_from_slice(slice.get(skipped..).unwrap_or_default());
+                skipped = skipped.saturating_sub(slice.len());
+            }
+            self.all[index].output.rest = rest;
+            self.want_room(registry, index, true);
+        }
+        out.clear();
+        self.out = out;
+    }
+
+    /// Writes the bytes in `out` behind all earlier output. The link keeps what its socket does not take.
+    #[inline]
+    pub(super) fn put(&mut self, registry: &Registry, index: u32) {
+        let link = &mut self.all[index];
+        if self.out.is_empty() {
+            return;
+        }
+        if !link.has_rest() {
+            let written = write_once(link, |stream| stream.write(&self.out));
+            if written.is_none_or(|written| written == self.out.len()) {
+                self.out.clear();
+                if written.is_none() {
+                    self.attend(index);
+                }
+                return;
+            }
+            self.out.drain(..written.unwrap_or(0));
+        }
+        self.keep(index);
+        self.want_room(registry, index, true);
+    }
+
+    /// Keeps the bytes in `out` for the next flush.
+    pub(super) fn keep(&mut self, index: u32) {
+        let output = &mut self.all[index].output;
+        if output.rest.is_empty() {
+            output.rest = self.pool.take_rest();
+        } else if output.at > output.rest.len() / 2 {
+            output.rest.drain(..mem::take(&mut output.at));
+        }
+        output.rest.append(&mut self.out);
+    }
+
+    /// Writes the rest. Returns whether none is left.
+    pub(super) fn flush(&mut self, registry: &Registry, index: u32) -> bool {
+        let output = &mut self.all[index].output;
+        let (rest, mut at) = (mem::take(&mut output.rest), mem::take(&mut output.at));
+        at = at.saturating_add(self.write(index, std::iter::once(&rest[at..])));
+        if at >= rest.len() {
+            self.pool.give_back_rest(rest);
+            return true;
+        }
+        let output = &mut self.all[index].output;
+        (output.rest, output.at) = (rest, at);
+        self.want_room(registry, index, true);
+        false
+    }
+
+    /// Writes slices until the socket is full. Returns how many bytes it took. A broken socket takes all, and the
+    /// result is `usize::MAX`.
+    pub(super) fn write<'a>(&mut self, index: u32, slices: impl Iterator<Item = &'a [u8]>) -> usize {
+        let (mut slices, mut total) = (slices.filter(|slice| !slice.is_empty()), 0);
+        loop {
+            let mut some = [IoSlice::new(&[]); SLICES_MAX];
+            let (mut count, mut bytes) = (0, 0);
+            for (place, slice) in some.iter_mut().zip(&mut slices) {
+                (*place, count, bytes) = (IoSlice::new(slice), count + 1, bytes + slice.len());
+            }
+            let written = match &some[..count] {
+                [] => return total,
+                [only] => write_once(&mut self.all[index], |stream| stream.write(only)),
+                several => write_once(&mut self.all[index], |stream| stream.write_slices(several)),
+            };
+            let Some(written) = written else {
+                self.attend(index);
+                return usize::MAX;
+            };
+            total += written;
+            if written < bytes || count < SLICES_MAX {
+                return total;
+            }
+        }
+    }
+
+    /// Sets whether the poller reports room. A Unix socket would otherwise wake the host whenever its peer reads.
+    pub(super) fn want_room(&mut self, registry: &Registry, index: u32, wants_room: bool) {
+        let Link { stream: Some(stream), output, input, .. } = &mut self.all[index] else { return };
+        if mem::replace(&mut output.wants_room, wants_room) != wants_room
+            && stream.want_room(registry, token(index), wants_room).is_err()
+        {
+            (output.is_broken, input.unread) = (true, Unread::ToTheEnd);
+            self.attend(index);
+        }
+    }
+}
+
+/// Makes one write. Returns `None` if the link can write no more. Its end is reported when its input is read.
+#[inline]
+fn write_once(link: &mut Link, write: impl FnOnce(&mut Stream) -> Option<usize>) -> Option<usize> {
+    let written = link.stream.as_mut().filter(|_| !link.output.is_broken).and_then(write);
+    if written.is_none() {
+        (link.output.is_broken, link.input.unread) = (true, Unread::ToTheEnd);
+    }
+    written
+}
+
+/// Returns the bytes of a message in order. `copied` has all its headers and its small frames.
+fn slices_of<'a>(copied: &'a [u8], frames: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = &'a [u8]> {
+    let (mut from, mut to) = (0, 0);
+    let pairs = frames.map(Some).chain([None]).filter_map(move |frame| {
+        let Some(frame) = frame else { return Some([&copied[from..], &[]]) };
+        to += zmtp::header_bytes(frame.len());
+        if frame.len() <= COPIED_BYTES_MAX {
+            to += frame.len();
+            return None;
+        }
+        Some([&copied[mem::replace(&mut from, to)..to], frame])
+    });
+    pairs.flatten()
+}

@@ -1,0 +1,314 @@
+//! The subscribers of one publisher: their filters, and the messages on their way to them. This module must not know
+//! what a message means.
+//!
+//! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
+//! queued, and only what a queue refuses is dropped.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::ops::Range;
+use std::time::Duration;
+
+use mio::Registry;
+use slab::Slab;
+
+use super::filters::{Filters, Prefix};
+use super::link::Links;
+use super::store::Store;
+use crate::clock::WatchTime;
+use crate::io::block::Block;
+use crate::io::lane::SubscriberCounts;
+use crate::wire::{RESERVED_TOPIC, zmtp};
+
+/// A batch of this size leaves at once.
+const BATCH_BYTES: usize = 64 << 10;
+/// A subscriber of this protocol sets the beacon's filter last, and counts from then on. Any other counts when no
+/// filter has come for the first time. Before its first filter, and in all, it gets the second time.
+const FILTERS_QUIET: Duration = Duration::from_millis(100);
+const FILTERS_PATIENCE: Duration = Duration::from_secs(2);
+
+struct Subscriber {
+    /// `None` once it has gone, while its filters are being removed.
+    link: Option<u32>,
+    /// How often it has set each filter.
+    filters: BTreeMap<Prefix, u32>,
+    /// Its messages in the batch, by their numbers.
+    runs: Vec<Range<u32>>,
+    /// Its messages in the store, and how much of the first has left.
+    queue: VecDeque<u32>,
+    at: usize,
+    dropped: u64,
+    /// Until it counts: when it will if no further filter comes, and at the latest.
+    counts_at: Option<(WatchTime, WatchTime)>,
+}
+
+#[derive(Default)]
+struct Batch {
+    bytes: Block,
+    /// Where each message begins, and its number in the store if a subscriber has had to queue it.
+    messages: Vec<(usize, Option<u32>)>,
+    /// The subscribers that have messages in it.
+    readers: Vec<u32>,
+}
+
+impl Batch {
+    fn bytes_of(&self, run: &Range<u32>) -> &[u8] {
+        let end = self.messages.get(run.end as usize).map_or(self.bytes.len(), |(at, _)| *at);
+        &self.bytes[self.messages[run.start as usize].0..end]
+    }
+}
+
+pub(super) struct Publisher {
+    subscribers: Slab<Subscriber>,
+    filters: Filters,
+    batch: Batch,
+    store: Store,
+    frames_max: usize,
+    filters_max: usize,
+    /// How many subscribers count, and each change of that number which the caller has not taken.
+    count: usize,
+    pub(super) changes: Vec<usize>,
+    /// No subscriber begins to count by time before this.
+    pub(super) counts_at: Option<WatchTime>,
+    /// Subscribers that have gone and still have filters.
+    gone: Vec<u32>,
+    pub(super) dropped: u64,
+}
+
+impl Publisher {
+    pub(super) fn new(frames_max: u32, filters_max: u32) -> Self {
+        Self {
+            subscribers: Slab::new(),
+            filters: Filters::default(),
+            batch: Batch::default(),
+            store: Store::default(),
+            frames_max: frames_max as usize,
+            filters_max: filters_max as usize,
+            count: 0,
+            changes: Vec::new(),
+            counts_at: None,
+            gone: Vec::new(),
+            dropped: 0,
+        }
+    }
+
+    /// Adds the subscriber behind a link, and returns its number.
+    pub(super) fn add(&mut self, link: u32, now: WatchTime) -> u32 {
+        let latest = now.plus(FILTERS_PATIENCE);
+        self.counts_at.get_or_insert(latest);
+        self.subscribers.insert(Subscriber {
+            link: Some(link),
+            filters: BTreeMap::new(),
+            runs: Vec::new(),
+            queue: VecDeque::new(),
+            at: 0,
+            dropped: 0,
+            counts_at: Some((latest, latest)),
+        }) as u32
+    }
+
+    /// Removes a subscriber whose link has ended. [`Publisher::tidy`] removes its filters.
+    pub(super) fn remove(&mut self, number: u32) {
+        let subscriber = &mut self.subscribers[number as usize];
+        subscriber.link = None;
+        if subscriber.counts_at.take().is_none() {
+            self.count -= 1;
+            self.changes.push(self.count);
+        }
+        for message in mem::take(&mut subscriber.queue) {
+            self.store.release(message);
+        }
+        self.gone.push(number);
+    }
+
+    /// Sets or removes a filter. Returns false if the subscriber has too many.
+    pub(super) fn filter(&mut self, number: u32, prefix: &[u8], is_wanted: bool, now: WatchTime) -> bool {
+        let subscriber = &mut self.subscribers[number as usize];
+        let known = subscriber.filters.len();
+        match (subscriber.filters.get_mut(prefix), is_wanted) {
+            (Some(times), true) => *times = times.saturating_add(1),
+            (Some(times @ 2..), false) => *times -= 1,
+            (Some(_), false) => {
+                subscriber.filters.remove(prefix);
+                self.filters.remove(prefix, number);
+            }
+            // The beacon's filter comes on top of the limit.
+            (None, true) if known > self.filters_max => return false,
+            (None, true) => {
+                subscriber.filters.insert(prefix.into(), 1);
+                self.filters.add(prefix, number);
+            }
+            (None, false) => {}
+        }
+        if let Some((quiet, latest)) = &mut subscriber.counts_at {
+            *quiet = now.plus(FILTERS_QUIET).min(*latest);
+            self.counts_at = Some(self.counts_at.map_or(*quiet, |earlier| earlier.min(*quiet)));
+            if is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC) {
+                subscriber.counts_at = None;
+                self.count += 1;
+                self.changes.push(self.count);
+            }
+        }
+        true
+    }
+
+    /// Counts the subscribers whose time has come, and removes at most `most` filters of those that have gone.
+    /// Returns how many it removed.
+    pub(super) fn tidy(&mut self, links: &Links, now: WatchTime, most: usize) -> usize {
+        if self.counts_at.take_if(|at| *at <= now).is_some() {
+            for (_, subscriber) in &mut self.subscribers {
+                let Some((quiet, latest)) = subscriber.counts_at else { continue };
+                let has_unread = subscriber.link.is_some_and(|link| links.all[link].is_busy);
+                if latest <= now || quiet <= now && !has_unread {
+                    subscriber.counts_at = None;
+                    self.count += 1;
+                    self.changes.push(self.count);
+                } else {
+                    self.counts_at = Some(self.counts_at.map_or(quiet, |earlier| earlier.min(quiet)));
+                }
+            }
+        }
+        let mut removed = 0;
+        while let Some(&number) = self.gone.last().filter(|_| removed < most && self.batch.readers.is_empty())
+        {
+            if let Some((prefix, _)) = self.subscribers[number as usize].filters.pop_first() {
+                self.filters.remove(&prefix, number);
+            } else {
+                self.subscribers.remove(number as usize);
+                self.gone.pop();
+            }
+            removed += 1;
+        }
+        removed
+    }
+
+    pub(super) fn is_tidy(&self) -> bool {
+        self.gone.is_empty() && self.changes.is_empty()
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = u32> {
+        self.subscribers.iter().filter_map(|(_, subscriber)| subscriber.link)
+    }
+
+    pub(super) fn has_links(&self) -> bool {
+        self.subscribers.len() > self.gone.len()
+    }
+
+    pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
+        self.subscribers.iter().filter_map(|(_, subscriber)| {
+            let Subscriber { link, filters, queue, dropped, .. } = subscriber;
+            let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
+            Some(SubscriberCounts {
+                remote: links.all[(*link)?].remote,
+                filters,
+                queued: queue.len(),
+                dropped: *dropped,
+            })
+        })
+    }
+
+    pub(super) fn has_queue(&self, number: u32) -> bool {
+        !self.subscribers[number as usize].queue.is_empty()
+    }
+
+    pub(super) fn has_batch(&self) -> bool {
+        !self.batch.readers.is_empty()
+    }
+
+    /// Adds a message to the batch, if a subscriber wants it. Flushes a full batch.
+    #[inline]
+    pub(super) fn publish(&mut self, registry: &Registry, links: &mut Links, topic: &[u8], parts: &[&[u8]]) {
+        let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
+        self.filters.find(topic, |reader| {
+            is_wanted = true;
+            let runs = &mut self.subscribers[reader as usize].runs;
+            match runs.last_mut() {
+                Some(run) if run.end >= number => run.end = number + 1,
+                Some(_) => runs.push(number..number + 1),
+                None => {
+                    runs.push(number..number + 1);
+                    self.batch.readers.push(reader);
+                }
+            }
+        });
+        if is_wanted {
+            if number == 0 {
+                self.batch.bytes = links.pool.take_rest();
+            }
+            self.batch.messages.push((self.batch.bytes.len(), None));
+            zmtp::put_message(&mut self.batch.bytes, topic, parts);
+            if self.batch.bytes.len() >= BATCH_BYTES {
+                self.flush(registry, links);
+            }
+        }
+    }
+
+    /// Writes the batch to its subscribers.
+    pub(super) fn flush(&mut self, registry: &Registry, links: &mut Links) {
+        while let Some(number) = self.batch.readers.pop() {
+            let subscriber = &mut self.subscribers[number as usize];
+            let mut runs = mem::take(&mut subscriber.runs);
+            if let Some(link) = subscriber.link {
+                // A socket that has refused bytes is tried again when it has room, or before a drop.
+                let overflows =
+                    || runs.iter().map(Range::len).sum::<usize>() + subscriber.queue.len() > self.frames_max;
+                let is_clear = subscriber.queue.is_empty() && !links.all[link].has_rest()
+                    || overflows() && self.drain(registry, links, number);
+                let slices = runs.iter().map(|run| self.batch.bytes_of(run));
+                let written = if is_clear { links.write(link, slices.clone()) } else { 0 };
+                if written < slices.map(<[u8]>::len).sum() {
+                    self.enqueue(number, &runs, written);
+                    links.want_room(registry, link, true);
+                }
+            }
+            runs.clear();
+            self.subscribers[number as usize].runs = runs;
+        }
+        self.batch.messages.clear();
+        links.pool.give_back_rest(mem::take(&mut self.batch.bytes));
+    }
+
+    /// Queues the messages of `runs` beyond the `written` bytes, and drops those that find no room.
+    #[cold]
+    fn enqueue(&mut self, number: u32, runs: &[Range<u32>], mut written: usize) {
+        let subscriber = &mut self.subscribers[number as usize];
+        for message in runs.iter().flat_map(Range::clone) {
+            let bytes = self.batch.bytes_of(&(message..message + 1));
+            if written >= bytes.len() {
+                written -= bytes.len();
+            } else if subscriber.queue.len() < self.frames_max {
+                let stored =
+                    self.batch.messages[message as usize].1.unwrap_or_else(|| self.store.insert(bytes));
+                self.batch.messages[message as usize].1 = Some(stored);
+                self.store.retain(stored);
+                // Bytes were written only if the queue was empty, so only its first message can have begun.
+                subscriber.at += mem::take(&mut written);
+                subscriber.queue.push_back(stored);
+            } else {
+                subscriber.dropped += 1;
+                self.dropped += 1;
+            }
+        }
+    }
+
+    /// Writes what is queued for a subscriber. Returns whether nothing is left.
+    pub(super) fn drain(&mut self, registry: &Registry, links: &mut Links, number: u32) -> bool {
+        let Subscriber { link: Some(link), queue, at, .. } = &mut self.subscribers[number as usize] else {
+            return true;
+        };
+        if !links.flush(registry, *link) {
+            return false;
+        }
+        let mut skipped = *at;
+        let slices = queue.iter().map(|message| &self.store.get(*message)[mem::take(&mut skipped)..]);
+        *at = at.saturating_add(links.write(*link, slices));
+        while let Some(&first) = queue.front() {
+            let Some(beyond) = at.checked_sub(self.store.get(first).len()) else { return false };
+            *at = beyond;
+            queue.pop_front();
+            self.store.release(first);
+        }
+        *at = 0;
+        true
+    }
+}

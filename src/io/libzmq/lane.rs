@@ -1,0 +1,237 @@
+//! A lane: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
+//! know the poller or other lanes.
+//!
+//! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
+
+use std::time::Duration;
+
+use super::monitor::{self, Handshakes};
+use super::zap::ZapSocket;
+use crate::collections::slots::Key;
+use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::io::calls::{catch_panic, retry};
+use crate::io::error::IoError;
+use crate::io::ipc::TemporaryPath;
+use crate::io::lane::{Dial, KEEP_ALIVE, Limits, Listen, Mechanism};
+
+/// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
+/// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
+/// connections that nothing waits for.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The most connections that may wait to be accepted. After a restart, all peers of a process reconnect at
+/// once.
+const BACKLOG: i32 = 1024;
+/// The bytes that encryption adds to a frame: a header of 16 bytes, the flags and a code of 16 bytes. libzmq
+/// checks the size of the encrypted frame.
+const CURVE_BYTES: i64 = 33;
+
+/// The options to open a lane with.
+pub(super) struct Plan<'k> {
+    pub(super) socket: zmq::SocketType,
+    pub(super) dialled: bool,
+    pub(super) identity: Option<u8>,
+    pub(super) ipv6: bool,
+    pub(super) frame_bytes_max: u32,
+    /// The high-water marks for sending and receiving, if the lane has its own.
+    marks: Option<(u32, u32)>,
+    pub(super) owner: u32,
+    pub(super) mechanism: Mechanism<'k>,
+}
+
+impl<'k> Plan<'k> {
+    pub(super) fn dial(
+        kind: Dial,
+        endpoint: &Endpoint,
+        owner: u32,
+        frame_bytes_max: u32,
+        mechanism: Mechanism<'k>,
+    ) -> Self {
+        let socket = match kind {
+            Dial::Dealer => zmq::DEALER,
+            Dial::Router => zmq::ROUTER,
+            Dial::Sub(_) => zmq::SUB,
+        };
+        let ipv6 = endpoint.is_ipv6();
+        // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
+        let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
+        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, mechanism }
+    }
+
+    pub(super) fn listen(
+        kind: Listen,
+        endpoint: &BindEndpoint,
+        owner: u32,
+        frame_bytes_max: u32,
+        mechanism: Mechanism<'k>,
+    ) -> Self {
+        let (socket, identity) = match kind {
+            Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
+            Listen::Pub { .. } => (zmq::PUB, None),
+        };
+        let ipv6 = endpoint.is_ipv6();
+        let marks = if let Listen::Pub { frames, filters_queued, .. } = kind {
+            Some((frames, filters_queued))
+        } else {
+            None
+        };
+        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, mechanism }
+    }
+
+    /// Returns whether clients of this lane must pass authentication.
+    pub(super) fn needs_zap(&self) -> bool {
+        matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
+    }
+
+    fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
+        socket.set_linger(0)?;
+        let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
+        socket.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
+        socket.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
+        let added = if matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
+            CURVE_BYTES
+        } else {
+            0
+        };
+        let unlimited = self.frame_bytes_max == 0;
+        socket.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
+        // The engine reconnects by itself. If libzmq reconnected, it would send queued records to whichever
+        // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
+        // records that are still unread.
+        socket.set_reconnect_ivl(i32::MAX)?;
+        socket.set_connect_timeout(PATIENCE.as_millis() as i32)?;
+        socket.set_handshake_ivl(PATIENCE.as_millis() as i32)?;
+        socket.set_backlog(BACKLOG)?;
+        let (idle, interval, tries) = KEEP_ALIVE;
+        socket.set_tcp_keepalive(1)?;
+        socket.set_tcp_keepalive_idle(idle.as_secs() as i32)?;
+        socket.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
+        socket.set_tcp_keepalive_cnt(tries)?;
+        socket.set_ipv6(self.ipv6)?;
+        if !self.dialled {
+            // With a domain, libzmq closes a connection that does not begin with ZMTP 3, even under NULL. Without
+            // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
+            socket.set_zap_domain(&ZapSocket::domain(key))?;
+        }
+        match self.mechanism {
+            Mechanism::Null => {}
+            Mechanism::PlainListener => socket.set_plain_server(true)?,
+            Mechanism::PlainDialler(secret) => {
+                socket.set_plain_username(Some("wakeful"))?;
+                socket.set_plain_password(Some(secret.presented()))?;
+            }
+            Mechanism::CurveListener(own) => {
+                socket.set_curve_server(true)?;
+                socket.set_curve_secretkey(own.secret.expose())?;
+            }
+            Mechanism::CurveDialler(own, other) => {
+                socket.set_curve_serverkey(other.as_bytes())?;
+                socket.set_curve_publickey(own.public.as_bytes())?;
+                socket.set_curve_secretkey(own.secret.expose())?;
+            }
+        }
+        if self.socket == zmq::ROUTER {
+            // Without this option, libzmq silently drops a record for an unknown routing id.
+            socket.set_router_mandatory(true)?;
+        }
+        self.identity.map_or(Ok(()), |identity| socket.set_identity(&[identity]))
+    }
+}
+
+/// The state of a lane's input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Input {
+    /// The last check found no input. New input signals the file descriptor.
+    Quiet,
+    /// There may be input. The lane is on the list of lanes to check.
+    Listed,
+    /// The lane belongs to the caller, and the caller has not yet found it empty.
+    Unread,
+    /// Like `Unread`, but the last receive ended inside a record with too many frames.
+    UnreadExcess,
+}
+
+pub(super) struct Lane {
+    pub(super) owner: u32,
+    /// The number of the context that the lane belongs to.
+    pub(super) context: usize,
+    pub(super) dialled: bool,
+    /// Whether records carry a routing id.
+    pub(super) routed: bool,
+    /// `None` once the lane is closed. The reader stays open until the monitor reports that the socket is
+    /// gone.
+    pub(super) socket: Option<zmq::Socket>,
+    pub(super) reader: zmq::Socket,
+    pub(super) input: Input,
+    /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
+    pub(super) known: bool,
+    pub(super) handshakes: Handshakes,
+    /// The place of a lane that listens at `ipc://*`.
+    pub(super) path: Option<TemporaryPath>,
+}
+
+impl Lane {
+    /// Opens both sockets and sets all their options. `key` is the key that the lane will have. No connection
+    /// starts yet.
+    pub(super) fn open(
+        plan: &Plan<'_>,
+        key: Key,
+        limits: Limits,
+        (context, shared): (usize, &zmq::Context),
+    ) -> Result<Self, IoError> {
+        let socket = catch_panic(|| shared.socket(plan.socket))?;
+        let reader = catch_panic(|| shared.socket(zmq::PAIR))?;
+        plan.configure(&socket, limits, key)?;
+        // A full reader would block libzmq's I/O thread, for the whole context. So the reader has no limit.
+        reader.set_rcvhwm(0)?;
+        reader.set_linger(0)?;
+        Ok(Self {
+            owner: plan.owner,
+            context,
+            dialled: plan.dialled,
+            routed: plan.socket == zmq::ROUTER,
+            socket: Some(socket),
+            reader,
+            input: Input::Quiet,
+            known: false,
+            handshakes: Handshakes::default(),
+            path: None,
+        })
+    }
+
+    /// Starts the monitor. `number` must be unique among all lanes. From now on the reader must outlive the
+    /// socket.
+    pub(super) fn watch(&self, number: u32) -> Result<(), IoError> {
+        let Some(socket) = &self.socket else { return Ok(()) };
+        let name = format!("inproc://{number}");
+        catch_panic(|| socket.monitor(&name, monitor::MONITORED_EVENTS))?;
+        catch_panic(|| self.reader.connect(&name))
+    }
+
+    /// Binds the socket. Returns the endpoint that it got.
+    pub(super) fn bind(&self, endpoint: &BindEndpoint) -> Result<BindEndpoint, IoError> {
+        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
+        let endpoint = self.path.as_ref().map_or(endpoint, |path| &path.endpoint);
+        catch_panic(|| socket.bind(endpoint.as_str()))?;
+        let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint.clone()) };
+        let bound = socket.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
+        // Only the port can be new. libzmq also replaces the number of an interface by its name, and an
+        // endpoint cannot have a name there.
+        let port = bound.rsplit(':').next().and_then(|port| port.parse().ok());
+        address.set_port(port.ok_or(IoError::Unnamed)?);
+        Ok(address.into())
+    }
+
+    /// Starts to connect, in the background.
+    pub(super) fn connect(&self, endpoint: &Endpoint) -> Result<(), IoError> {
+        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
+        catch_panic(|| socket.connect(endpoint.as_str()))
+    }
+
+    /// Returns whether a record can be read now. The call makes libzmq process all pending commands,
+    /// including those of new connections. It also consumes the edge.
+    pub(super) fn has_input(&self) -> bool {
+        let events = self.socket.as_ref().map(|socket| retry(|| socket.get_events()));
+        matches!(events, Some(Ok(events)) if events.contains(zmq::POLLIN))
+    }
+}

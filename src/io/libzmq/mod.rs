@@ -1,0 +1,434 @@
+//! Lanes on libzmq: one ZeroMQ socket each, with their monitors, contexts and authentication. This module must not
+//! know the direct transport.
+//!
+//! **The edge rule.** The file descriptor of a ZeroMQ socket is edge-triggered: it reports a change only once. Any
+//! call on the socket may consume that edge. So this module lists each lane that woke, and each lane on which it
+//! made a call. [`Libzmq::settle`] checks the listed lanes for input before the host sleeps.
+
+mod contexts;
+mod curve;
+mod lane;
+mod monitor;
+#[cfg(test)]
+mod tests;
+mod zap;
+
+use std::collections::VecDeque;
+use std::mem;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+
+use self::contexts::Contexts;
+use self::lane::{Input, Lane, Plan};
+use self::zap::ZapSocket;
+use super::calls::{retry, send_whole};
+use super::error::{IoError, SendRefused};
+use super::inbound::{Inbound, Reading};
+use super::ipc;
+use super::lane::{
+    Answered, Credential, Dial, Handshake, LaneEvent, LaneId, Limits, Linger, Listen, Mechanism,
+};
+use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
+use crate::collections::slots::{Key, Slots};
+use crate::endpoint::{BindEndpoint, Endpoint};
+
+pub(crate) use self::curve::{generate_keys, has_curve};
+
+/// File descriptors that a lane takes until it is connected: two each for its socket, its monitor and the
+/// monitor's reader, and one for the connection.
+const DESCRIPTORS_PER_LANE: usize = 7;
+/// File descriptors that a new context takes in addition, for its two threads and their mailboxes.
+const DESCRIPTORS_PER_CONTEXT: usize = 8;
+/// File descriptors that a context's authentication socket takes.
+const DESCRIPTORS_PER_ZAP_SOCKET: usize = 2;
+/// The most events that one poll reads from one monitor. The next poll reads more.
+const MONITOR_EVENTS_PER_LOOK: usize = 1_024;
+/// The most events that [`Libzmq::drain_monitor`] reads at once.
+const MONITOR_EVENTS_MAX: usize = 16_384;
+/// The poller token of the first context's authentication socket. Each further context has the next lower
+/// number.
+const FIRST_AUTHENTICATION: usize = usize::MAX - 1;
+
+/// The ZeroMQ sockets of one engine. Dropping this ends its contexts. The drop blocks until the last records of
+/// closed lanes have left, at most for the [`Linger`] of each lane.
+pub(super) struct Libzmq {
+    /// The lane whose events were queried last, if no poll and no read has happened since.
+    fresh: Option<u32>,
+    limits: Limits,
+    lanes: Slots<Lane>,
+    opened: u32,
+    contexts: Contexts,
+    /// Lanes to check for input, because they woke or the engine made a call on them. An index may be out of
+    /// date.
+    listed: VecDeque<u32>,
+    /// Monitor events that the caller has not taken yet.
+    heard: VecDeque<(LaneId, LaneEvent)>,
+    /// Lanes whose monitors have more events than one poll reads.
+    unheard: VecDeque<u32>,
+}
+
+impl Libzmq {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self {
+            fresh: None,
+            limits,
+            lanes: Slots::new(),
+            opened: 0,
+            contexts: Contexts::default(),
+            listed: VecDeque::new(),
+            heard: VecDeque::new(),
+            unheard: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn dial(
+        &mut self,
+        registry: &Registry,
+        kind: Dial,
+        endpoint: &Endpoint,
+        owner: u32,
+        frame_bytes_max: u32,
+        mechanism: Mechanism<'_>,
+    ) -> Result<LaneId, IoError> {
+        let key = self.open(registry, &Plan::dial(kind, endpoint, owner, frame_bytes_max, mechanism))?;
+        let begun = self.lanes[key.index()].connect(endpoint);
+        Ok(self.hand_out(registry, key, begun)?.0)
+    }
+
+    pub(super) fn listen(
+        &mut self,
+        registry: &Registry,
+        kind: Listen,
+        endpoint: &BindEndpoint,
+        owner: u32,
+        frame_bytes_max: u32,
+        mechanism: Mechanism<'_>,
+    ) -> Result<(LaneId, BindEndpoint), IoError> {
+        let path = ipc::prepare(endpoint)?;
+        let key = self.open(registry, &Plan::listen(kind, endpoint, owner, frame_bytes_max, mechanism))?;
+        self.lanes[key.index()].path = path;
+        let bound = self.lanes[key.index()].bind(endpoint);
+        self.hand_out(registry, key, bound)
+    }
+
+    /// Reads once more each monitor that has events left. A monitor that still has some goes back on the list.
+    pub(super) fn polled(&mut self, registry: &Registry) {
+        self.fresh = None;
+        for _ in 0..self.unheard.len() {
+            if let Some(index) = self.unheard.pop_front() {
+                self.hear_some(registry, index);
+            }
+        }
+    }
+
+    pub(super) fn next_readable(&mut self) -> Option<LaneId> {
+        if !self.settle() {
+            return None;
+        }
+        let index = self.listed.pop_front()?;
+        let lane = self.lanes.at_mut(index)?;
+        lane.input = Input::Unread;
+        self.fresh = Some(index);
+        Some(LaneId(self.lanes.key_at(index)?))
+    }
+
+    /// Checks the listed lanes for input. Returns whether a lane has some; the first such lane is then at the
+    /// front of the list. Lanes that belong to the caller are not listed. Costs nothing if no lane woke and
+    /// no call was made.
+    pub(super) fn settle(&mut self) -> bool {
+        while let Some(&index) = self.listed.front() {
+            if let Some(lane) = self.lanes.at_mut(index).filter(|lane| lane.input == Input::Listed) {
+                if lane.has_input() {
+                    return true;
+                }
+                lane.input = Input::Quiet;
+            }
+            self.listed.pop_front();
+        }
+        false
+    }
+
+    pub(super) fn has_work(&mut self) -> bool {
+        self.settle() || !self.heard.is_empty() || !self.unheard.is_empty() || self.contexts.has_requests()
+    }
+
+    /// Does the same as [`Libzmq::refresh`] before a read, unless the lane has just been found readable in this way.
+    pub(super) fn refresh_once(&mut self, lane: LaneId) {
+        if self.fresh.take() != Some(lane.0.index()) {
+            self.refresh(lane);
+        }
+    }
+
+    #[inline]
+    pub(super) fn receive(&mut self, lane: LaneId, into: &mut Inbound) -> Reading {
+        self.fresh = None;
+        let Some(Lane { socket: Some(socket), routed, input, .. }) = self.lane_mut(lane) else {
+            into.clear();
+            return Reading::Nothing;
+        };
+        let mut is_in_excess = *input == Input::UnreadExcess;
+        let reading = into.fill(socket, *routed, &mut is_in_excess);
+        *input = match reading {
+            Reading::Nothing => Input::Quiet,
+            _ if is_in_excess => Input::UnreadExcess,
+            _ => Input::Unread,
+        };
+        reading
+    }
+
+    /// Makes libzmq process its pending commands. Connections that have just become readable then join the
+    /// lane's fair queue. Credit that peers have returned becomes usable. Call this right before reading a
+    /// shared lane. A lane with one connection does not need this call, because receiving does the same. Returns
+    /// whether the lane has unread input.
+    pub(super) fn refresh(&mut self, lane: LaneId) -> bool {
+        let has_input = self.lane(lane).is_some_and(Lane::has_input);
+        if has_input {
+            self.list(lane.0.index());
+        }
+        has_input
+    }
+
+    pub(super) fn send(
+        &mut self,
+        lane: LaneId,
+        to: Option<&[u8]>,
+        head: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendRefused> {
+        let socket = self.lane(lane).and_then(|lane| lane.socket.as_ref()).ok_or(SendRefused::NoLane)?;
+        let sent = send_whole(socket, to, head, parts);
+        self.list(lane.0.index());
+        sent
+    }
+
+    pub(super) fn filter(&mut self, lane: LaneId, prefix: &[u8], wanted: bool) -> bool {
+        let Some(socket) = self.lane(lane).and_then(|lane| lane.socket.as_ref()) else { return false };
+        let set =
+            retry(|| if wanted { socket.set_subscribe(prefix) } else { socket.set_unsubscribe(prefix) });
+        self.list(lane.0.index());
+        set.is_ok()
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<(LaneId, LaneEvent)> {
+        self.heard.pop_front()
+    }
+
+    pub(super) fn drain_monitor(&mut self, registry: &Registry, lane: LaneId) -> bool {
+        self.lane(lane).is_none() || self.hear_up_to(registry, lane.0.index(), MONITOR_EVENTS_MAX)
+    }
+
+    pub(super) fn close(&mut self, registry: &Registry, lane: LaneId, linger: Linger) {
+        let Some(Lane { socket, input, .. }) = self.lane_mut(lane) else { return };
+        let Some(socket) = socket.take() else { return };
+        *input = Input::Quiet;
+        // The socket closes when this function returns. Its monitor reports `Stopped` once the connections
+        // are gone, too.
+        forget(registry, &socket);
+        // This fails only while the context ends. Then no record leaves anyway.
+        let _ = socket.set_linger(linger.time().as_millis().try_into().unwrap_or(i32::MAX));
+    }
+
+    /// Leaks every socket and context, and makes no call on them.
+    pub(super) fn abandon(&mut self) {
+        mem::forget(mem::replace(self, Self::new(self.limits)));
+    }
+
+    pub(super) fn owner(&self, lane: LaneId) -> Option<u32> {
+        self.lane(lane).map(|lane| lane.owner)
+    }
+
+    pub(super) fn lanes(&self) -> usize {
+        self.lanes.len()
+    }
+
+    pub(super) fn contexts(&self) -> usize {
+        self.contexts.len()
+    }
+
+    pub(super) fn answer_authentication(
+        &mut self,
+        is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
+    ) -> Option<Answered> {
+        let authentication = self.contexts.next_request()?;
+        let credential = authentication.credential();
+        let let_in = credential.filter(|(lane, key)| {
+            let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
+            lane.is_some_and(|lane| is_let_in(lane.owner, key))
+        });
+        authentication.answer(let_in.map(|(_, key)| key));
+        Some(match (let_in, credential) {
+            (Some(_), _) => Answered::Allowed,
+            (None, Some((_, Credential::Secret(_)))) => Answered::WrongSecret,
+            (None, Some((_, Credential::Key(key)))) => Answered::Refused(key),
+            (None, Some((_, Credential::Nothing))) => Answered::Closed,
+            (None, None) => Answered::Malformed,
+        })
+    }
+
+    /// Opens the authentication socket of a context, unless it has one.
+    fn open_authentication(&mut self, registry: &Registry, context: usize) -> Result<(), IoError> {
+        self.contexts.open_authentication(context, |authentication| {
+            let token = Token(FIRST_AUTHENTICATION - context);
+            Ok(registry.register(&mut SourceFd(&authentication.get_fd()?), token, Interest::READABLE)?)
+        })
+    }
+
+    /// Returns whether a wake-up belongs to an authentication socket, and marks that socket to be read.
+    fn list_authentication(&mut self, token: usize) -> bool {
+        let authentication =
+            FIRST_AUTHENTICATION.checked_sub(token).and_then(|context| self.contexts.authentication(context));
+        authentication.map(ZapSocket::list).is_some()
+    }
+
+    fn lane(&self, id: LaneId) -> Option<&Lane> {
+        self.lanes.get(id.0)
+    }
+
+    #[inline]
+    fn lane_mut(&mut self, id: LaneId) -> Option<&mut Lane> {
+        self.lanes.get_mut(id.0)
+    }
+
+    /// Opens a lane and its monitor. Registers both with the poller before anything can happen to the lane.
+    fn open(&mut self, registry: &Registry, plan: &Plan<'_>) -> Result<Key, IoError> {
+        self.opened = self.opened.wrapping_add(1);
+        // libzmq aborts the process if it starts a context and runs out of file descriptors. So check first.
+        let context = if self.contexts.have_room() { 0 } else { DESCRIPTORS_PER_CONTEXT };
+        let authentication = if plan.needs_zap() { DESCRIPTORS_PER_ZAP_SOCKET } else { 0 };
+        if !has_descriptors(registry, DESCRIPTORS_PER_LANE + context + authentication + DESCRIPTORS_SPARED) {
+            return Err(IoError::TooManySockets);
+        }
+        let key = self.lanes.next_key();
+        let lane = Lane::open(plan, key, self.limits, self.contexts.with_room())?;
+        if plan.needs_zap() {
+            self.open_authentication(registry, lane.context)?;
+        }
+        let index = key.index();
+        let watched = register(registry, index, &lane).and_then(|()| lane.watch(self.opened));
+        if let Err(error) = watched {
+            forget_lane(registry, &lane);
+            return Err(error);
+        }
+        self.contexts.take(lane.context);
+        let key = self.lanes.insert(lane);
+        // libzmq signals the reader of a new pipe only after that reader has found the pipe empty. So read
+        // the monitor once now.
+        self.hear_some(registry, key.index());
+        Ok(key)
+    }
+
+    /// Gives an opened lane to the caller. `begun` is the result of connecting or binding it. After an error,
+    /// closes the lane and reports none of its events.
+    fn hand_out<T>(
+        &mut self,
+        registry: &Registry,
+        key: Key,
+        begun: Result<T, IoError>,
+    ) -> Result<(LaneId, T), IoError> {
+        match begun {
+            Ok(begun) => {
+                self.lanes[key.index()].known = true;
+                self.list(key.index());
+                Ok((LaneId(key), begun))
+            }
+            Err(error) => {
+                self.close(registry, LaneId(key), Linger::None);
+                Err(error)
+            }
+        }
+    }
+
+    /// Lists a lane to be checked for input, unless it belongs to the caller or is listed already.
+    fn list(&mut self, index: u32) {
+        let Some(lane) = self.lanes.at_mut(index) else { return };
+        if lane.input == Input::Quiet {
+            lane.input = Input::Listed;
+            self.listed.push_back(index);
+        }
+    }
+
+    /// Handles one wake-up from the poller. Ignores a wake-up of a lane that is gone.
+    pub(super) fn woken(&mut self, registry: &Registry, token: Token) {
+        let Token(token) = token;
+        if self.list_authentication(token) {
+            return;
+        }
+        let (index, is_monitor) = ((token >> 1) as u32, token & 1 == 1);
+        if is_monitor {
+            self.hear_some(registry, index);
+        } else {
+            self.list(index);
+        }
+    }
+
+    /// Reads as many events from a monitor as one poll may. A monitor that has more goes on the list for the
+    /// next poll.
+    fn hear_some(&mut self, registry: &Registry, index: u32) {
+        self.hear_up_to(registry, index, MONITOR_EVENTS_PER_LOOK);
+    }
+
+    /// Reads up to `events_max` events from a monitor, and lists it if it has more. Returns whether it was
+    /// read until empty.
+    fn hear_up_to(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
+        let is_all = self.hear(registry, index, events_max);
+        if !is_all && !self.unheard.contains(&index) {
+            self.unheard.push_back(index);
+        }
+        is_all
+    }
+
+    /// Reads up to `events_max` events from a monitor. Frees the lane after its last event. Returns whether
+    /// the monitor was read until empty.
+    fn hear(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
+        for _ in 0..events_max {
+            let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at_mut(index)) else {
+                return true;
+            };
+            let Some(event) = monitor::read(&lane.reader, lane.dialled) else { return true };
+            let id = LaneId(key);
+            if lane.handshakes.reveals_failure(event) {
+                self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::Broken)));
+            }
+            // Of the listeners, only a publisher counts its handshakes.
+            if event == LaneEvent::Connected && !lane.dialled && lane.routed {
+                continue;
+            }
+            if lane.known {
+                self.heard.push_back((id, event));
+            }
+            if event == LaneEvent::Connected {
+                // A send processes libzmq's pending commands only now and then. The peer's routing id comes
+                // with such a command, and the engine needs the id at once.
+                self.refresh(id);
+            }
+            if event == LaneEvent::Stopped {
+                let Some(lane) = self.lanes.remove(key) else { return true };
+                self.contexts.give_back(lane.context);
+                forget_lane(registry, &lane);
+            }
+        }
+        false
+    }
+}
+
+fn register(registry: &Registry, index: u32, lane: &Lane) -> Result<(), IoError> {
+    for (socket, is_monitor) in [(lane.socket.as_ref(), 0), (Some(&lane.reader), 1)] {
+        let Some(socket) = socket else { continue };
+        let token = Token((index as usize) << 1 | is_monitor);
+        registry.register(&mut SourceFd(&socket.get_fd()?), token, Interest::READABLE)?;
+    }
+    Ok(())
+}
+
+fn forget_lane(registry: &Registry, lane: &Lane) {
+    lane.socket.iter().chain([&lane.reader]).for_each(|socket| forget(registry, socket));
+}
+
+/// Removes a socket's file descriptor from the poller before the socket closes. If it was never
+/// registered, that is no error.
+fn forget(registry: &Registry, socket: &zmq::Socket) {
+    if let Ok(fd) = socket.get_fd() {
+        let _ = registry.deregister(&mut SourceFd(&fd));
+    }
+}

@@ -1,0 +1,178 @@
+//! The payload parts of a received record, as the host sees them, wherever they lie. This module must not know a
+//! socket.
+
+use std::fmt;
+use std::ops::Deref;
+use std::slice;
+
+use smallvec::SmallVec;
+
+use crate::wire::{pack, zmtp};
+
+/// The payload parts of a received record. They are borrowed, not copied.
+#[derive(Clone, Copy)]
+pub struct Parts<'a> {
+    /// The content of the first part; empty if there is none.
+    pub(super) first: &'a [u8],
+    pub(super) frames: Frames<'a>,
+}
+
+/// The place where the parts of a record lie.
+#[derive(Clone, Copy)]
+pub(super) enum Frames<'a> {
+    /// Each part is a separate frame.
+    Own(&'a [zmq::Message]),
+    /// The parts lie one after the other in a pack. Each length takes four bytes.
+    Packed { lengths: &'a [u8], parts: &'a [u8] },
+    /// The parts lie as they came over the wire, each behind its ZMTP header.
+    Encoded { frames: &'a [u8], count: u8 },
+}
+
+impl<'a> Parts<'a> {
+    /// Returns the number of parts, 0 to 255.
+    #[inline]
+    pub fn len(&self) -> usize {
+        match self.frames {
+            Frames::Own(messages) => messages.len(),
+            Frames::Packed { lengths, .. } => pack::each_length(lengths).len(),
+            Frames::Encoded { count, .. } => count.into(),
+        }
+    }
+
+    /// Returns whether there are no parts.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        match self.frames {
+            Frames::Own(messages) => messages.is_empty(),
+            Frames::Packed { lengths, .. } => lengths.is_empty(),
+            Frames::Encoded { count, .. } => count == 0,
+        }
+    }
+
+    /// Returns the part at `index`, counted from 0.
+    #[inline]
+    pub fn get(&self, index: usize) -> Option<&'a [u8]> {
+        if index == 0 {
+            return (!self.is_empty()).then_some(self.first);
+        }
+        match self.frames {
+            Frames::Own(messages) => messages.get(index).map(|part| &**part),
+            Frames::Packed { .. } | Frames::Encoded { .. } => self.iter().nth(index),
+        }
+    }
+
+    /// Returns the parts as a slice, ready to be sent again. Up to eight parts need no allocation.
+    ///
+    /// ```
+    /// # fn echo(outbox: &mut wakeful::Outbox<'_>, token: wakeful::ReplyToken, parts: wakeful::Parts<'_>) {
+    /// let answered = outbox.reply(token, &parts.slices());
+    /// # drop(answered);
+    /// # }
+    /// ```
+    pub fn slices(&self) -> Slices<'a> {
+        Slices(self.iter().collect())
+    }
+
+    /// Iterates over the parts in order.
+    pub fn iter(&self) -> PartsIter<'a> {
+        PartsIter(match self.frames {
+            Frames::Own(messages) => Cursor::Own(messages.iter()),
+            Frames::Packed { lengths, parts } => Cursor::Packed { lengths, parts },
+            Frames::Encoded { frames, count } => Cursor::Encoded { frames, count },
+        })
+    }
+}
+
+/// The parts of a record as a slice of slices.
+#[derive(Debug, Clone)]
+pub struct Slices<'a>(SmallVec<[&'a [u8]; 8]>);
+
+impl<'a> Deref for Slices<'a> {
+    type Target = [&'a [u8]];
+
+    fn deref(&self) -> &[&'a [u8]] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Parts<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter().map(Part)).finish()
+    }
+}
+
+/// A part in debug output: at most 64 bytes as text, and the full length if it is longer.
+struct Part<'a>(&'a [u8]);
+
+impl fmt::Debug for Part<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN_MAX: usize = 64;
+        let shown = self.0.get(..SHOWN_MAX).unwrap_or(self.0);
+        write!(f, "b\"{}\"", shown.escape_ascii())?;
+        if shown.len() < self.0.len() {
+            write!(f, ".. ({} bytes)", self.0.len())?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> IntoIterator for Parts<'a> {
+    type Item = &'a [u8];
+    type IntoIter = PartsIter<'a>;
+
+    fn into_iter(self) -> PartsIter<'a> {
+        self.iter()
+    }
+}
+
+impl<'a> IntoIterator for &Parts<'a> {
+    type Item = &'a [u8];
+    type IntoIter = PartsIter<'a>;
+
+    fn into_iter(self) -> PartsIter<'a> {
+        self.iter()
+    }
+}
+
+/// An iterator over the [`Parts`] of a record, in order.
+#[derive(Debug, Clone)]
+pub struct PartsIter<'a>(Cursor<'a>);
+
+#[derive(Debug, Clone)]
+enum Cursor<'a> {
+    Own(slice::Iter<'a, zmq::Message>),
+    Packed { lengths: &'a [u8], parts: &'a [u8] },
+    Encoded { frames: &'a [u8], count: u8 },
+}
+
+impl<'a> Iterator for PartsIter<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        match &mut self.0 {
+            Cursor::Own(messages) => messages.next().map(|part| &**part),
+            Cursor::Packed { lengths, parts } => {
+                let (length, others) = pack::split_length(lengths)?;
+                let (part, rest) = parts.split_at_checked(length)?;
+                (*lengths, *parts) = (others, rest);
+                Some(part)
+            }
+            Cursor::Encoded { frames, count } => {
+                let (part, rest) = zmtp::next_frame(frames)?;
+                (*frames, *count) = (rest, count.checked_sub(1)?);
+                Some(part)
+            }
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let left = match &self.0 {
+            Cursor::Own(messages) => messages.len(),
+            Cursor::Packed { lengths, .. } => pack::each_length(lengths).len(),
+            Cursor::Encoded { count, .. } => usize::from(*count),
+        };
+        (left, Some(left))
+    }
+}
+
+impl ExactSizeIterator for PartsIter<'_> {}

@@ -1,0 +1,146 @@
+//! The poller of an engine, and the one file descriptor that a host can wait on. This module must not know what a
+//! token stands for.
+
+use std::io::ErrorKind;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::{Registry, Token};
+use smallvec::SmallVec;
+
+use super::error::IoError;
+use crate::logs::{self, About, Level};
+
+/// File descriptors that must stay free for the host when a lane is opened.
+pub(super) const DESCRIPTORS_SPARED: usize = 2;
+/// The most wake-ups that one call of the system returns. After a full batch, [`Poller::wait`] calls it again.
+const EVENTS_PER_LOOK: usize = 256;
+const WAKER: Token = Token(usize::MAX);
+
+pub(super) struct Poller {
+    poll: mio::Poll,
+    wakeups: mio::Events,
+    waker: mio::Waker,
+    /// The waker was used, and the poller has not reported it yet.
+    awake: bool,
+    /// Whether the host has asked for the file descriptor. Until then nobody can see a wake-up, so it is only noted.
+    /// With a `Cell`, `Engine` would not be `RefUnwindSafe`.
+    is_watched: AtomicBool,
+    /// The last use of the waker failed, and the log says so.
+    is_mute: bool,
+    is_abandoned: bool,
+}
+
+impl Poller {
+    pub(super) fn new() -> Result<Self, IoError> {
+        let poll = mio::Poll::new()?;
+        let waker = mio::Waker::new(poll.registry(), WAKER)?;
+        Ok(Self {
+            poll,
+            wakeups: mio::Events::with_capacity(EVENTS_PER_LOOK),
+            waker,
+            awake: false,
+            is_watched: AtomicBool::new(false),
+            is_mute: false,
+            is_abandoned: false,
+        })
+    }
+
+    #[inline]
+    pub(super) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// Waits for up to `timeout`, and passes each wake-up of a socket to `woken`.
+    #[inline]
+    pub(super) fn wait(
+        &mut self,
+        mut timeout: Option<Duration>,
+        mut woken: impl FnMut(&Registry, &Event),
+    ) -> Result<(), IoError> {
+        if self.is_abandoned {
+            return Ok(());
+        }
+        self.awake = self.awake && self.is_watched();
+        loop {
+            match self.poll.poll(&mut self.wakeups, timeout) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
+                polled => polled?,
+            }
+            let mut woke = 0;
+            for wakeup in &self.wakeups {
+                if wakeup.token() == WAKER {
+                    self.awake = false;
+                } else {
+                    woken(self.poll.registry(), wakeup);
+                }
+                woke += 1;
+            }
+            if woke < EVENTS_PER_LOOK {
+                return Ok(());
+            }
+            timeout = Some(Duration::ZERO);
+        }
+    }
+
+    #[inline]
+    pub(super) fn wake(&mut self) {
+        if !self.is_watched() {
+            self.awake = true;
+        } else if !self.awake && !self.is_abandoned {
+            self.use_waker();
+        }
+    }
+
+    fn use_waker(&mut self) {
+        match self.waker.wake() {
+            Ok(()) => (self.awake, self.is_mute) = (true, false),
+            Err(error) if !self.is_mute => {
+                self.is_mute = true;
+                logs::write(
+                    About::Host,
+                    Level::Error,
+                    format_args!("the waker fails, so the host may sleep too long: {error}"),
+                );
+            }
+            Err(_) => {}
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.
+    pub(super) fn watch(&self) {
+        if !self.is_watched.swap(true, Ordering::Relaxed) && self.awake && !self.is_abandoned {
+            let _ = self.waker.wake();
+        }
+    }
+
+    /// Stops using the poller, because another process shares it.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
+    }
+}
+
+impl AsRawFd for Poller {
+    fn as_raw_fd(&self) -> RawFd {
+        self.poll.as_raw_fd()
+    }
+}
+
+/// Returns whether the process can open `count` more file descriptors. Opens and closes that many to find out.
+pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
+    let mut opened: SmallVec<[OwnedFd; 32]> = SmallVec::new();
+    for _ in 0..count {
+        match registry.as_fd().try_clone_to_owned() {
+            Ok(descriptor) => opened.push(descriptor),
+            Err(_) => return false,
+        }
+    }
+    true
+}

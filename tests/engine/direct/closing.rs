@@ -1,0 +1,166 @@
+//! The direct transport closes accepted connections, and each is a lane of its own.
+
+use std::time::Instant;
+
+use wakeful::{Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Transport};
+use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
+use wakeful_testkit::steps::{losses, lost, next_token, texts};
+use wakeful_testkit::zmtp::{large, record};
+use wakeful_testkit::{CHANNEL, Node, ms, s, seeded, settle, transport, until, until_lost};
+
+use super::{Wire, hello, server, server_with};
+
+fn close(node: &mut Node) {
+    let id = node.engine.snapshot().connections[0].peer.connection();
+    assert!(node.engine.close(id));
+}
+
+/// The peer never closes. Only a closed file descriptor makes the kernel reset its connection.
+#[test]
+fn a_verdict_a_close_and_a_protocol_error_each_free_the_place_and_the_file_descriptor() {
+    let (mut node, at) = server_with(Config { connections_max: 1, ..seeded() });
+    for reason in [LostReason::Silence(Silence::NoAnswer), LostReason::Closed, LostReason::Protocol] {
+        let mut wire = Wire::ready(&mut node, &at, "peer");
+        match reason {
+            LostReason::Closed => close(&mut node),
+            LostReason::Protocol => wire.write(&mut node, &record(&[b"no record"])),
+            _ => (0..32).for_each(|_| _ = node.pass(ms(500))),
+        }
+        assert_eq!(wire.await_command(&mut node, REJECT), reject(14));
+        wire.await_end(&mut node);
+        assert_eq!(losses(&mut node), [reason]);
+        let snapshot = node.engine.snapshot();
+        assert_eq!((snapshot.connections.len(), snapshot.fenced_open, snapshot.unadmitted), (0, 0, 0));
+        until(&mut [&mut node], "a reset", |_| wire.offer(b"x").is_none());
+        assert_eq!(node.events(), []);
+    }
+}
+
+#[test]
+fn a_host_that_only_waits_and_turns_frees_the_file_descriptor_of_a_peer_that_says_nothing() {
+    let (mut node, at) = server();
+    let mut wire = Wire::ready(&mut node, &at, "peer");
+    close(&mut node);
+    let begin = Instant::now();
+    while node.engine.turn(&mut node.inbox).next.is_some() {
+        assert!(begin.elapsed() < s(30), "a turn stays due");
+        node.engine.wait(Some(s(1))).unwrap();
+    }
+    // No turn reads these bytes. So only a closed socket ends this wait.
+    wakeful_testkit::wait_until("a reset", || wire.offer(b"x").is_none());
+}
+
+/// Input at a closed socket would reset the connection, and destroy what the kernel has not sent.
+#[test]
+fn the_last_records_reach_a_peer_that_goes_on_writing() {
+    let (mut node, at) = server();
+    let mut wire = Wire::ready(&mut node, &at, "peer");
+    wire.write(&mut node, &record(&[&channel_request(1, CHANNEL), b"?"]));
+    let token = next_token(&mut [&mut node]);
+    node.engine.reply(token, &[&vec![7; 16 << 20]]).unwrap();
+    // A drain gives the close time until its deadline.
+    node.engine.drain(node.now + s(60)).unwrap();
+    node.engine.stop(&mut node.inbox);
+    until(&mut [&mut node], "the end", |_| {
+        wire.offer(&record(&[&probe(3)]));
+        wire.read().has_ended
+    });
+    let last: Vec<_> = wire.messages(usize::MAX).into_iter().filter(|it| it[0][3] != PROBE).collect();
+    assert_eq!((last[0][0][3], last[0][1].len()), (REPLY, 16 << 20));
+    assert_eq!(last.last().unwrap()[0][3], wakeful_testkit::raw::UPDATE, "the notice of the stop comes last");
+}
+
+#[test]
+fn records_that_came_before_a_reset_are_delivered_although_a_write_has_failed() {
+    let (mut node, at) = server();
+    node.inbox.echo = true;
+    let mut wire = Wire::ready(&mut node, &at, "peer");
+    let both = [record(&[&channel_request(1, CHANNEL), b"?"]), record(&[&channel_send(CHANNEL), b"word"])];
+    assert_eq!(wire.offer(&both.concat().repeat(300)), Some(300 * both.concat().len()));
+    drop(wire);
+    until_lost(&mut [&mut node]);
+    let events = node.events();
+    assert_eq!(texts(&events).len(), 300);
+    assert!(matches!(events.last(), Some(OwnedEvent::Lost { reason: LostReason::Transport, .. })));
+}
+
+#[test]
+fn a_full_table_closes_each_newcomer_and_answers_100_hellos_a_second() {
+    let (mut node, at) = server_with(Config { connections_max: 1, ..seeded() });
+    let first = Wire::ready(&mut node, &at, "first");
+    let mut turned_away = |first_record: &[u8]| {
+        let mut wire = Wire::met(&mut node, &at, "DEALER");
+        wire.write(&mut node, first_record);
+        wire
+    };
+    let mut wires = vec![turned_away(&record(&[&probe(1)]))];
+    wires.extend((0..120).map(|_| turned_away(&hello("late"))));
+    for wire in &mut wires {
+        wire.await_end(&mut node);
+    }
+    assert_eq!(wires[0].input, []);
+    let answers: Vec<_> = wires.iter_mut().flat_map(|wire| wire.messages(usize::MAX)).collect();
+    assert_eq!(answers, vec![[reject(12)]; 100]);
+    assert_eq!(node.engine.snapshot().counters.refused, 120);
+    drop(first);
+    until_lost(&mut [&mut node]);
+    Wire::ready(&mut node, &at, "late");
+}
+
+#[test]
+fn a_record_of_endless_parts_or_above_the_limit_ends_its_connection_before_it_is_complete() {
+    let mut node = super::node_with(seeded());
+    let server =
+        wakeful::Server::new(CHANNEL.parse().unwrap(), "server".parse().unwrap(), wakeful_testkit::any());
+    let at = node.serve(server.message_bytes_max(10_000));
+    let head = [large(1, 12), channel_send(CHANNEL)].concat();
+    for (rest, reason) in [
+        (b"\x01\0".repeat(255), LostReason::Protocol),
+        ([large(1, 9000), vec![0; 9000], large(1, 9000)].concat(), LostReason::Protocol),
+        (large(0, 10_001), LostReason::Transport),
+    ] {
+        let mut wire = Wire::ready(&mut node, &at, "peer");
+        wire.write(&mut node, &[&head[..], &rest].concat());
+        wire.await_end(&mut node);
+        until_lost(&mut [&mut node]);
+        assert_eq!(losses(&mut node), [reason]);
+    }
+}
+
+#[test]
+fn in_a_pause_a_peer_without_credit_stops_only_its_own_connection() {
+    let (mut node, at) = server_with(Config { pause_records_max: 10, ..seeded() });
+    let [mut loud, mut quiet] = ["loud", "quiet"].map(|name| Wire::ready(&mut node, &at, name));
+    node.engine.set_pressure(Pressure::Paused);
+    loud.write(&mut node, &record(&[&channel_send(CHANNEL), b"loud"]).repeat(100));
+
+    for _ in 0..40 {
+        let _ = node.pass(ms(500));
+        quiet.write(&mut node, &record(&[&probe(9)]));
+        let records = std::iter::repeat_with(|| quiet.next(&mut node).remove(0));
+        for asked in records.take_while(|head| head[3] != ACK).collect::<Vec<_>>() {
+            quiet.write(&mut node, &record(&[&ack(u64::from_be_bytes(asked[5..].try_into().unwrap()))]));
+        }
+    }
+    assert_eq!(lost(&node.events()), [("loud".to_owned(), LostReason::Silence(Silence::NoAnswerPaused))]);
+    quiet.write(&mut node, &record(&[&channel_send(CHANNEL), b"quiet"]));
+    node.engine.set_pressure(Pressure::Running);
+    until(&mut [&mut node], "the held message", |nodes| texts(&nodes[0].inbox.events) == ["quiet"]);
+}
+
+/// libzmq reports the end of a connection before its last records can be read.
+#[test]
+fn a_dialler_on_libzmq_that_turns_late_learns_why_it_was_refused() {
+    let (mut node, at) = server();
+    node.engine.drain(None).unwrap();
+    transport::pin(Transport::Libzmq);
+    let mut client = Node::client("client", &at);
+    wakeful_testkit::wait_until("the refusal", || {
+        let _ = client.turn();
+        settle(&mut [&mut node]);
+        node.engine.snapshot().counters.refused > 0
+    });
+    until(&mut [&mut client], "the failure", |nodes| !nodes[0].inbox.events.is_empty());
+    let refused = Failure::Refused(RejectReason::RuntimeNotServing);
+    assert!(matches!(client.events()[..], [OwnedEvent::Failed { failure, .. }] if failure == refused));
+}

@@ -1,0 +1,125 @@
+//! The bounds on handshakes: in bytes, in watched time, in number, and for each turn.
+
+use wakeful::{Client, Secret, Server};
+use wakeful_testkit::raw::ADMIT;
+use wakeful_testkit::zmtp::{greeting, large, ready};
+use wakeful_testkit::{Node, any, channel, ms, rid, s, seeded, until, until_ready};
+
+use super::{Wire, hello, node_with, server};
+
+fn silent(node: &Node) -> usize {
+    node.engine.snapshot().silent
+}
+
+#[test]
+fn a_command_of_a_handshake_has_at_most_4_kib_and_no_message_comes_before_its_end() {
+    let (mut node, at) = server();
+    let mut largest = Wire::connect(&at);
+    largest.write(&mut node, &[greeting(), ready("DEALER", &[0; 4096 - 41]), hello("peer")].concat());
+    largest.pass_handshake(&mut node);
+    largest.await_command(&mut node, ADMIT);
+    for (count, wrong) in (1..).zip([large(4, 4097), b"\x01\0".to_vec(), b"\x04\x07\x04PING\0\0".to_vec()]) {
+        let mut wire = Wire::connect(&at);
+        wire.write(&mut node, &[greeting(), wrong].concat());
+        wire.await_end(&mut node);
+        assert_eq!(node.engine.snapshot().counters.failed_handshakes, count);
+    }
+}
+
+#[test]
+fn a_connection_without_a_whole_first_record_is_closed_after_20_s_of_watched_time() {
+    let (mut node, at) = server();
+    let shaken = [greeting(), ready("DEALER", b"")].concat();
+    let said =
+        [Vec::new(), greeting(), shaken.clone(), [shaken, large(0, 500_000), vec![0; 20_000]].concat()];
+    let mut wires = said.map(|bytes| {
+        let mut wire = Wire::connect(&at);
+        wire.write(&mut node, &bytes);
+        wire
+    });
+    until(&mut [&mut node], "all are accepted", |nodes| {
+        silent(nodes[0]) == 4 && nodes[0].engine.snapshot().unadmitted == 1
+    });
+    // A stall counts as one second.
+    let _ = node.pass(s(600));
+    let since = node.now;
+    while silent(&node) > 0 {
+        assert!(wires.iter_mut().all(|wire| !wire.read().has_ended));
+        node.now = node.engine.next_due().unwrap().at.max(node.now);
+        let _ = node.turn();
+    }
+    assert_eq!(node.now - since, s(19));
+    for wire in &mut wires {
+        wire.await_end(&mut node);
+    }
+    let snapshot = node.engine.snapshot();
+    assert_eq!((snapshot.unadmitted, snapshot.counters.failed_handshakes), (0, 2));
+}
+
+#[test]
+fn a_hello_that_has_arrived_is_read_before_its_time_is_over() {
+    let (mut node, at) = server();
+    let mut wire = Wire::met(&mut node, &at, "DEALER");
+    for _ in 0..19 {
+        let _ = node.pass(s(1));
+    }
+    wire.write(&mut node, &hello("peer"));
+    node.engine.wait(Some(s(10))).unwrap();
+    let _ = node.pass(s(1));
+    wire.await_command(&mut node, ADMIT);
+    wire.sync(&mut node);
+}
+
+#[test]
+#[ignore = "needs 2,200 file descriptors"]
+fn a_listener_has_1024_handshakes_at_once_and_the_oldest_gives_way_after_a_second() {
+    let (mut node, at) = server();
+    let mut strangers: Vec<Wire> = (0..1024).map(|_| Wire::connect(&at)).collect();
+    until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == 1024);
+    let mut client = node_with(seeded()).dialling("client", &at);
+    let _ = client.turn();
+    node.engine.wait(Some(s(10))).unwrap();
+    assert!(!node.pass(ms(999)).work_left, "the listener rests");
+    assert_eq!(node.engine.snapshot().counters.failed_handshakes, 0);
+    node.now += ms(1);
+    until_ready(&mut [&mut node, &mut client], 1);
+    strangers[0].await_end(&mut node);
+    assert_eq!((silent(&node), node.engine.snapshot().counters.failed_handshakes), (1023, 1));
+}
+
+#[test]
+fn a_turn_accepts_at_most_64_connections_and_the_next_turn_is_due_at_once() {
+    let (mut node, at) = server();
+    let _strangers: Vec<Wire> = (0..200).map(|_| Wire::connect(&at)).collect();
+    node.engine.wait(Some(s(10))).unwrap();
+    assert!(node.turn().work_left);
+    assert_eq!(silent(&node), 64);
+    until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == 200);
+}
+
+/// Each end turns once in a step, as a host with a fixed step does.
+#[test]
+fn two_engines_are_ready_after_a_few_steps_with_and_without_a_secret() {
+    for (secret, steps_max) in [(None, 4), (Secret::new("right").ok(), 6)] {
+        let [mut server, mut client] = [(); 2].map(|()| node_with(seeded()));
+        let at = server
+            .serve(secret.iter().cloned().fold(Server::new(channel(), rid("server"), any()), Server::secret));
+        client
+            .engine
+            .connect(
+                secret.into_iter().fold(Client::new(channel(), rid("client")).server(at), Client::secret),
+            )
+            .unwrap();
+        let _ = client.turn();
+        let mut steps = 0;
+        while server.ready_peers() == 0 {
+            for node in [&mut client, &mut server] {
+                // On a busy machine, loopback may deliver late.
+                node.engine.wait(Some(ms(100))).unwrap();
+                let _ = node.turn();
+            }
+            steps += 1;
+            assert!(steps <= steps_max);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! A publisher on the direct transport knows each of its subscribers.
+
+use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber, SubscriberStatus, Transport};
+use wakeful_testkit::fanout::{TOPIC, published, ticks};
+use wakeful_testkit::stream::STEP;
+use wakeful_testkit::zmtp::record;
+use wakeful_testkit::{Node, any, ms, s, seeded, transport, until};
+
+use super::{Wire, node_with};
+
+fn publisher(with: impl FnOnce(Publisher) -> Publisher) -> (Node, Endpoint) {
+    let mut node = node_with(seeded());
+    let bound = node.engine.broadcast(with(Publisher::new(ticks(), any()))).unwrap();
+    (node, Endpoint::try_from(&bound).unwrap())
+}
+
+fn filter(is_wanted: bool, prefix: &[u8]) -> Vec<u8> {
+    record(&[&[&[is_wanted.into()], prefix].concat()])
+}
+
+fn subscribers(node: &Node) -> Vec<SubscriberStatus> {
+    node.engine.snapshot().subscribers
+}
+
+fn until_filters(node: &mut Node, filters: &[usize]) {
+    until(&mut [node], "the filters", |nodes| subscribers(nodes[0]).iter().map(|it| &it.filters).eq(filters));
+}
+
+#[test]
+fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
+    const RECORDS: usize = 3000;
+    let (mut node, at) = publisher(|it| it.queue_records_max(50));
+    let mut wires = [&b"t"[..], b"t", b"t1"].map(|prefix| {
+        let mut wire = Wire::met(&mut node, &at, "SUB");
+        wire.write(&mut node, &filter(true, prefix));
+        wire
+    });
+    until_filters(&mut node, &[1; 3]);
+    let numbers = |wire: &mut Wire| -> Vec<usize> {
+        let messages = wire.read().messages(usize::MAX);
+        assert!(messages.iter().all(|it| it[1] == it[1][..8].repeat(1000)), "a record is damaged");
+        messages.iter().map(|it| usize::from_be_bytes(it[1][..8].try_into().unwrap())).collect()
+    };
+    let mut came = [const { Vec::new() }; 3];
+    for burst in 0..RECORDS / 10 {
+        let mut outbox = node.engine.outbox();
+        for number in 10 * burst..10 * burst + 10 {
+            outbox
+                .publish(&ticks(), &[b't', b'0' + number as u8 % 2], &[&number.to_be_bytes().repeat(1000)])
+                .unwrap();
+        }
+        drop(outbox);
+        until(&mut [&mut node], "the fast subscriber", |_| {
+            came[0].extend(numbers(&mut wires[0]));
+            came[0].len() == 10 * burst + 10
+        });
+    }
+    let counts = subscribers(&node);
+    assert_eq!(
+        counts.iter().map(|it| (it.queued, it.dropped > 0)).collect::<Vec<_>>(),
+        [(0, false), (100, true), (100, true)]
+    );
+    assert_eq!(node.engine.snapshot().topologies[0].dropped, Some(counts[1].dropped + counts[2].dropped));
+    let series = format!("}} {}", counts[1].dropped + counts[2].dropped);
+    let metrics = node.engine.metrics().to_string();
+    assert!(
+        metrics.lines().any(|it| it.starts_with("wakeful_published_dropped_total{") && it.ends_with(&series))
+    );
+    for (slow, wanted) in [(1, RECORDS), (2, RECORDS / 2)] {
+        until(&mut [&mut node], "the rest", |_| {
+            came[slow].extend(numbers(&mut wires[slow]));
+            came[slow].len() + counts[slow].dropped as usize == wanted
+        });
+        assert!(came[slow].is_sorted_by(|one, next| one < next));
+    }
+    assert!(
+        came[2].iter().all(|number| number % 2 == 1) && subscribers(&node).iter().all(|it| it.queued == 0)
+    );
+}
+
+#[test]
+fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when_all_have_arrived() {
+    for transport in transport::BOTH {
+        let (mut source, at) = publisher(Publisher::report_subscribers);
+        transport::pin(transport);
+        let (mut sink, name) = (Node::new(), |number: u32| format!("topic-{number:05}"));
+        let subscriber =
+            (0..20_000).fold(Subscriber::new(ticks()), |it, number| it.filter(name(number).as_bytes()));
+        sink.engine.subscribe(subscriber.publisher(at)).unwrap();
+        let mut steps = 0;
+        while !source.events().iter().any(|event| matches!(event, OwnedEvent::Subscribers { count: 1, .. })) {
+            let _ = sink.pass(STEP);
+            // libzmq's thread sends in real time. A step in which the publisher has nothing to do takes none.
+            let has_all = subscribers(&source).first().is_some_and(|it| it.filters == 20_000);
+            source
+                .engine
+                .wait(Some(if has_all || transport == Transport::Direct { ms(1) } else { s(1) }))
+                .unwrap();
+            let _ = source.pass(STEP);
+            steps += 1;
+            assert!(steps < 120, "{transport:?}: {:?}", subscribers(&source));
+        }
+        assert!(steps > 5, "a turn takes only a part of the filters");
+        source.engine.publish(&ticks(), name(19_999).as_bytes(), &[]).unwrap();
+        until(&mut [&mut sink], "the record", |nodes| !published(&nodes[0].events()).is_empty());
+        drop(sink);
+        until(&mut [&mut source], "the end", |nodes| nodes[0].engine.snapshot().topologies[0].ready == 0);
+    }
+}
+
+#[test]
+fn a_foreign_subscriber_counts_at_the_beacons_filter_or_when_its_filters_have_rested() {
+    let (mut node, at) = publisher(|it| it);
+    let mut wires = [(); 3].map(|()| Wire::met(&mut node, &at, "SUB"));
+    wires[0].write(&mut node, &[filter(true, TOPIC), filter(true, b"a")].concat());
+    wires[1].write(&mut node, &filter(true, b"a"));
+    until_filters(&mut node, &[1, 1, 0]);
+    for (millis, count) in [(99, 1), (1, 2), (950, 2), (949, 2), (1, 3)] {
+        let _ = node.pass(ms(millis));
+        assert_eq!(node.engine.snapshot().topologies[0].ready, count);
+    }
+}
+
+#[test]
+fn subscriptions_are_counted_in_both_forms_and_a_record_comes_once() {
+    let (mut node, at) = publisher(|it| it);
+    let mut wire = Wire::met(&mut node, &at, "SUB");
+    let (subscribe, cancel) = (b"\x04\x0b\x09SUBSCRIBEa".to_vec(), b"\x04\x08\x06CANCELa".to_vec());
+    let steps = [
+        (
+            [subscribe, filter(true, b"a"), filter(true, b"ab"), filter(true, b"z")].concat(),
+            3,
+            &["a", "ab", "z"][..],
+        ),
+        ([cancel, filter(false, b"ab")].concat(), 2, &["a", "ab", "z"]),
+        ([filter(false, b"a"), filter(false, b"never")].concat(), 1, &["z"]),
+    ];
+    for (said, filters, wanted) in steps {
+        wire.write(&mut node, &said);
+        until_filters(&mut node, &[filters]);
+        for topic in ["a", "ab", "b", "z"] {
+            node.engine.publish(&ticks(), topic.as_bytes(), &[]).unwrap();
+        }
+        for topic in wanted {
+            assert_eq!(wire.next(&mut node), [topic.as_bytes()]);
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_with_too_many_filters_is_closed_alone() {
+    let (mut node, at) = publisher(|it| it.filters_max(3));
+    let mut wires = [(); 2].map(|()| Wire::met(&mut node, &at, "SUB"));
+    for wire in &mut wires {
+        wire.write(&mut node, &[&b"a"[..], b"b", b"c", TOPIC].map(|prefix| filter(true, prefix)).concat());
+    }
+    until_filters(&mut node, &[3, 3]);
+    wires[0].write(&mut node, &filter(true, b"d"));
+    wires[0].await_end(&mut node);
+    node.engine.publish(&ticks(), b"c", &[]).unwrap();
+    assert_eq!(wires[1].next(&mut node), [b"c"]);
+    until_filters(&mut node, &[3]);
+    assert!(node.engine.broadcast(Publisher::new("other".parse().unwrap(), any()).filters_max(0)).is_err());
+}
