@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Engine, Event, FlowStatus, Pressure};
-use wakeful_benchkit::engine::{await_ready, channel, dial, listen, step};
+use wakeful_benchkit::engine::{await_ready, builder, channel, dial, listen, step};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::system::resident_kib;
@@ -56,7 +56,7 @@ fn run(engine: &mut Engine, millis: u64) {
 pub fn send(count: usize, endpoint: &str) {
     let client = |number| {
         // Short queues keep the memory of a thousand senders small.
-        let mut engine = Engine::new(Config { queue_frames_max: 16, ..Config::default() }).unwrap();
+        let mut engine = builder(Config { queue_frames_max: 16, ..Config::default() }).build().unwrap();
         dial(&mut engine, &format!("sender-{}-{number}", std::process::id()), endpoint);
         engine
     };

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Engine, Event};
-use wakeful_benchkit::engine::{channel, dial, listen, step};
+use wakeful_benchkit::engine::{builder, channel, dial, listen, step};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::system::resident_kib;
@@ -13,7 +13,7 @@ const RECORD_BYTES: usize = 2 << 20;
 
 /// Returns a row of the table `burst`.
 pub fn serve(count: usize) -> [f64; 3] {
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = builder(Config::default()).build().unwrap();
     let (endpoint, before) = (listen(&mut engine), resident_kib("self"));
     let _clients = Child::start(&["echoers", &count.to_string(), &endpoint]);
     let (mut done, mut peak) = (0, 0);
@@ -35,7 +35,7 @@ pub fn serve(count: usize) -> [f64; 3] {
 /// Lets `count` clients each make one request, and send a message when they have its reply.
 pub fn echo(count: usize, endpoint: &str) {
     let client = |number| {
-        let mut engine = Engine::new(Config::default()).unwrap();
+        let mut engine = builder(Config::default()).build().unwrap();
         dial(&mut engine, &format!("client-{number}"), endpoint);
         engine
     };

@@ -90,6 +90,10 @@ fn publish(kind: &str, topics: u64, count: usize) {
             }
             drop(outbox);
             step(&mut engine, Duration::ZERO, |_, _| {});
+            // On the direct transport, what is queued leaves only in turns.
+            while length == 0 && engine.snapshot().subscribers.iter().any(|it| it.queued > 0) {
+                step(&mut engine, PATIENCE, |_, _| {});
+            }
         })
     };
     say_numbers("rate", &[rate]);
@@ -115,6 +119,7 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
             if confirmed == sent {
                 return (sent - before) as f64 / begin.elapsed().as_secs_f64();
             }
+            emit(0, 0);
             for subscriber in &mut subscribers {
                 subscriber.line("lap");
             }

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{ChannelName, Config, Engine, Event, Packet, SessionEvent};
-use wakeful_benchkit::engine::{PATIENCE, channel, dial, engine, listen, step};
+use wakeful_benchkit::engine::{PATIENCE, builder, channel, dial, engine, listen, step};
 use wakeful_benchkit::options::{full_or, option};
 use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
@@ -22,7 +22,7 @@ struct Pair {
 }
 
 impl Pair {
-    fn new() -> Self {
+    fn new(work: &str) -> Self {
         // Under valgrind the default time caps would end shares early.
         let config = Config {
             share_time_max: Duration::from_millis(10),
@@ -30,7 +30,8 @@ impl Pair {
             seed: Some(1),
             ..Config::default()
         };
-        let [mut client, mut server] = [config.clone(), config].map(|config| Engine::new(config).unwrap());
+        let [mut client, mut server] = [config.clone(), config]
+            .map(|config| builder(config).deferred_flush(work == "deferred").build().unwrap());
         dial(&mut client, "client", &listen(&mut server));
         let settle = Duration::from_micros(option("--settle-micros").unwrap_or(200));
         let (begin, mut ready) = (Instant::now(), 0);
@@ -50,11 +51,15 @@ impl Pair {
                 let mut outbox = self.client.outbox();
                 (0..BURST).for_each(|_| outbox.send(&self.channel, RECORD).unwrap());
             }
+            "deferred" => {
+                (0..BURST).for_each(|_| self.client.send(&self.channel, RECORD).unwrap());
+                self.client.flush();
+            }
             "single" => self.client.send(&self.channel, RECORD).unwrap(),
             "trip" => _ = self.client.request(&self.channel, RECORD, PATIENCE).unwrap(),
             _ => panic!("no such work: {work}"),
         }
-        let count = if work == "burst" { BURST } else { 1 };
+        let count = if matches!(work, "burst" | "deferred") { BURST } else { 1 };
         receive(&mut self.server, self.settle, count);
         receive(&mut self.client, self.settle, usize::from(work == "trip"));
         count
@@ -87,7 +92,7 @@ fn receive(engine: &mut Engine, settle: Duration, mut count: usize) {
 
 /// Runs the steps that `.ci/budgets` counts, and prints the number of messages or round trips.
 pub fn run(work: &str, steps: usize) {
-    let mut pair = Pair::new();
+    let mut pair = Pair::new(work);
     println!("{}", (0..steps).map(|_| pair.step(work)).sum::<usize>());
     // The work of closing depends on timing.
     std::mem::forget(pair);
@@ -98,7 +103,7 @@ pub fn print_allocations() {
         for (work, label) in
             [("burst", "messages in bursts"), ("single", "single messages"), ("trip", "round trips")]
         {
-            let mut pair = Pair::new();
+            let mut pair = Pair::new(work);
             count_allocations(label, || pair.step(work));
         }
         let (mut client, mut server, packet) = (engine(), engine(), Packet::new("echo", RECORD[0]));

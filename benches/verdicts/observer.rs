@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Config, Engine, Event, LostReason, Outbox, Rid, Server};
-use wakeful_benchkit::engine::CHANNEL;
+use wakeful::{ChannelName, Config, Event, LostReason, Outbox, Rid, Server};
+use wakeful_benchkit::engine::{CHANNEL, builder};
 use wakeful_benchkit::process::{commands, print_totals, say};
 use wakeful_benchkit::system::spin;
 
@@ -45,7 +45,7 @@ fn is_over(commands: &Receiver<String>) -> bool {
 }
 
 fn engine(commands: &Receiver<String>, cost: Duration) -> BTreeMap<String, u64> {
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = builder(Config::default()).build().unwrap();
     let bind = "tcp://127.0.0.1:0".parse().unwrap();
     let server = Server::new(ChannelName::new(CHANNEL).unwrap(), Rid::new("observer").unwrap(), bind);
     say(&format!("listening {}", engine.serve(server).unwrap()));

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Client, Config, Engine, Event, Outbox, Rid};
-use wakeful_benchkit::engine::CHANNEL;
+use wakeful::{ChannelName, Client, Config, Event, Outbox, Rid};
+use wakeful_benchkit::engine::{CHANNEL, builder};
 use wakeful_benchkit::options::flag;
 use wakeful_benchkit::process::{commands, print_totals, say};
 
@@ -83,7 +83,7 @@ fn record(number: u64, bytes: usize) -> Vec<u8> {
 
 fn engine(endpoint: &str, name: &str, rate: u32, bytes: usize) -> u64 {
     let channel = ChannelName::new(CHANNEL).unwrap();
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = builder(Config::default()).build().unwrap();
     let client = Client::new(channel.clone(), Rid::new(name).unwrap()).server(endpoint.parse().unwrap());
     engine.connect(client).unwrap();
     let (mut pace, mut sent) = (Pace::new(rate), 0);

@@ -86,10 +86,11 @@ impl Contest<'_> {
 
     /// Runs every setting once in each round. Each round starts with another one.
     fn alternate(&self, row: usize, columns: &[usize]) -> Vec<Entrant> {
-        let mut entrants = Vec::new();
+        let (job, mut entrants) = (self.rows[row].2, Vec::new());
         for &column in columns {
             let settings = self.columns[column].2.iter().enumerate();
-            let able = settings.filter(|(_, library)| library.supports(self.rows[row].2));
+            let able =
+                settings.filter(|(_, library)| library.supports(job) && (library.can_spin() || !job.spins));
             entrants.extend(able.map(|(setting, _)| Entrant { column, setting, runs: Vec::new() }));
         }
         let count = entrants.len();

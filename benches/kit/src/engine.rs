@@ -3,18 +3,28 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Completion, Config, Endpoint, Engine, Event, KeyPair, Lanes, MeshName,
-    MeshNode, Outbox, Rid, SendError, Server, Target, host_fn,
+    BindEndpoint, ChannelName, Client, Completion, Config, Endpoint, Engine, EngineBuilder, Event, KeyPair,
+    Lanes, MeshName, MeshNode, Outbox, Rid, SendError, Server, Target, Transport, host_fn,
 };
 
 use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+use crate::options::option;
 
 pub const CHANNEL: &str = "bench";
 /// A bench fails if it waits this long for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn engine() -> Engine {
-    Engine::new(Config::default()).unwrap()
+    builder(Config::default()).build().unwrap()
+}
+
+/// Returns a builder for the transport of this run: libzmq, or the direct one with `--transport direct`.
+pub fn builder(config: Config) -> EngineBuilder {
+    Engine::builder(config).transport(match option::<String>("--transport").as_deref() {
+        None | Some("libzmq") => Transport::Libzmq,
+        Some("direct") => Transport::Direct,
+        Some(other) => panic!("--transport does not accept the value {other}"),
+    })
 }
 
 pub fn channel() -> ChannelName {
@@ -80,6 +90,10 @@ pub enum Wakeful {
     RouteMesh,
     /// ClientServer under keys.
     Curve,
+    /// ClientServer on the direct transport, whatever the transport of the run is.
+    Direct,
+    /// The same with windows of 16 MiB, for large records.
+    DirectWide,
 }
 
 /// ZeroMQ's documentation prints this pair as an example.
@@ -109,6 +123,18 @@ impl Names {
 }
 
 impl Wakeful {
+    fn engine(self, job: Job) -> Engine {
+        let builder = builder(Config::default()).deferred_flush(job.is_deferred);
+        match self {
+            Self::Direct => builder.transport(Transport::Direct),
+            Self::DirectWide => builder.transport(Transport::Direct).window_bytes_max(16 << 20),
+            _ => builder,
+        }
+        .spin_time_max(if job.spins { Duration::from_millis(100) } else { Duration::ZERO })
+        .build()
+        .unwrap()
+    }
+
     fn listen(self, engine: &mut Engine, names: Names) -> BindEndpoint {
         if self == Self::RouteMesh {
             let lanes = Lanes { application: any_port(), completion: any_port() };
@@ -119,8 +145,8 @@ impl Wakeful {
         engine.serve(if self == Self::Curve { server.keys(keys()) } else { server }).unwrap()
     }
 
-    fn dial<'n>(self, names: &'n Names, endpoint: &str) -> (Engine, Target<'n>) {
-        let (mut engine, endpoint): (_, Endpoint) = (engine(), endpoint.parse().unwrap());
+    fn dial<'n>(self, job: Job, names: &'n Names, endpoint: &str) -> (Engine, Target<'n>) {
+        let (mut engine, endpoint): (_, Endpoint) = (self.engine(job), endpoint.parse().unwrap());
         let target = if self == Self::RouteMesh {
             engine.join(MeshNode::new(names.mesh.clone(), own_rid()).peer(endpoint)).unwrap();
             (&names.mesh, &names.server).into()
@@ -135,8 +161,16 @@ impl Wakeful {
 }
 
 impl Library for Wakeful {
+    fn supports(&self, job: Job) -> bool {
+        *self != Self::DirectWide || job.bytes >= 4 << 10
+    }
+
+    fn can_spin(&self) -> bool {
+        true
+    }
+
     fn serve(&self, job: Job, mut sink: Sink) {
-        let mut engine = engine();
+        let mut engine = self.engine(job);
         announce((0..job.sockets()).map(|socket| self.listen(&mut engine, Names::of(socket)).to_string()));
         let mut host = host_fn(|event, outbox| match event {
             Event::Message { parts, .. } => sink.take(parts.get(0).unwrap()),
@@ -153,7 +187,7 @@ impl Library for Wakeful {
 
     fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
         let names = Names::of(if source.pause.is_some() { job.sockets() - 1 } else { 0 });
-        let (mut engine, target) = self.dial(&names, endpoint);
+        let (mut engine, target) = self.dial(job, &names, endpoint);
         loop {
             let (record, count) = source.burst();
             let sent = if job.traffic == Traffic::Singles {
@@ -169,7 +203,7 @@ impl Library for Wakeful {
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let (names, payload, mut unsent) = (Names::of(0), job.payload(), 0);
-        let (mut engine, target) = self.dial(&names, endpoint);
+        let (mut engine, target) = self.dial(job, &names, endpoint);
         while let Some(count) = trips.due() {
             unsent += count;
             if unsent > 0 {

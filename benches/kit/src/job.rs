@@ -20,6 +20,11 @@ pub trait Library {
         true
     }
 
+    /// Returns whether it can do a job in which both ends spin.
+    fn can_spin(&self) -> bool {
+        false
+    }
+
     /// Listens on loopback and calls [`announce`]. Then echoes requests, or passes messages to the sink.
     fn serve(&self, job: Job, sink: Sink);
 
@@ -57,13 +62,25 @@ pub struct Job {
     pub cost: Duration,
     /// Whether all threads of both ends share one core.
     pub is_pinned: bool,
+    /// Both ends poll without sleeping.
+    pub spins: bool,
+    /// wakeful defers its flushes. The other libraries send as they always do.
+    pub is_deferred: bool,
     /// The measured time. A third as much passes before it, to warm up.
     pub millis: u64,
 }
 
 impl Job {
     pub const fn new(traffic: Traffic, bytes: usize) -> Self {
-        Self { traffic, bytes, cost: Duration::ZERO, is_pinned: false, millis: 300 }
+        Self {
+            traffic,
+            bytes,
+            cost: Duration::ZERO,
+            is_pinned: false,
+            spins: false,
+            is_deferred: false,
+            millis: 300,
+        }
     }
 
     pub fn has_requests(self) -> bool {

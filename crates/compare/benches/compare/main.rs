@@ -1,7 +1,7 @@
 //! How does wakeful compare with raw libzmq, omq-tokio, zenoh and plain TCP?
 //!
 //! ```sh
-//! cargo bench --manifest-path crates/compare/Cargo.toml -- --rows 64,trip --peers wakeful,zmq --rounds 9
+//! cargo bench --manifest-path crates/compare/Cargo.toml -- --rows 64,trip --peers direct,omq --rounds 9
 //! ```
 //!
 //! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run.
@@ -21,7 +21,8 @@ use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::session::Session;
 
-const WAKEFUL: Column = Column("wakeful", "wakeful", &[&Wakeful::ClientServer]);
+const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectWide]);
+const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::ClientServer]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
@@ -40,10 +41,16 @@ const CONTESTS: [Contest; 3] = [
         name: "peers-throughput",
         unit: "thousand records a second",
         rounds: 5,
-        columns: &[WAKEFUL, ZMQ, BATCHED, OMQ, ZENOH, TCP],
+        columns: &[DIRECT, OMQ, WAKEFUL, ZMQ, BATCHED, ZENOH, TCP],
         rows: &[
             Row("64", "64 B", Job::new(Bursts, 64), Rate),
             Row("single", "64 B, one call each", Job::new(Singles, 64), Rate),
+            Row(
+                "deferred",
+                "64 B, one call each, deferred",
+                Job { is_deferred: true, ..Job::new(Singles, 64) },
+                Rate,
+            ),
             Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
             Row("4k", "4 KiB", Job::new(Bursts, 4 << 10), Rate),
             Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
@@ -55,11 +62,12 @@ const CONTESTS: [Contest; 3] = [
         name: "peers-latency",
         unit: "µs",
         rounds: 5,
-        columns: &[WAKEFUL, ZMQ, OMQ, ZENOH, TCP],
+        columns: &[DIRECT, OMQ, WAKEFUL, ZMQ, ZENOH, TCP, POLLED],
         rows: &[
             Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
             Row("trip", "round trip p50", TRIP, P50),
             Row("trip", "round trip p99", TRIP, P99),
+            Row("spin", "round trip p50, both spin", Job { spins: true, ..TRIP }, P50),
             Row("flood", "quiet peer p99, shared socket", flood(1), P99),
             Row("flood-apart", "quiet peer p99, own socket", flood(2), P99),
         ],

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,15 +20,20 @@ pub enum Tcp {
 
 impl Tcp {
     /// Returns what to call before each read.
-    fn waiter(self, stream: &TcpStream) -> impl FnMut() + use<> {
+    fn waiter(self, job: Job, stream: &TcpStream) -> impl FnMut() + use<> {
         let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
         if self == Self::Polled {
             poll.registry()
                 .register(&mut SourceFd(&stream.as_raw_fd()), Token(0), Interest::READABLE)
                 .unwrap();
         }
+        let spun = job.spins.then(|| stream.try_clone().unwrap());
         move || {
-            if self == Self::Polled {
+            if let Some(stream) = &spun {
+                let is_empty =
+                    || recv(stream, &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT) == Err(Errno::AGAIN);
+                while is_empty() {}
+            } else if self == Self::Polled {
                 // A loop with timers has a time-out, which the kernel must set and cancel.
                 poll.poll(&mut events, Some(Duration::from_secs(1))).unwrap();
             }
@@ -44,12 +51,16 @@ impl Library for Tcp {
         !matches!(job.traffic, Traffic::Flood { .. })
     }
 
+    fn can_spin(&self) -> bool {
+        *self == Self::Blocking
+    }
+
     fn serve(&self, job: Job, mut sink: Sink) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         announce([listener.local_addr().unwrap().to_string()]);
         let mut stream = without_delay(listener.accept().unwrap().0);
         let mut buffer = vec![0; job.bytes * if job.has_requests() { 1 } else { job.batch() }];
-        let mut wait = self.waiter(&stream);
+        let mut wait = self.waiter(job, &stream);
         while stream.read_exact(&mut buffer).is_ok() {
             if job.has_requests() {
                 stream.write_all(&buffer).unwrap();
@@ -72,7 +83,7 @@ impl Library for Tcp {
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let (mut stream, mut record) = (without_delay(TcpStream::connect(endpoint).unwrap()), job.payload());
-        let mut wait = self.waiter(&stream);
+        let mut wait = self.waiter(job, &stream);
         while trips.due().is_some() {
             stream.write_all(&record).unwrap();
             wait();
