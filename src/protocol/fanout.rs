@@ -54,7 +54,10 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
     if let Phase::Closing(_) = connection.phase() {
-        core.counters.unadmitted += 1;
+        match orphaned_run(core, index) {
+            Some(run) => report_late(core, index, run, received),
+            None => core.counters.unadmitted += 1,
+        }
         return None;
     }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
@@ -186,32 +189,33 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
-/// Reports the records of a numbered channel that are still in the socket of an ended connection, unless another
-/// connection to the same run may bring them.
+/// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.
+fn orphaned_run(core: &Core, index: ConnectionIx) -> Option<u64> {
+    let &Connection { run, source: Some(_), topology, .. } = core.table.get(index)? else { return None };
+    let is_twin = |other: &Connection| other.topology == topology && other.run == run && other.may_deliver();
+    run.filter(|_| !core.table.iter().any(|(_, other)| is_twin(other)))
+}
+
+/// Reports the records of a frame that was read after the end of its connection.
+#[cold]
+fn report_late(core: &mut Core, index: ConnectionIx, run: u64, &Received { head, parts, .. }: &Received<'_>) {
+    let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
+    let Some((_, content)) = envelope.filter(|(source, _)| source.run == run) else { return };
+    if let Some(Published::Batch { records }) = follow(core, index, head, content) {
+        report_dropped(core, index, head, records);
+    }
+}
+
+/// Reports the records that are still in the socket of an ended connection.
 fn report_unread(core: &mut Core, index: ConnectionIx) {
-    let Some(&Connection { run: Some(run), source: Some(_), topology, lane, .. }) = core.table.get(index)
-    else {
-        return;
-    };
-    let is_twin =
-        |other: &Connection| other.topology == topology && other.run == Some(run) && other.may_deliver();
-    let Some(lane) =
-        core.table.lane(lane).map(|lane| lane.id).filter(|_| !core.table.iter().any(|it| is_twin(it.1)))
-    else {
-        return;
-    };
-    let (mut records, bytes_max) =
-        (std::mem::take(&mut core.records), core.topologies.get(topology).bytes_max as usize);
+    let lane = core.table.get(index).and_then(|it| Some(core.table.lane(it.lane)?.id));
+    let (Some(run), Some(lane)) = (orphaned_run(core, index), lane) else { return };
+    let mut records = std::mem::take(&mut core.records);
     for _ in 0..UNREAD_FRAMES_MAX {
         if !matches!(core.io.receive(lane, &mut records.inbound), Reading::Record) {
             break;
         }
-        let Received { head, parts, .. } = records.inbound.look();
-        let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), bytes_max).ok();
-        let Some((_, content)) = envelope.filter(|(source, _)| source.run == run) else { continue };
-        if let Some(Published::Batch { records }) = follow(core, index, head, content) {
-            report_dropped(core, index, head, records);
-        }
+        report_late(core, index, run, &records.inbound.look());
     }
     core.records = records;
 }

@@ -98,7 +98,7 @@ fn a_full_table_closes_each_newcomer_and_answers_100_hellos_a_second() {
     for wire in &mut wires {
         wire.await_end(&mut node);
     }
-    assert_eq!(wires[0].input, []);
+    assert_eq!(wires[0].input, b"");
     let answers: Vec<_> = wires.iter_mut().flat_map(|wire| wire.messages(usize::MAX)).collect();
     assert_eq!(answers, vec![[reject(12)]; 100]);
     assert_eq!(node.engine.snapshot().counters.refused, 120);

@@ -198,7 +198,8 @@ fn a_server_learns_of_each_of_very_many_cancelled_requests() {
 
 #[test]
 fn a_retired_peer_without_credit_ends_with_the_last_large_reply() {
-    let plain = TCP[1].end(Engine::builder(Config::default()).flow_control(false).build().unwrap());
+    let plain = TCP[1]
+        .end(wakeful_testkit::transport::builder(Config::default()).flow_control(false).build().unwrap());
     let (caller, at) = plain.listening();
     let host = TCP[1].receiver().0;
     let mut ends = [host, caller];
