@@ -4,7 +4,7 @@ use wakeful::{Config, Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server}
 use wakeful_testkit::mesh::{kinds, plain};
 use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_request, channel_send, head};
 use wakeful_testkit::stream::{End, TCP, pass, run};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, transport, until};
 
 const GRANT: u8 = 8;
 const PIECE: u8 = 9;
@@ -175,6 +175,7 @@ fn a_request_that_is_whole_in_its_first_piece_waits_for_room_too() {
 
 #[test]
 fn a_peer_that_is_judged_while_its_requests_wait_stops_no_neighbour() {
+    transport::only_libzmq("a fenced connection exists only there");
     let (mut node, at) = Node::server_with(Config::default(), "server");
     let raw = join("raw", &at, &mut node);
     let mut ends = [answering(node, 1_500_000)];
