@@ -424,16 +424,17 @@ impl Liveness {
     /// Returns when the next turn is due at the latest, and why. Returns `None` if there is nothing to send
     /// and no peer to judge.
     pub(crate) fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let probes = [&self.grid, &self.fresh]
-            .into_iter()
-            .filter_map(CheckRing::head)
-            .map(|head| (self.checks[head as usize].due, Why::Probe));
-        let looks = [self.first_look(moment), self.second_look(moment)].into_iter().flatten();
-        let looks = looks.map(|at| {
+        let probe = |ring: &CheckRing| ring.head().map(|head| (self.checks[head as usize].due, Why::Probe));
+        let look = |at: ClockTime| {
             let again = moment.now.plus(WATCH_AGAIN);
             if at <= again { (at, Why::Look) } else { (again, Why::Watch) }
-        });
-        probes.chain(looks).min_by_key(|&(at, _)| at)
+        };
+        let earlier = |one: Option<(ClockTime, Why)>, other: Option<(ClockTime, Why)>| match (one, other) {
+            (Some(one), Some(other)) => Some(if other.0 < one.0 { other } else { one }),
+            _ => one.or(other),
+        };
+        let looks = earlier(self.first_look(moment).map(look), self.second_look(moment).map(look));
+        earlier(earlier(probe(&self.grid), probe(&self.fresh)), looks)
     }
 
     /// Does the turn's second looks. Returns whether more verdicts wait for the next turn.

@@ -234,32 +234,31 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
         Why::Look => (at, DueReason::Look),
         Why::Watch => (at, DueReason::Watch),
     });
-    let next = [
-        work_left.then_some((moment.now, DueReason::WorkLeft)),
-        liveness,
-        handshake.map(|at| (at, DueReason::Watch)),
-        opening.map(|at| (at, DueReason::Watch)),
-        closing.map(|at| (at, DueReason::Closing)),
-        half_close::look_at(core).map(|at| (at, DueReason::HalfClosed)),
-        half_close::held_back_ends_at(core).map(|at| (at, DueReason::Watch)),
-        flushing::retry_at(core).map(|at| (at, DueReason::QueueFull)),
-        core.requests.earliest().map(|at| (at, DueReason::TimeOut)),
-        core.timers.retry_at().map(|at| (at, DueReason::Retry)),
-        core.file_descriptors
-            .look_at()
-            .filter(|_| core.host_state != HostState::Stopped)
-            .map(|at| (at, DueReason::Descriptors)),
-        core.sending.confirmations.front().map(|&(at, _)| (at, DueReason::Confirmation)),
-        session::timers::due_at(core).map(|at| (at, DueReason::Session)),
-        publishing::settles_at(core).map(|at| (at, DueReason::Probe)),
-        parting::due_at(core).map(|at| (at, DueReason::Closing)),
-        reclaim::due_at(core).map(|at| (at, DueReason::Reclaim)),
-        drain::due_at(core).map(|at| (at, DueReason::Leaving)),
-        host_state::leaves_at(core).map(|at| (at, DueReason::Leaving)),
-    ]
-    .into_iter()
-    .flatten()
-    .min();
+    // Most of these are `None`. A list of them all would cost several times as much, in every turn.
+    let mut next = liveness;
+    let mut due = |at: Option<ClockTime>, reason| {
+        if let Some(at) = at.filter(|&at| next.is_none_or(|next| (at, reason) < next)) {
+            next = Some((at, reason));
+        }
+    };
+    due(work_left.then_some(moment.now), DueReason::WorkLeft);
+    due(handshake, DueReason::Watch);
+    due(opening, DueReason::Watch);
+    due(closing, DueReason::Closing);
+    due(half_close::look_at(core), DueReason::HalfClosed);
+    due(half_close::held_back_ends_at(core), DueReason::Watch);
+    due(flushing::retry_at(core), DueReason::QueueFull);
+    due(core.requests.earliest(), DueReason::TimeOut);
+    due(core.timers.retry_at(), DueReason::Retry);
+    let is_running = core.host_state != HostState::Stopped;
+    due(core.file_descriptors.look_at().filter(|_| is_running), DueReason::Descriptors);
+    due(core.sending.confirmations.front().map(|&(at, _)| at), DueReason::Confirmation);
+    due(session::timers::due_at(core), DueReason::Session);
+    due(publishing::settles_at(core), DueReason::Probe);
+    due(parting::due_at(core), DueReason::Closing);
+    due(reclaim::due_at(core), DueReason::Reclaim);
+    due(drain::due_at(core), DueReason::Leaving);
+    due(host_state::leaves_at(core), DueReason::Leaving);
     core.reported_due = next.map(|(at, _)| at);
     next
 }

@@ -198,7 +198,11 @@ impl Direct {
     }
 
     /// Returns the earliest watched time at which a listener has work.
+    #[inline]
     fn listeners_due_at(&mut self) -> Option<WatchTime> {
+        if self.attended.is_empty() {
+            return None;
+        }
         let (links, now) = (&self.links, self.moment.watched);
         self.attended.iter().filter_map(|key| self.listeners.get_mut(*key)?.due_at(links, now)).min()
     }
