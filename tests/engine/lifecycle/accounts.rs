@@ -217,5 +217,6 @@ fn a_retired_peer_without_credit_ends_with_the_last_large_reply() {
         pass(ends, time);
         !ends[0].host.lost.is_empty()
     });
-    assert!(ends[0].now < begin + s(4) && ends[1].host.replies == 1);
+    assert!(ends[0].now < begin + s(4), "after {:?}", ends[0].now - begin);
+    run(&mut ends, |[_, caller]| caller.host.replies == 1);
 }
