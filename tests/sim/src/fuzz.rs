@@ -9,7 +9,8 @@ use std::simulated;
 use zmq::{DEALER, DONTWAIT, Message, Socket};
 
 use crate::guest::{Frames, head, send, text8};
-use crate::node::{Role, SECOND};
+use crate::host::Role;
+use crate::node::SECOND;
 use listener::Listener;
 
 /// The number of every fuzzer. A mutation can change a fuzzer's RID. So the checks give this number to each

@@ -1,41 +1,32 @@
 //! The host of a node. It checks every event that it gets.
 
+mod answers;
+mod calls;
+mod gateway;
+mod style;
+mod writable;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::simulated;
-use std::time::Duration;
 
-use wakeful::{
-    Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, ReplyToken, RequestId, SendError,
-    Silence, Unanswered, Unclaimed,
-};
+use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, RequestId, Silence};
 
 use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
+use crate::ledger::{self, Ledger, Source, Way};
 use crate::names::{node_at, number_in, number_of};
-use crate::node::{MILLI, PEER_DEADLINE, Role, SECOND, has_credit};
-use crate::plain_server::PLAIN_SERVER;
-use crate::records::{self, Way};
-use crate::topics::Followed;
+use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
+use answers::Owed;
+use calls::{Asked, Call, To};
+use gateway::Gateway;
+pub use style::{Role, Style};
 
-/// The time-out of each request.
-pub const REQUEST_PATIENCE: Duration = Duration::from_secs(20);
 /// The most events that a host may get in one second. Records, gaps and completed requests do not count, and
 /// neither do the admissions and losses of fuzzers.
 const EVENTS_MAX: u32 = 60;
 /// The watched time from the last evidence to a verdict, with some tolerance.
 const DEADLINE: u64 = PEER_DEADLINE - 100 * MILLI;
-
-/// A pending request.
-#[derive(Debug)]
-pub struct Asked {
-    pub number: u64,
-    /// The time of the call: the node's own clock or the time of the last turn, whichever is later.
-    pub at: u64,
-    pub ways: Vec<Way>,
-    /// Whether the node has got this request itself.
-    is_own: bool,
-}
 
 /// A connection or a publisher, from the view of the host.
 #[derive(Debug, Clone)]
@@ -56,17 +47,24 @@ pub struct Known {
 #[derive(Debug, Default)]
 pub struct Seen {
     pub number: usize,
+    pub role: Role,
+    pub style: Style,
+    /// How often this process has registered its role.
+    pub registrations: u64,
     pub connections: BTreeMap<ConnectionId, Known>,
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
     pub is_numbered: bool,
-    pub followed: Followed,
+    /// The topics whose filters are removed.
+    pub unfiltered: BTreeSet<u8>,
     pub ended: BTreeSet<ConnectionId>,
     pub requests: BTreeMap<RequestId, Asked>,
-    /// The requests to answer: when to reply, the token, and the reply.
-    pub owed: Vec<(u64, ReplyToken, Vec<u8>)>,
-    pub answers_after: u64,
-    pub cost: u64,
+    /// The requests to answer.
+    pub owed: Vec<Owed>,
+    /// The last call to each target that met `WouldBlock` and waits for `Writable`, and its time.
+    pub refused: BTreeMap<To, (u64, Call)>,
+    pub gateway: Gateway,
+    pub is_leaving: bool,
     /// The number of the last record. The upper half is the number of the process.
     pub sent: u64,
     /// The watched time so far, in nanoseconds.
@@ -86,8 +84,10 @@ pub struct Seen {
     /// The verdicts of this turn: the number of the judged node, the name of the reason, and whether the
     /// queue to that node was full.
     pub verdicts: Vec<(usize, &'static str, bool)>,
-    /// The requests that timed out in this turn, with the ways that they could take.
-    pub unanswered: Vec<(u64, Vec<Way>)>,
+    /// The requests that reached their long time-out in this turn.
+    pub unanswered: Vec<(u64, Source)>,
+    /// The requests that did not show as cancelled in this turn, and when their callers cancelled them.
+    pub uninformed: Vec<(u64, Source, u64)>,
     /// The ready connections that ended in this turn without a verdict: the number of the node, and the name
     /// of the reason.
     pub ends: Vec<(usize, &'static str)>,
@@ -199,26 +199,22 @@ impl Seen {
         ));
     }
 
-    /// Checks that the engine counts no message as confirmed that no host has got.
-    fn check_delivery(&mut self, peer: &Peer) {
-        let unconfirmed = peer.delivery().expect("a lost peer has its account").unconfirmed();
-        let unhandled = records::unhandled(peer.connection());
-        if unhandled > unconfirmed {
-            self.fail(format!(
-                "{peer} has not handled {unhandled} messages, but {unconfirmed} are unconfirmed"
-            ));
-        }
-        self.unconfirmed.extend((unconfirmed > 0).then(|| number_of(peer.rid())));
+    /// Makes an entry in the ledger, and fails if the ledger objects. `entry` gets the number of this node.
+    fn book(&mut self, entry: impl FnOnce(&mut Ledger, usize) -> Result<(), String>) {
+        ledger::with(|ledger| entry(ledger, self.number)).unwrap_or_else(|wrong| self.fail(wrong));
     }
 
-    /// Returns the ways that a record can take to node `to`, or to any node that serves the channel.
-    pub fn ways(&self, role: &Role, to: Option<usize>) -> Vec<Way> {
-        let ready = self.connections.iter().filter(|(_, known)| known.is_ready);
-        let ways = ready.map(|(connection, known)| (known.node, Some(*connection)));
-        let is_mesh = matches!(role, Role::Mesh { .. });
-        let own = is_mesh.then_some((self.number, None));
-        let is_there = |node: usize| to.map_or(!is_mesh || node < PLAIN_SERVER, |to| to == node);
-        ways.chain(own).filter(|(node, _)| is_there(*node)).collect()
+    /// Returns the stream of this host's calls to a peer.
+    pub fn source(&self, peer: &Peer) -> Source {
+        let way = Way::Call { to: number_of(peer.rid()), connection: Some(peer.connection()) };
+        Source::of(self.number, self.sent, way)
+    }
+
+    /// Checks the last account of a connection.
+    fn check_delivery(&mut self, peer: &Peer) {
+        let (source, delivery) = (self.source(peer), peer.delivery().expect("a lost peer has its account"));
+        self.book(|ledger, _| ledger.check_delivery(source, delivery));
+        self.unconfirmed.extend((!delivery.is_confirmed()).then(|| number_of(peer.rid())));
     }
 
     /// Checks a message or a request that arrived.
@@ -240,16 +236,14 @@ impl Seen {
                 return self.fail(format!("record {number} of {peer} came after record {last}"));
             }
         }
-        if from != HONEST
-            && let Err(wrong) = records::arrived(from, number, self.number)
-        {
-            self.fail(wrong);
+        if from != HONEST {
+            self.book(|ledger, own| ledger.handle(from, number, own));
         }
     }
 }
 
 impl Host for Seen {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         self.count(&event);
         match event {
             Event::Admitted { peer } => {
@@ -291,51 +285,36 @@ impl Host for Seen {
                 }
                 self.ended.insert(peer.connection());
                 self.check_delivery(peer);
+                self.release_answers(peer.connection());
             }
             Event::Failed { endpoint, failure, .. } => {
                 self.note(format_args!("failed {endpoint}: {failure}"))
             }
             Event::Message { peer, parts, .. } => {
-                simulated::set_now(simulated::now() + self.cost);
+                simulated::set_now(simulated::now() + self.style.cost);
                 self.record(peer, parts.get(0));
+                if self.role.is_gateway() {
+                    self.gateway.waiting.push_back((parts.get(0).map_or(0, <[u8]>::len), None));
+                    self.forward(outbox);
+                }
             }
             Event::Request { peer, parts, token, .. } => {
-                simulated::set_now(simulated::now() + self.cost);
+                simulated::set_now(simulated::now() + self.style.cost);
                 self.record(peer, parts.get(0));
-                let payload = parts.get(0).unwrap_or_default().to_vec();
-                if number_of(peer.rid()) == self.number {
-                    let number = number_in(&payload);
-                    let own = self.requests.values_mut().find(|asked| Some(asked.number) == number);
-                    own.into_iter().for_each(|asked| asked.is_own = true);
+                let payload = parts.get(0).unwrap_or_default();
+                if self.role.is_gateway() {
+                    let owed = self.claim(peer, payload, token);
+                    self.gateway.waiting.push_back((payload.len(), Some(owed)));
+                    self.forward(outbox);
+                } else {
+                    self.answer(peer, payload, token, outbox);
                 }
-                let token: Unclaimed<'_> = token;
-                self.owed.push((simulated::now() + self.answers_after, token.claim(), payload));
             }
             Event::Completed { request, outcome } => {
-                let Some(Asked { number, at, ways, is_own }) = self.requests.remove(&request) else {
-                    return self.fail("a request ended twice, or was never sent".into());
-                };
-                if let Completion::Unanswered(Unanswered::TimedOut) = outcome {
-                    let until = at + REQUEST_PATIENCE.as_nanos() as u64;
-                    if self.last_turn.unwrap_or_default() < until {
-                        self.fail(format!("request {number} timed out too early"));
-                    }
-                    if simulated::now() >= until {
-                        self.unanswered.push((number, ways));
-                    }
-                    return;
-                }
-                if let Completion::Reply(parts) = outcome {
-                    if parts.get(0).and_then(number_in) != Some(number) {
-                        self.fail(format!("request {number} got the reply to another request"));
-                    }
-                    let stands =
-                        |way: &Way| way.1.map_or(is_own, |each| self.connections.contains_key(&each));
-                    if !ways.iter().any(stands) {
-                        self.fail(format!("request {number} got a reply after its connection had ended"));
-                    }
-                }
+                self.completed(request, outcome);
+                self.pass_back(request, matches!(outcome, Completion::Reply(_)));
             }
+            Event::Writable { peer, .. } => self.writable(peer),
             Event::PublisherReady { publisher } => {
                 self.note(format_args!("publisher ready {publisher}"));
                 let node = node_at(publisher.endpoint());
@@ -354,17 +333,17 @@ impl Host for Seen {
             }
             Event::Gap { publisher, topic, missed, .. } => {
                 self.note(format_args!("missed {missed} on topic {} of {publisher}", topic[0]));
-                let counted = self.followed.missed(node_at(publisher.endpoint()), topic[0], missed);
-                counted.unwrap_or_else(|wrong| self.fail(wrong));
+                self.book(|ledger, own| ledger.miss(node_at(publisher.endpoint()), topic[0], missed, own));
             }
             Event::Published { publisher, topic, parts } => {
-                if self.is_numbered {
-                    let (from, stamp) = (node_at(publisher.endpoint()), parts.get(1).expect("a stamp"));
-                    self.followed.delivered(from, topic[0], stamp).unwrap_or_else(|wrong| self.fail(wrong));
+                simulated::set_now(simulated::now() + self.style.cost);
+                if self.unfiltered.contains(&topic[0]) {
+                    self.fail(format!("a record came on topic {}, whose filter is removed", topic[0]));
                 }
-                simulated::set_now(simulated::now() + self.cost);
                 let number = parts.get(0).and_then(number_in);
-                match (self.publishers.get_mut(&node_at(publisher.endpoint())), number) {
+                let from = node_at(publisher.endpoint());
+                self.book(|ledger, own| ledger.handle(from, number.unwrap_or_default(), own));
+                match (self.publishers.get_mut(&from), number) {
                     (Some(known), Some(number)) if number > known.last_number => {
                         (known.last_number, known.published_at) = (number, simulated::now());
                     }
@@ -402,18 +381,4 @@ impl Host for Seen {
             _ => {}
         }
     }
-}
-
-/// Sends a request and adds it to the pending ones.
-pub fn request(
-    outbox: &mut Outbox<'_>,
-    seen: &mut Seen,
-    to: wakeful::Target<'_>,
-    payload: &[u8],
-    ways: Vec<Way>,
-) -> Result<(), SendError> {
-    let request = outbox.request(to, &[payload], REQUEST_PATIENCE)?;
-    let at = simulated::now().max(seen.last_turn.unwrap_or_default());
-    seen.requests.insert(request, Asked { number: seen.sent, at, ways, is_own: false });
-    Ok(())
 }

@@ -6,15 +6,14 @@
 mod fuzz;
 mod guest;
 mod host;
+mod ledger;
 mod logger;
 mod names;
 mod node;
 mod plain_server;
 mod plants;
-mod records;
 mod run;
 mod sessions;
-mod topics;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -53,6 +52,9 @@ struct Flags {
     /// Stop after the first failure.
     #[arg(long)]
     until_failure: bool,
+    /// List all failed runs, and not only the first ten.
+    #[arg(long)]
+    list_all: bool,
 }
 
 fn main() -> ExitCode {
@@ -92,7 +94,7 @@ fn main() -> ExitCode {
         }
     });
     let failures = failures.into_inner().unwrap();
-    for (seed, failure) in failures.iter().take(TOLD_MAX) {
+    for (seed, failure) in failures.iter().take(if flags.list_all { usize::MAX } else { TOLD_MAX }) {
         println!("seed {seed}: {failure}");
     }
     if flags.seeds == 1 || !failures.is_empty() {

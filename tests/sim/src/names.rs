@@ -7,6 +7,9 @@ use wakeful::{
 
 use crate::fuzz::FUZZER;
 
+/// The number of an endpoint at which nobody listens.
+pub const NOBODY: usize = 90;
+
 /// Returns the number at the beginning of a record.
 pub fn number_in(payload: &[u8]) -> Option<u64> {
     payload.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
@@ -35,6 +38,11 @@ pub fn guests_endpoint(node: usize) -> Endpoint {
 
 pub fn channel() -> ChannelName {
     ChannelName::new("orders").unwrap()
+}
+
+/// Returns the channel behind a gateway.
+pub fn stock() -> ChannelName {
+    ChannelName::new("stock").unwrap()
 }
 
 pub fn mesh() -> MeshName {

@@ -1,18 +1,17 @@
 //! One node of a run: its role, its clock, its engine and its host.
 
+mod clock;
+mod registration;
+
+use std::collections::BTreeSet;
 use std::simulated;
 use std::time::Instant;
 
-use wakeful::{
-    Client, Config, Descriptors, Engine, Generation, Lanes, LostReason, MeshNode, Outbox, Publisher,
-    Registration, SendError, Server, Silence, Subscriber, TopologyName, Weight,
-};
+use wakeful::{Config, Engine, LostReason, Silence};
 
-use crate::host::{REQUEST_PATIENCE, Seen, request};
-use crate::logger;
-use crate::names::{Entry, channel, endpoint, guests_endpoint, mesh, rid, work};
-use crate::records::{self, Way};
-use crate::topics::{Followed, Published, TOPICS};
+use crate::host::{Role, Seen, Style};
+use crate::{ledger, logger};
+use clock::HostClock;
 
 pub const MILLI: u64 = 1_000_000;
 pub const SECOND: u64 = 1_000_000_000;
@@ -24,68 +23,6 @@ const UNTIMED_MAX: u64 = 16;
 
 /// The watched time from the last evidence to a verdict.
 pub const PEER_DEADLINE: u64 = 15 * SECOND;
-
-/// The role of a node, with the numbers of the nodes that it must be connected to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Role {
-    Server,
-    Client { servers: Vec<usize> },
-    Mesh { peers: Vec<usize> },
-    Publisher,
-    Subscriber { publishers: Vec<usize> },
-}
-
-/// The behaviour of a host. All times are in nanoseconds.
-#[derive(Debug, Clone, Copy)]
-pub struct Style {
-    /// The delay from a wake-up to the turn.
-    pub reaction: u64,
-    /// The shortest time between two turns.
-    pub interval: u64,
-    /// The time that the host needs for one received record.
-    pub cost: u64,
-    /// The time between two bursts of records that the host sends. Zero: it sends none.
-    pub every: u64,
-    /// The number of records in one burst.
-    pub burst: u32,
-    /// The size of a record.
-    pub bytes: usize,
-    /// One record in eight has up to this many bytes.
-    pub large_bytes: usize,
-    /// Whether the first record of each burst is a request.
-    pub asks: bool,
-    /// After this many sent records, the time between two bursts is at least 5 s.
-    pub sent_max: u64,
-    /// The time from a request to its reply.
-    pub answers_after: u64,
-}
-
-/// The clock that a host reads for its turns. The engine also reads the node's own clock.
-#[derive(Debug, Default)]
-pub struct HostClock {
-    /// How far this clock is ahead of the node's own clock, in nanoseconds.
-    pub ahead: i64,
-    /// The time at which this clock stands still.
-    stands_at: Option<u64>,
-}
-
-impl HostClock {
-    /// Returns what this clock shows when the node's own clock shows `own`.
-    fn at(&self, own: u64) -> u64 {
-        self.stands_at.unwrap_or_else(|| own.saturating_add_signed(self.ahead))
-    }
-
-    /// Stops this clock.
-    pub fn stand(&mut self, own: u64) {
-        self.stands_at = Some(self.at(own));
-    }
-
-    /// Continues this clock, from the time at which it stood or from the right time.
-    pub fn go_on(&mut self, own: u64, is_right: bool) {
-        let Some(stood) = self.stands_at.take() else { return };
-        self.ahead = if is_right { 0 } else { stood as i64 - own as i64 };
-    }
-}
 
 /// A node of a run: its host, and its engine while its process runs.
 pub struct Node {
@@ -108,7 +45,10 @@ pub struct Node {
     pub also_serves: bool,
     /// The length of the node's queues, if its channel is numbered.
     pub numbered_queue: Option<u32>,
-    pub published: Published,
+    /// The nodes that the host has taken off its list.
+    pub unlisted: BTreeSet<usize>,
+    /// By how much all receive windows together may grow.
+    pub window_budget: u64,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
@@ -123,6 +63,8 @@ pub struct Node {
     pub busy_until: u64,
     /// The time of the next burst of records.
     pub says_at: u64,
+    /// The time of the last burst.
+    pub said_at: u64,
     /// The time of the last turn before which the engine's time stood still.
     pub stood_at: u64,
     pub is_stopped: bool,
@@ -135,6 +77,8 @@ pub struct Node {
     /// The last time at which the node continued after a stop or a suspension. That harms no connection.
     pub woke_at: u64,
     pub is_paused: bool,
+    /// The last time at which a gateway had paused its front.
+    pub held_front_at: u64,
     pub is_drained: bool,
     /// The deadline by which the engine must stop, on the host's clock.
     pub leaves_by: Option<u64>,
@@ -157,7 +101,8 @@ impl Node {
             is_described: false,
             also_serves: false,
             numbered_queue: None,
-            published: Published::default(),
+            unlisted: BTreeSet::new(),
+            window_budget: 256 << 20,
             behind: 0,
             clock: HostClock::default(),
             stood: 0,
@@ -166,6 +111,7 @@ impl Node {
             has_work_left: false,
             busy_until: 0,
             says_at: u64::MAX,
+            said_at: 0,
             stood_at: 0,
             is_stopped: false,
             silent_since: None,
@@ -173,6 +119,7 @@ impl Node {
             scarce_since: None,
             woke_at: 0,
             is_paused: false,
+            held_front_at: 0,
             is_drained: false,
             leaves_by: None,
             is_registered: false,
@@ -217,8 +164,8 @@ impl Node {
             failures,
             trace,
             is_traced,
-            answers_after: self.style.answers_after,
-            cost: self.style.cost,
+            role: self.role.clone(),
+            style: self.style,
             sent: self.life << 32,
             share: self.share(),
             is_numbered: self.numbered_queue.is_some(),
@@ -228,6 +175,7 @@ impl Node {
         self.engine = Some(
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
+                .window_budget_bytes(self.window_budget)
                 .build()
                 .expect("the config is within its bounds"),
         );
@@ -250,128 +198,6 @@ impl Node {
         let in_time = (self.config.share_time_max.as_nanos() as u64).checked_div(self.style.cost);
         let records = in_time.map_or(SHARE_MAX, |records| SHARE_MAX.min(records + 1 + 2 * UNTIMED_MAX));
         (records, self.config.share_bytes_max)
-    }
-
-    /// Registers the node's role. `is_registered` shows whether that succeeded.
-    pub fn register(&mut self, now: u64) {
-        self.enter(now);
-        let Some(engine) = &mut self.engine else { return };
-        let generation = Generation::new(self.generation).unwrap();
-        let bind = |port: u32| format!("tcp://10.0.0.{}:{port}", self.number).parse().unwrap();
-        let dialled = match &self.role {
-            Role::Client { servers: nodes }
-            | Role::Mesh { peers: nodes }
-            | Role::Subscriber { publishers: nodes }
-                if !self.is_described =>
-            {
-                &nodes[..]
-            }
-            _ => &[],
-        };
-        let endpoints = dialled.iter().map(|node| endpoint(*node));
-        let done = match &self.role {
-            Role::Server => engine
-                .serve(Server::new(channel(), rid(self.number), bind(5000)).generation(generation))
-                .map(drop),
-            Role::Client { .. } => {
-                let client = Client::new(channel(), rid(self.number)).generation(generation);
-                let client = if self.is_described { client.described([]) } else { client };
-                engine.connect(endpoints.fold(client, Client::server))
-            }
-            Role::Mesh { .. } => {
-                let node = MeshNode::new(mesh(), rid(self.number)).generation(generation);
-                let node = node.serve(work(), Weight::new(100).unwrap());
-                let node = node.listen(Lanes { application: bind(5000), completion: bind(5001) });
-                engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
-            }
-            Role::Publisher => {
-                let mut publisher = Publisher::new(channel(), bind(5000));
-                if let Some(records) = self.numbered_queue {
-                    publisher = publisher.numbered().queue_records_max(records);
-                }
-                self.published.begin_run();
-                engine.broadcast(publisher).map(drop)
-            }
-            Role::Subscriber { .. } => {
-                let mut subscriber = Subscriber::new(channel()).filter(b"");
-                if let Some(records) = self.numbered_queue {
-                    subscriber = subscriber.numbered().queue_records_max(records);
-                }
-                self.seen.followed = Followed::default();
-                engine.subscribe(endpoints.fold(subscriber, Subscriber::publisher))
-            }
-        };
-        self.is_registered = done.is_ok();
-        if let Err(error) = done {
-            self.seen.note(format_args!("the registration failed: {error}"));
-        }
-    }
-
-    /// Registers a server beside the node's role.
-    fn serve_guests(&mut self) {
-        let Some(engine) = &mut self.engine else { return };
-        let generation = Generation::new(self.generation).unwrap();
-        let at = guests_endpoint(self.number).as_str().parse().unwrap();
-        if let Err(error) = engine.serve(Server::new(channel(), rid(self.number), at).generation(generation))
-        {
-            self.seen.note(format_args!("the server for guests was not registered: {error}"));
-        }
-    }
-
-    /// Returns the node's entry in the service registry, if its process runs and is registered.
-    pub fn entry(&self) -> Option<Entry> {
-        let is_there = self.engine.is_some() && self.is_registered && !self.seen.has_stopped;
-        is_there.then_some(Entry { node: self.number, generation: self.generation })
-    }
-
-    /// Passes the entries of the service registry to the engine. `None` means that the registry cannot be
-    /// read. The engine refuses a revision older than its last one. It also refuses the call if the node is
-    /// not registered.
-    pub fn read_store(&mut self, now: u64, revision: u64, entries: Option<&[Entry]>) {
-        let role = self.role.clone();
-        let (topology, wanted) = match &role {
-            Role::Mesh { .. } => (TopologyName::RouteMesh(mesh()), None),
-            Role::Client { servers: nodes } => (TopologyName::ClientServer(channel()), Some(nodes)),
-            Role::Subscriber { publishers: nodes } => (TopologyName::Fanout(channel()), Some(nodes)),
-            Role::Server | Role::Publisher => return,
-        };
-        self.call(now, |engine| {
-            let Some(entries) = entries else { return engine.store_unavailable(&topology) };
-            let is_wanted = |entry: &&Entry| wanted.is_none_or(|wanted| wanted.contains(&entry.node));
-            let entries = entries.iter().filter(is_wanted);
-            match role {
-                Role::Mesh { .. } => {
-                    let nodes: Vec<_> = entries.map(Entry::mesh_node).collect();
-                    engine.set_descriptors(&mesh(), Descriptors::at(revision, &nodes))
-                }
-                Role::Client { .. } => {
-                    let servers: Vec<_> = entries.map(Entry::server).collect();
-                    engine.set_server_descriptors(&channel(), Descriptors::at(revision, &servers))
-                }
-                _ => {
-                    let publishers: Vec<_> = entries.map(Entry::publisher).collect();
-                    engine.set_publishers(&channel(), Descriptors::at(revision, &publishers))
-                }
-            }
-        });
-    }
-
-    /// Ends the registration of the node's role.
-    pub fn unregister(&mut self, now: u64) {
-        self.enter(now);
-        let Some(engine) = &mut self.engine else { return };
-        let registration = match self.role {
-            Role::Server => Registration::Server(channel()),
-            Role::Client { .. } => Registration::Client(channel()),
-            Role::Mesh { .. } => Registration::MeshNode(mesh()),
-            Role::Publisher => Registration::Publisher(channel()),
-            Role::Subscriber { .. } => Registration::Subscriber(channel()),
-        };
-        if engine.unregister(&registration).is_ok() {
-            records::may_drop(self.number);
-            self.is_registered = false;
-        }
-        self.wakes_at = self.wakes_at.min(now + self.style.reaction);
     }
 
     /// Kills the process. Its engine cannot send a last record.
@@ -419,76 +245,17 @@ impl Node {
         };
         if let Some(Ok(())) = self.call(now, leave) {
             (self.is_drained, self.leaves_by) = (true, by);
+            self.seen.is_leaving = by.is_some();
         }
     }
 
-    /// Sends one burst of records. In a mesh, messages go to node `to`, and requests to any member of the
-    /// channel.
-    pub fn say(&mut self, now: u64, to: usize) {
-        let calm = if self.seen.sent - (self.life << 32) > self.style.sent_max { 5 * SECOND } else { 0 };
-        self.says_at = now + self.style.every.max(calm);
+    /// Sends one burst of records. In a mesh, its messages by RID go to node `other`.
+    pub fn say(&mut self, now: u64, other: usize) {
+        let calm = if self.seen.is_calm() { 5 * SECOND } else { 0 };
+        (self.said_at, self.says_at) = (now, now + self.style.every.max(calm));
         self.enter(now);
-        let (burst, asks) = (self.style.burst, self.style.asks);
-        let Self { engine: Some(engine), seen, role, .. } = self else { return };
-        if seen.has_stopped {
-            return;
-        }
-        let mut outbox = engine.outbox();
-        let mut topic = 0;
-        for at in 0..burst {
-            seen.sent += 1;
-            let mut payload = seen.sent.to_be_bytes().to_vec();
-            let large = if simulated::draw().is_multiple_of(8) {
-                simulated::draw() as usize % (self.style.large_bytes + 1)
-            } else {
-                0
-            };
-            payload.resize(self.style.bytes.max(large).max(8), 0);
-            let (channel, mesh, work) = (channel(), mesh(), work());
-            let is_request = asks && at == 0;
-            let is_to_node = matches!(role, Role::Mesh { .. }) && !is_request;
-            let ways = seen.ways(role, is_to_node.then_some(to));
-            let pending =
-                |outbox: &Outbox<'_>, way: &Way| way.1.and_then(|connection| outbox.delivery_to(connection));
-            let before: Vec<_> = ways.iter().map(|way| pending(&outbox, way)).collect();
-            let sent = match role {
-                Role::Publisher => {
-                    // Records in a row share a frame if they have one topic.
-                    if simulated::draw().is_multiple_of(2) {
-                        topic = (simulated::draw() % TOPICS as u64) as u8;
-                    }
-                    outbox.publish(&channel, &[topic], &[&payload, &self.published.stamp(topic)])
-                }
-                Role::Client { .. } if is_request => {
-                    request(&mut outbox, seen, (&channel).into(), &payload, ways.clone())
-                }
-                Role::Client { .. } => outbox.send(&channel, &[&payload]),
-                Role::Mesh { .. } if is_request => {
-                    request(&mut outbox, seen, (&mesh, &work).into(), &payload, ways.clone())
-                }
-                Role::Mesh { .. } => outbox.send((&mesh, &rid(to)), &[&payload]),
-                Role::Server | Role::Subscriber { .. } => return,
-            };
-            match sent {
-                Ok(()) if matches!(role, Role::Publisher) => self.published.count(topic),
-                Ok(()) => {
-                    let taken =
-                        ways.iter().zip(before).find(|(way, before)| pending(&outbox, way) != *before);
-                    let counted_on = taken.and_then(|(way, _)| way.1);
-                    if counted_on.is_some() == is_request {
-                        return seen.fail("a message was not counted as pending, or a request was".into());
-                    }
-                    records::sent(seen.number, seen.sent, now, ways, counted_on);
-                }
-                Err(
-                    SendError::WouldBlock
-                    | SendError::RouteNotConnected(_)
-                    | SendError::ShuttingDown
-                    | SendError::UnknownChannel
-                    | SendError::UnknownMesh,
-                ) => break,
-                Err(error) => return seen.fail(format!("a send failed: {error}")),
-            }
+        if let Some(engine) = self.engine.as_mut().filter(|_| !self.seen.has_stopped) {
+            self.seen.say(&mut engine.outbox(), other);
         }
     }
 
@@ -523,7 +290,7 @@ impl Node {
         seen.last_turn = Some(shown.max(last));
         seen.brought.clear();
         if self.is_drained {
-            records::may_drop(self.number);
+            ledger::with(|ledger| ledger.may_refuse(self.number));
         }
         let report = engine.turn_at(Instant::at(shown), seen);
         if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped {
@@ -535,8 +302,7 @@ impl Node {
         if is_scarce && !seen.is_scarce && !seen.has_stopped {
             seen.fail("the process has no file descriptor left, and the engine has not reported it".into());
         }
-        let is_fanout = matches!(self.role, Role::Subscriber { .. });
-        if self.is_paused && !is_fanout && !seen.brought.is_empty() {
+        if self.is_paused && !self.role.is_fanout() && !seen.brought.is_empty() {
             seen.fail(format!("a paused host got records: {:?}", seen.brought));
         }
         // The engine reads the clock after each record of a slow peer, and after 16 records of a fast one. So
@@ -549,20 +315,23 @@ impl Node {
                 seen.brought
             ));
         }
-        let due: Vec<_> = seen.owed.extract_if(.., |(at, _, _)| *at <= own).collect();
-        for (_, token, payload) in due {
-            if let Err(refused) = engine.reply(token, &[&payload]) {
-                match refused.error {
-                    SendError::WouldBlock => seen.owed.push((own + MILLI, refused.token, payload)),
-                    _ => drop(engine.forget(refused.token)),
-                }
+        if !report.work_left {
+            seen.check_writable(engine);
+        }
+        if seen.next_answer().is_some_and(|at| at <= own) {
+            seen.answer_due(own, &mut engine.outbox());
+        }
+        if self.role.is_gateway() {
+            if seen.gateway.is_paused {
+                self.held_front_at = now;
             }
+            seen.forward(&mut engine.outbox());
         }
         // The host has moved the simulated clock by the cost of the records.
         let took = simulated::now() - own;
         (self.turned_at, self.busy_until) = (now, now + took);
         let soonest = now + took + self.style.interval.max(1_000);
-        let owed = self.seen.owed.iter().map(|(at, _, _)| at.saturating_sub(own)).min();
+        let owed = self.seen.next_answer().map(|at| at.saturating_sub(own));
         self.seen.due = report.next.map(|next| next.at.nanos());
         let due = self.seen.due.map(|due| due.saturating_sub(shown));
         let wait = [due, owed].into_iter().flatten().min();
@@ -600,8 +369,7 @@ impl Node {
         // After a jump of the clock, the engine gets the new time only with the next turn.
         let since_turn = now.saturating_sub(self.turned_at);
         let time = self.clock.at(self.own(now)).min(self.seen.last_turn.unwrap_or_default() + since_turn);
-        let patience = REQUEST_PATIENCE.as_nanos() as u64 + 2 * SECOND;
-        self.seen.requests.values().filter(|asked| time > asked.at + patience).count()
+        self.seen.requests.values().filter(|asked| time > asked.until + 2 * SECOND).count()
     }
 }
 

@@ -9,8 +9,8 @@ use crate::guest::{
     self, ACK, ADMIT, CHANNEL_REQUEST, CHANNEL_SEND, EVERY, Frames, HELLO, PROBE, REPLY, head, id, receive,
     send,
 };
+use crate::ledger;
 use crate::names::{endpoint, number_in};
-use crate::records;
 
 /// The number of this server. No node has it.
 pub const PLAIN_SERVER: usize = 94;
@@ -72,6 +72,6 @@ impl PlainServer {
     fn check(&self, route: &[u8], number: &[u8]) -> Result<(), String> {
         let from = self.clients.get(route).ok_or("a record came to the plain server before the hello")?;
         let number = number_in(number).ok_or_else(|| format!("a record of node {from} has no number"))?;
-        records::arrived(*from, number, PLAIN_SERVER)
+        ledger::with(|ledger| ledger.handle(*from, number, PLAIN_SERVER))
     }
 }

@@ -1,5 +1,6 @@
 //! Plays one run. The seed determines its nodes, their load and their faults.
 
+mod accounts;
 mod checks;
 pub mod draws;
 mod faults;
@@ -13,19 +14,22 @@ use zmq::world::{self, Habits};
 
 use crate::fuzz::Fuzzer;
 use crate::guest::{Guest, HONEST, LIAR};
-use crate::logger;
+use crate::host::Role;
 use crate::names::{Entry, endpoint, guests_endpoint};
-use crate::node::{MILLI, Node, PEER_DEADLINE, Role, SECOND};
+use crate::node::{MILLI, Node, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
-use crate::records;
+use crate::{ledger, logger};
 use draws::{MICRO, Theme, below, between, draw_faults, draw_fuzzers, draw_nodes, one_in};
 use faults::{Fault, Step};
 
 /// The time without faults at the end of a run, in which all nodes must reconnect. It covers the longest wait
 /// between two attempts, a handshake, and the end of old connections.
 const HEALING: u64 = 45 * SECOND;
-/// A numbered publisher is quiet for this time at the end, so only its beacons can show the last losses.
-const QUIET: u64 = 12 * SECOND;
+/// In half of the runs and in all numbered ones, the hosts send nothing for this time at the end. Only beacons can
+/// then show the last losses, and credit must return.
+const QUIET: u64 = 30 * SECOND;
+/// In this time a subscriber gets two beacons.
+const BEACONS: u64 = 12 * SECOND;
 /// The most steps of a run. No run needs as many.
 pub const STEPS_MAX: u64 = 3_000_000;
 
@@ -72,6 +76,8 @@ struct Run {
     /// When the last I/O thread that stood still went on, or will go on.
     lagged_until: u64,
     ends_at: u64,
+    /// For how long the hosts send nothing at the end.
+    quiet: u64,
     /// The time when the fuzzers stop, before the nodes must reconnect.
     fuzz_until: u64,
 }
@@ -127,7 +133,8 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
     let is_wanted =
         |node: &Node| matches!(&node.role, Role::Client { servers } if servers.contains(&PLAIN_SERVER));
     let server = nodes.iter().any(is_wanted).then(|| PlainServer::new(SECOND));
-    let fuzzers = if theme.has_strangers() { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
+    let has_fuzzers = theme.has_strangers() && !nodes[0].role.is_gateway();
+    let fuzzers = if has_fuzzers { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
     for node in 0..nodes.len() {
         match (theme, below(3)) {
             (Theme::Mixed, 0) => world::with(|world| world.make_plain(node)),
@@ -135,7 +142,8 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
             _ => world::with(|world| world.offer_credit(node)),
         }
     }
-    records::begin();
+    let quiet = if nodes[0].numbered_queue.is_some() || one_in(2) { QUIET } else { 0 };
+    ledger::begin();
     let mut run = Run {
         theme,
         now: SECOND,
@@ -160,6 +168,7 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
         verdicts: 0,
         lagged_until: 0,
         ends_at: 0,
+        quiet,
         fuzz_until: 0,
     };
     if panic::catch_unwind(AssertUnwindSafe(|| run.play())).is_err() {
@@ -191,6 +200,17 @@ impl Run {
         self.failure.get_or_insert(what);
     }
 
+    /// Begins the trace with what was drawn.
+    fn describe(&mut self) {
+        let theme = self.theme;
+        self.note(format_args!("{theme:?}"));
+        for at in 0..self.nodes.len() {
+            let Node { role, style, config, .. } = &self.nodes[at];
+            let (role, style, frames) = (role.clone(), *style, config.queue_frames_max);
+            self.note(format_args!("node {at}: {role:?}, queues of {frames} frames, {style:?}"));
+        }
+    }
+
     fn play(&mut self) {
         // Under --fuzz a run is short, because the fuzzers send many records.
         let span = if self.is_fuzzing { between(3, 20) } else { between(30, 120) } * SECOND;
@@ -198,35 +218,17 @@ impl Run {
             below(2)
         } else if self.theme == Theme::Rollout {
             1
+        } else if self.theme == Theme::Surge {
+            below(3)
         } else {
             below(7)
         };
         self.has_faults = faults > 0;
         let mut last = self.now + span;
-        let faults: Vec<_> =
-            (0..faults).flat_map(|_| draw_faults(self.theme, self.nodes.len(), span)).collect();
+        let faults: Vec<_> = (0..faults).flat_map(|_| draw_faults(self.theme, &self.nodes, span)).collect();
         for (after, fault) in faults {
             let at = self.now + after;
-            let lasts = match fault {
-                Fault::Stop { lasts, .. }
-                | Fault::Suspend { lasts, .. }
-                | Fault::Kill { lasts, .. }
-                | Fault::Wall { lasts, .. }
-                | Fault::Split { lasts, .. }
-                | Fault::Pause { lasts, .. }
-                | Fault::Drain { lasts, .. }
-                | Fault::Scarce { lasts, .. }
-                | Fault::Store { lasts }
-                | Fault::Freeze { lasts, .. }
-                | Fault::Lag { lasts, .. }
-                | Fault::Unregister { lasts, .. } => lasts,
-                // The process ends after the turn in which the engine must have stopped.
-                Fault::Leave { lasts, .. } => lasts + SECOND,
-                Fault::Late { lasts, .. } => PEER_DEADLINE + lasts,
-                Fault::Reset { .. } | Fault::Close { .. } => 0,
-                // After the clock went back, the engine's time stands still for that long.
-                Fault::Jump { by, .. } => by.min(0).unsigned_abs(),
-            };
+            let lasts = fault.lasts();
             self.plan(at, Step::Begin(fault));
             self.plan(at + lasts, Step::End(fault));
             last = last.max(at + lasts);
@@ -242,6 +244,7 @@ impl Run {
         if self.nodes[0].is_described {
             self.plan(self.now + SECOND, Step::ReadStore);
         }
+        self.describe();
         let mut checked_at = self.now;
         for _ in 0..STEPS_MAX {
             let next = self.next();
@@ -276,6 +279,7 @@ impl Run {
             if now >= checked_at + SECOND {
                 checked_at = now;
                 self.check();
+                self.check_ledger();
             }
         }
         if self.failure.is_none() && self.next() <= self.ends_at {
@@ -283,6 +287,7 @@ impl Run {
         }
         if self.failure.is_none() {
             self.check_healed();
+            self.check_standing();
         }
         if self.failure.is_none() {
             self.finish();
@@ -328,7 +333,7 @@ impl Run {
             if node.engine.is_none() || node.is_stopped || node.busy_until > now {
                 continue;
             }
-            if node.numbered_queue.is_some() && now + QUIET > self.ends_at {
+            if now + self.quiet > self.ends_at {
                 node.says_at = u64::MAX;
             }
             if node.says_at <= now {

@@ -14,9 +14,10 @@ use zmq::{PUB, ROUTER, Socket};
 
 use super::{FUZZER, admission, below, corpus, damage};
 use crate::guest::{Frames, head, receive, send};
+use crate::host::Role;
 use crate::logger;
 use crate::names::{endpoint, mesh};
-use crate::node::{Role, SECOND};
+use crate::node::SECOND;
 
 /// The numbers of the honest listener and of the engine that dials. No node has them.
 const FRIEND: usize = 95;
@@ -111,7 +112,7 @@ impl Listener {
                 dialling.subscribe(subscriber.publisher(friend).publisher(enemy)).unwrap();
                 &[(PUB, b"")]
             }
-            Role::Server | Role::Client { .. } => {
+            Role::Server | Role::Client { .. } | Role::Gateway { .. } | Role::Back => {
                 enter(FRIEND, now);
                 honest.serve(Server::new(orders.clone(), rid("honest"), bind(5000))).unwrap();
                 enter(DIALLING, now);

@@ -6,13 +6,13 @@ use zmq::world;
 
 use super::draws::LAG_MAX;
 use super::draws::Theme;
-use super::{HEALING, QUIET, Run};
+use super::{HEALING, Run};
 use crate::fuzz::FUZZER;
 use crate::guest::{HONEST, LIAR};
+use crate::host::Role;
 use crate::logger;
-use crate::node::{MILLI, Node, Role, SECOND, is_own_doing};
+use crate::node::{MILLI, Node, SECOND, is_own_doing};
 use crate::plain_server::PLAIN_SERVER;
-use crate::records::{self, Way};
 
 /// The time after a disturbance in which a healthy observer may still judge a healthy peer. The disturbance
 /// can leave a connection half-open, which ends after one deadline. A replacement that waited for this end
@@ -20,7 +20,7 @@ use crate::records::{self, Way};
 const CALM: u64 = 40 * SECOND;
 /// The same time for a subscriber in a flooded run. It must first read both queues of each publisher, and all
 /// records between them.
-const BACKLOG: u64 = 200 * SECOND;
+pub(super) const BACKLOG: u64 = 200 * SECOND;
 /// The same time after a stop or a suspension. The peer that continues must only answer the last probe.
 const WAKING: u64 = SECOND;
 /// The longest time that a healthy observer needs to judge a mute peer. It covers the deadline, the delay of
@@ -29,11 +29,9 @@ const VERDICT_MAX: u64 = 17 * SECOND + 500 * MILLI;
 /// The same time for a peer whose queue was full. The queue may refuse each of three probes for a whole check
 /// interval.
 const UNASKABLE_MAX: u64 = 23 * SECOND;
-/// A request that a host answers within this time must get its reply.
-const ANSWER_MAX: u64 = 10 * SECOND;
 /// The longest time until a record arrives over a connection that still stands, once no fault disturbs the
 /// two nodes. In this time, a connection that is half-open ends.
-const ARRIVAL_MAX: u64 = 20 * SECOND;
+pub(super) const ARRIVAL_MAX: u64 = 20 * SECOND;
 
 impl Run {
     /// Checks the verdicts of a turn or a step, and takes over the failures that the host found.
@@ -56,8 +54,8 @@ impl Run {
             if is_own_doing(name) && !self.nodes[at].is_paused {
                 self.fail(format!("node {at} judged node {on} ({name}), but its host is not paused"));
             }
-            if self.theme == Theme::Pauses && on < self.nodes.len() {
-                self.fail(format!("node {at} judged node {on} ({name}) because of a pause"));
+            if matches!(self.theme, Theme::Pauses | Theme::Changes) && on < self.nodes.len() {
+                self.fail(format!("node {at} judged node {on} ({name}) because of a pause or a change"));
             }
             if !self.has_faults && !is_own_doing(name) {
                 self.fail(format!("node {at} judged node {on} ({name}) in a run without faults"));
@@ -88,23 +86,7 @@ impl Run {
                 self.fail(format!("node {at} lost node {on} ({name}), though no fault had disturbed them"));
             }
         }
-        for on in std::mem::take(&mut self.nodes[at].seen.unconfirmed) {
-            if matches!(self.theme, Theme::Rollout | Theme::Pauses)
-                && on < self.nodes.len()
-                && now < self.ends_at
-            {
-                self.fail(format!(
-                    "messages of node {at} to node {on} stayed unconfirmed, though there was time"
-                ));
-            }
-        }
-        for (number, ways) in std::mem::take(&mut self.nodes[at].seen.unanswered) {
-            if !ways.is_empty() && ways.iter().all(|way| self.must_answer(at, number >> 32, *way)) {
-                self.fail(format!(
-                    "request {number} of node {at} timed out, though nothing had disturbed it"
-                ));
-            }
-        }
+        self.judge_accounts(at);
         for failure in std::mem::take(&mut self.nodes[at].seen.failures) {
             self.fail(failure);
         }
@@ -130,7 +112,8 @@ impl Run {
             if is_disturbed { self.now } else { node.disturbed_at.max(beacons_at) }
         };
         let pair = |one, other| {
-            let is_up = self.walls.contains_key(&(one, other));
+            let is_up = self.walls.contains_key(&(one, other))
+                || self.nodes.get(one).is_some_and(|node| node.unlisted.contains(&other));
             if is_up { self.now } else { self.disturbed.get(&(one, other)).copied().unwrap_or_default() }
         };
         [of(one), of(other), pair(one, other), pair(other, one)].into_iter().max().unwrap_or_default()
@@ -192,8 +175,7 @@ impl Run {
         Some(since.max(node.disturbed_at).max(node.woke_at))
     }
 
-    /// Checks that each mute peer is judged in time, that each request ends in time, and that records arrive
-    /// in time.
+    /// Checks that each mute peer is judged in time, and that each request ends in time.
     pub(super) fn check(&mut self) {
         let now = self.now;
         let mut late = BTreeSet::new();
@@ -244,36 +226,6 @@ impl Run {
             }
         }
         self.late = late;
-        let time = if self.theme == Theme::SlowHandlers { BACKLOG } else { ARRIVAL_MAX };
-        let overdue = records::overdue(now.saturating_sub(time), |from, life, way| {
-            self.is_sound(from, life, way, time)
-        });
-        if let Some(overdue) = overdue {
-            self.fail(overdue);
-        }
-    }
-
-    /// Returns whether a request on this way must get its reply in time. A path that was blocked can leave a
-    /// completion lane half-open. The engine does not check that lane.
-    fn must_answer(&self, from: usize, life: u64, way: Way) -> bool {
-        let (to, _) = way;
-        let was_blocked = [(from, to), (to, from)].iter().any(|path| self.disturbed.contains_key(path));
-        let is_fast = self.nodes.get(to).is_none_or(|node| node.style.answers_after < ANSWER_MAX);
-        is_fast
-            && !self.is_flooded(to)
-            && !self.is_flooded(from)
-            && !was_blocked
-            && self.is_sound(from, life, way, 2 * ARRIVAL_MAX)
-    }
-
-    /// Returns whether a record of this process of node `from` must have arrived on this way: its connection
-    /// stands, and nothing has disturbed the two nodes for this time.
-    fn is_sound(&self, from: usize, life: u64, (to, connection): Way, time: u64) -> bool {
-        let sender = &self.nodes[from];
-        let disturbed_at = self.disturbed_at(from, to).max(self.woke_at(from, to));
-        sender.life == life
-            && connection.is_none_or(|connection| sender.seen.connections.contains_key(&connection))
-            && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
     }
 
     /// Checks that each node is connected to all nodes that its role names.
@@ -296,35 +248,11 @@ impl Run {
                 node.seen.connections.values().any(|known| known.node == *wanted && known.is_ready)
                     || node.seen.publishers.contains_key(wanted)
             };
-            let wanted = match &node.role {
-                Role::Client { servers } => servers,
-                Role::Mesh { peers, .. } => peers,
-                Role::Subscriber { publishers } => publishers,
-                Role::Server | Role::Publisher => continue,
-            };
-            let quiet = node.numbered_queue.map_or(0, |_| QUIET);
-            if node.numbered_queue.is_some() && !self.is_flooded(at) {
-                // A new connection gets the counts with its first beacon.
-                let has_counts = |from: &&usize| {
-                    self.nodes[**from].stood_at + QUIET < self.now
-                        && node
-                            .seen
-                            .publishers
-                            .get(from)
-                            .is_some_and(|known| known.ready_at + QUIET / 2 < node.own(self.now))
-                };
-                let settled = wanted
-                    .iter()
-                    .filter(has_counts)
-                    .try_for_each(|from| node.seen.followed.settle(*from, &self.nodes[*from].published));
-                if let Err(wrong) = settled {
-                    return self.fail(format!("node {at} at the end: {wrong}"));
-                }
-            }
+            let wanted = node.role.wanted();
             let has_published = |from: &usize| self.nodes.get(*from).is_some_and(Node::has_published);
             let unheard = |from: &usize| {
                 node.seen.publishers.get(from).is_some_and(|known| {
-                    known.published_at == 0 && known.ready_at + quiet + 10 * SECOND < node.own(self.now)
+                    known.published_at == 0 && known.ready_at + self.quiet + 10 * SECOND < node.own(self.now)
                 })
             };
             if let Some(from) = wanted.iter().find(|from| has_published(from) && unheard(from)) {

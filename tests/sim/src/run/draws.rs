@@ -7,7 +7,9 @@ use wakeful::Config;
 
 use super::faults::Fault;
 use crate::fuzz::{self, Fuzzer};
-use crate::node::{MILLI, Node, Role, SECOND, Style};
+use crate::host::{Role, Style};
+use crate::ledger::TOPICS;
+use crate::node::{MILLI, Node, SECOND};
 use crate::plain_server::PLAIN_SERVER;
 
 pub const MICRO: u64 = 1_000;
@@ -41,24 +43,39 @@ pub(super) enum Theme {
     Pauses,
     /// The only fault is that one node leaves with enough time. No message must stay unconfirmed.
     Rollout,
+    /// Slow handlers work for a long time on one packed burst.
+    Surge,
+    /// Bursts of requests and their large replies fill the queues.
+    Crowded,
+    /// The only faults are changes of lists, filters and weights. They must cause no verdict, and leave no message
+    /// unconfirmed.
+    Changes,
 }
 
 impl Theme {
     pub(super) fn draw(is_fuzzing: bool) -> Self {
-        match below(if is_fuzzing { 8 } else { 12 }) {
+        match below(if is_fuzzing { 8 } else { 16 }) {
             0..=3 => Self::Plain,
             4..=7 => Self::Mixed,
             8 => Self::SlowHandlers,
             9 => Self::LargeRecords,
             10 => Self::Pauses,
-            _ => Self::Rollout,
+            11 => Self::Rollout,
+            12 => Self::Surge,
+            13 | 14 => Self::Crowded,
+            _ => Self::Changes,
         }
     }
 
     /// Returns whether peers without an engine take part. They have no credit, so overload can cost them their
     /// connections.
     pub(super) fn has_strangers(self) -> bool {
-        !matches!(self, Self::SlowHandlers | Self::LargeRecords)
+        !matches!(self, Self::SlowHandlers | Self::LargeRecords | Self::Surge | Self::Crowded)
+    }
+
+    /// Returns whether a record may wait longer than a deadline for its handler.
+    pub(super) fn has_backlogs(self) -> bool {
+        matches!(self, Self::SlowHandlers | Self::Surge)
     }
 }
 
@@ -81,15 +98,66 @@ fn draw_style(role: &Role) -> Style {
         burst: if one_in(4) { between(1, 60) as u32 } else { between(1, 4) as u32 },
         bytes: if one_in(2) { between(8, 400) as usize } else { 8 },
         large_bytes: if one_in(4) && *role != Role::Publisher { 6 << 10 } else { 0 },
-        asks: one_in(2),
+        surge: 0,
+        asks: if one_in(2) { between(1, 3) as u32 } else { 0 },
+        short_patience: if one_in(4) { between(MILLI, 2 * SECOND) } else { 0 },
+        cancels: one_in(4),
+        keys: if one_in(3) { between(1, 4) as u8 } else { 0 },
         sent_max: between(10, 600),
-        answers_after: if one_in(3) { between(MILLI, 25 * SECOND) } else { 0 },
+        answers_after: match below(6) {
+            0 | 1 if *role == Role::Back => between(MILLI, 200 * MILLI),
+            0 | 1 => between(MILLI, 25 * SECOND),
+            2 => 1,
+            _ => 0,
+        },
+        reply_bytes: 0,
+        orders_max: between(2, 100) as usize,
     }
 }
 
-fn draw_config() -> Config {
+/// Changes a style to suit a theme.
+fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
+    match theme {
+        Theme::Surge => Style {
+            cost: if *role == Role::Publisher { 0 } else { between(5 * MILLI, 15 * MILLI) },
+            every: if style.every > 0 || *role == Role::Publisher { between(SECOND, 8 * SECOND) } else { 0 },
+            burst: style.burst.min(4),
+            surge: between(500, if role.is_fanout() { 5_000 } else { 2_000 }) as u32,
+            bytes: 8,
+            large_bytes: 0,
+            ..style
+        },
+        _ if role.is_fanout() => style,
+        Theme::SlowHandlers => {
+            let style = Style { cost: between(15 * MILLI, 40 * MILLI), burst: style.burst.min(15), ..style };
+            // The backlog of this sender alone outlasts a deadline.
+            let flood =
+                Style { every: 20 * MILLI, burst: 15, bytes: 8, large_bytes: 0, sent_max: 1_000, ..style };
+            if style.every > 0 && one_in(2) { flood } else { style }
+        }
+        Theme::LargeRecords => {
+            Style { large_bytes: 150 << 10, burst: style.burst.min(8), sent_max: style.sent_max / 6, ..style }
+        }
+        Theme::Crowded => {
+            let burst = between(10, 60) as u32;
+            Style {
+                every: if style.every > 0 { between(500 * MILLI, 4 * SECOND) } else { 0 },
+                burst,
+                asks: if one_in(3) { style.asks } else { burst },
+                bytes: if one_in(2) { between(4_000, 9_000) as usize } else { style.bytes },
+                reply_bytes: if one_in(8) { 70_000 } else { between(3_000, 12_000) as usize },
+                cancels: one_in(2),
+                sent_max: style.sent_max / 2,
+                ..style
+            }
+        }
+        Theme::Mixed | Theme::Plain | Theme::Pauses | Theme::Rollout | Theme::Changes => style,
+    }
+}
+
+fn draw_config(theme: Theme) -> Config {
     let mut config = Config { seed: Some(simulated::draw()), ..Config::default() };
-    if one_in(3) {
+    if one_in(3) || theme == Theme::Crowded && !one_in(4) {
         config.queue_frames_max = between(2, 20) as u16;
     }
     if one_in(4) {
@@ -104,10 +172,15 @@ fn draw_config() -> Config {
     config
 }
 
-pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
-    let is_described = one_in(3);
+fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     let mut roles = Vec::new();
-    match below(4) {
+    let topology = match (theme, below(5)) {
+        (Theme::Surge, _) if one_in(2) => 1,
+        // A publisher has no queue that fills, and a gateway needs credit for its pauses.
+        (Theme::Crowded, 1) | (Theme::Mixed, 2) => 0,
+        (_, topology) => topology,
+    };
+    match topology {
         0 => {
             let servers: Vec<usize> = (0..between(1, 2) as usize).collect();
             roles.extend(servers.iter().map(|_| Role::Server));
@@ -122,6 +195,12 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
             let subscribers = between(1, 2);
             roles.extend((0..subscribers).map(|_| Role::Subscriber { publishers: publishers.clone() }));
         }
+        2 => {
+            let backs: Vec<usize> = (1..=between(1, 2) as usize).collect();
+            roles.push(Role::Gateway { backs: backs.clone() });
+            roles.extend(backs.iter().map(|_| Role::Back));
+            roles.extend((0..between(1, 2)).map(|_| Role::Client { servers: vec![0] }));
+        }
         _ => {
             let count = between(2, 4) as usize;
             let is_mutual = is_described || one_in(2);
@@ -131,41 +210,24 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
             }
         }
     }
+    roles
+}
+
+pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
+    let is_described = one_in(3);
+    let roles = draw_roles(theme, is_described);
     // In a quarter of the fanout runs, the publishers send more than a subscriber can read (contract §4).
-    let is_flooded = matches!(roles[0], Role::Publisher) && one_in(4);
-    let is_numbered = matches!(roles[0], Role::Publisher) && one_in(2);
+    let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(4);
+    let is_numbered = matches!(roles[0], Role::Publisher) && (theme == Theme::Surge || one_in(2));
     let number = |(number, role): (usize, Role)| {
-        let mut style = draw_style(&role);
+        let mut style = adapt(draw_style(&role), &role, theme);
         if is_flooded {
             style = match role {
                 Role::Publisher => Style { every: 100 * MILLI, burst: 6, sent_max: u64::MAX, ..style },
                 _ => Style { cost: between(15 * MILLI, 40 * MILLI), interval: 0, ..style },
             };
         }
-        if !matches!(role, Role::Publisher | Role::Subscriber { .. }) {
-            match theme {
-                Theme::SlowHandlers => {
-                    (style.cost, style.burst) = (between(15 * MILLI, 40 * MILLI), style.burst.min(15));
-                    // The backlog of this sender alone outlasts a deadline.
-                    if style.every > 0 && one_in(2) {
-                        style = Style {
-                            every: 20 * MILLI,
-                            burst: 15,
-                            bytes: 8,
-                            large_bytes: 0,
-                            sent_max: 1_000,
-                            ..style
-                        };
-                    }
-                }
-                Theme::LargeRecords => {
-                    (style.large_bytes, style.burst, style.sent_max) =
-                        (150 << 10, style.burst.min(8), style.sent_max / 6)
-                }
-                Theme::Mixed | Theme::Plain | Theme::Pauses | Theme::Rollout => {}
-            }
-        }
-        let config = draw_config();
+        let config = draw_config(theme);
         // With longer intervals, such a host would be too slow for its peers.
         if style.cost > 0 || config.queue_frames_max < 20 {
             style.interval = style.interval.min(16 * MILLI);
@@ -180,6 +242,9 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         // Short queues lose records without any fault.
         node.numbered_queue = is_numbered.then(|| if one_in(2) { between(4, 16) as u32 } else { 1_000 });
         node.is_described = is_described;
+        if one_in(4) {
+            node.window_budget = below(2 << 20);
+        }
         node
     };
     roles.into_iter().enumerate().map(number).collect()
@@ -211,11 +276,29 @@ fn draw_span() -> u64 {
     }
 }
 
-fn draw_fault(count: usize) -> Fault {
+/// Draws a change of a list, a filter or a weight.
+fn draw_change(nodes: &[Node]) -> Fault {
+    let lasts = draw_span();
+    loop {
+        let Node { number: node, ref role, .. } = nodes[below(nodes.len() as u64) as usize];
+        let peer = role.wanted().get(below(role.wanted().len() as u64) as usize);
+        return match (role, peer) {
+            (_, Some(&peer)) if !one_in(3) => Fault::Unlist { node, peer, lasts },
+            (Role::Subscriber { .. }, _) => {
+                Fault::Unfilter { node, topic: below(TOPICS.into()) as u8, lasts }
+            }
+            (Role::Client { .. } | Role::Publisher, _) => continue,
+            _ => Fault::Weigh { node, weight: if one_in(4) { between(1, 1_000) as u16 } else { 0 }, lasts },
+        };
+    }
+}
+
+fn draw_fault(nodes: &[Node]) -> Fault {
+    let count = nodes.len();
     let node = below(count as u64) as usize;
     let other = (node + 1 + below(count as u64 - 1) as usize) % count;
     let lasts = draw_span();
-    match below(18) {
+    match below(21) {
         0 | 1 => Fault::Stop { node, lasts },
         2 => Fault::Suspend { node, lasts },
         3 => Fault::Kill { node, lasts },
@@ -232,21 +315,37 @@ fn draw_fault(count: usize) -> Fault {
         14 => Fault::Leave { node, lasts },
         15 => Fault::Lag { node, lasts: between(100 * MILLI, LAG_MAX) },
         16 => Fault::Late { peer: other, node, lasts: between(MILLI, 2 * SECOND) },
-        _ => Fault::Close { node },
+        17 => Fault::Close { node },
+        _ => draw_change(nodes),
     }
 }
 
 /// Draws when a fault begins, and the fault. Half of the suspended machines and stopped processes are not
 /// alone: one other node or all others fall asleep at the same time. They wake together or one after the
 /// other.
-pub(super) fn draw_faults(theme: Theme, count: usize, span: u64) -> Vec<(u64, Fault)> {
+pub(super) fn draw_faults(theme: Theme, nodes: &[Node], span: u64) -> Vec<(u64, Fault)> {
+    let count = nodes.len();
+    // A surge comes early, and a fault should meet its backlog.
+    let span = if theme == Theme::Surge { span.min(25 * SECOND) } else { span };
     let node = below(count as u64) as usize;
     match theme {
         Theme::Pauses => return vec![(below(span), Fault::Pause { node, lasts: draw_span() })],
         Theme::Rollout => return vec![(below(span), Fault::Leave { node, lasts: 40 * SECOND })],
+        Theme::Changes => return vec![(below(span), draw_change(nodes))],
+        Theme::Surge if one_in(2) => return vec![(below(span), draw_change(nodes))],
+        // A pause fills the queues to a node, and the next fault meets them.
+        Theme::Crowded if !one_in(3) => {
+            let (at, lasts) = (below(span), draw_span());
+            let next = match below(3) {
+                0 => Fault::Weigh { node, weight: 0, lasts },
+                1 => draw_change(nodes),
+                _ => draw_fault(nodes),
+            };
+            return vec![(at, Fault::Pause { node, lasts }), (at + below(lasts), next)];
+        }
         _ => {}
     }
-    let (at, first) = (below(span), draw_fault(count));
+    let (at, first) = (below(span), draw_fault(nodes));
     let (node, lasts) = match first {
         Fault::Stop { node, lasts } | Fault::Suspend { node, lasts } if one_in(2) => (node, lasts),
         _ => return vec![(at, first)],

@@ -6,7 +6,7 @@ use zmq::world;
 use super::Run;
 use super::draws::{between, one_in};
 use crate::names::Entry;
-use crate::node::{MILLI, Node, SECOND};
+use crate::node::{MILLI, Node, PEER_DEADLINE, SECOND};
 use crate::plain_server::PLAIN_SERVER;
 
 /// The shortest time between two stops of I/O threads. Together, stops of some seconds can delay an ACK past
@@ -52,6 +52,41 @@ pub(super) enum Fault {
     /// The path from a peer is blocked for almost the whole deadline. Shortly after it opens again, the
     /// node's process is stopped for `lasts`. So late answers wait for the node when it continues.
     Late { peer: usize, node: usize, lasts: u64 },
+    /// The host takes a peer off its list.
+    Unlist { node: usize, peer: usize, lasts: u64 },
+    /// The host removes the filter of a topic.
+    Unfilter { node: usize, topic: u8, lasts: u64 },
+    /// The host serves with another weight.
+    Weigh { node: usize, weight: u16, lasts: u64 },
+}
+
+impl Fault {
+    /// Returns the time from its beginning to its end.
+    pub(super) fn lasts(self) -> u64 {
+        match self {
+            Self::Stop { lasts, .. }
+            | Self::Suspend { lasts, .. }
+            | Self::Kill { lasts, .. }
+            | Self::Wall { lasts, .. }
+            | Self::Split { lasts, .. }
+            | Self::Pause { lasts, .. }
+            | Self::Drain { lasts, .. }
+            | Self::Scarce { lasts, .. }
+            | Self::Store { lasts }
+            | Self::Freeze { lasts, .. }
+            | Self::Lag { lasts, .. }
+            | Self::Unregister { lasts, .. }
+            | Self::Unlist { lasts, .. }
+            | Self::Unfilter { lasts, .. }
+            | Self::Weigh { lasts, .. } => lasts,
+            // The process ends after the turn in which the engine must have stopped.
+            Self::Leave { lasts, .. } => lasts + SECOND,
+            Self::Late { lasts, .. } => PEER_DEADLINE + lasts,
+            Self::Reset { .. } | Self::Close { .. } => 0,
+            // After the clock went back, the engine's time stands still for that long.
+            Self::Jump { by, .. } => by.min(0).unsigned_abs(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,6 +185,14 @@ impl Run {
                 self.plan(stops_at, Step::Begin(stop));
                 self.plan(stops_at + lasts, Step::End(stop));
             }
+            Fault::Unlist { node, peer, .. } => {
+                let node = &mut self.nodes[node];
+                if !node.is_stopped && node.unlisted.insert(peer) {
+                    node.pass_list(now);
+                }
+            }
+            Fault::Unfilter { node, topic, .. } => self.nodes[node].set_filter(now, topic, false),
+            Fault::Weigh { node, weight, .. } => self.nodes[node].set_weight(now, weight),
             Fault::Close { node } => {
                 let node = &mut self.nodes[node];
                 let first = node.seen.connections.keys().next().copied();
@@ -232,6 +275,20 @@ impl Run {
                 world::with(|world| world.exhaust(node, false));
             }
             Fault::Store { .. } => self.is_store_down = false,
+            // The process is stopped, so the host takes its change back later.
+            Fault::Unlist { node, .. } | Fault::Unfilter { node, .. } | Fault::Weigh { node, .. }
+                if self.nodes[node].is_stopped =>
+            {
+                self.plan(now + SECOND, Step::End(fault));
+            }
+            Fault::Unlist { node, peer, .. } => {
+                if self.nodes[node].unlisted.remove(&peer) {
+                    self.nodes[node].pass_list(now);
+                    self.disturbed.insert((node, peer), now);
+                }
+            }
+            Fault::Unfilter { node, topic, .. } => self.nodes[node].set_filter(now, topic, true),
+            Fault::Weigh { node, .. } => self.nodes[node].set_weight(now, 100),
             Fault::Pause { node, .. } => {
                 let node = &mut self.nodes[node];
                 if node.is_paused {

@@ -7,6 +7,7 @@
 //! * `evidence` follows what the programs learn of each other.
 //! * `plain` hides the packs of some programs.
 
+pub mod departures;
 mod evidence;
 mod plain;
 mod slots;

@@ -8,7 +8,7 @@ const ADMIT: u8 = 2;
 const UPDATE: u8 = 4;
 const PACK: u8 = 7;
 /// The nodes of a run have lower numbers. A fuzzer can send anything.
-const ENGINES_MAX: Process = 90;
+pub(crate) const ENGINES_MAX: Process = 90;
 /// An admission that announces packs ends with these bytes and the largest size of a pack, four more bytes.
 /// The 1 is the id of this extension.
 const ANNOUNCED: [u8; 9] = [0, 0, 0, 9, 1, 0, 0, 0, 4];

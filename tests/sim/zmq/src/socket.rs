@@ -428,6 +428,7 @@ impl World {
         self.check_plain(link, end, &record);
         self.check_slot(link, end, &record);
         self.note_sent(link, end, &record);
+        self.note_departure(link, end, &record);
         if let Some(this) = self.links.get_mut(&link) {
             this.ends[end].pipe.written += 1;
             this.ends[end].pipe.out.push_back(record);

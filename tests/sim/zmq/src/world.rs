@@ -14,6 +14,7 @@ use std::os::fd::RawFd;
 
 use std::simulated;
 
+use crate::departures::Departures;
 use crate::evidence::Evidence;
 use crate::socket::{Command, SocketState};
 use crate::{Error, Result, SocketEvent, SocketType};
@@ -202,6 +203,7 @@ pub struct World {
     pub(crate) owed_acks: BTreeMap<(LinkIx, usize), bool>,
     /// The watched time of the running process. The driver sets it before each turn.
     pub watched: u64,
+    pub departures: Departures,
 }
 
 impl World {
@@ -236,6 +238,7 @@ impl World {
             credited: BTreeSet::new(),
             owed_acks: BTreeMap::new(),
             watched: 0,
+            departures: Departures::default(),
         }
     }
 

@@ -1,0 +1,245 @@
+//! The calls of a host: its bursts, its cancellations, and the ends of its requests.
+
+use std::simulated;
+use std::time::Duration;
+
+use wakeful::{
+    Completion, ConnectionId, DeclineReason, NoRoute, Outbox, RequestId, SendError, Target, Unanswered,
+};
+
+use super::{Role, Seen};
+use crate::ledger::{self, End, Source, TOPICS, Way};
+use crate::names::{channel, mesh, number_in, rid, stock, work};
+use crate::node::SECOND;
+use crate::plain_server::PLAIN_SERVER;
+use crate::run::draws::{below, one_in};
+
+/// The time-out of most requests.
+pub const PATIENCE: u64 = 20 * SECOND;
+/// The most records in a burst of a host that has sent its fill.
+const CALM_BURST_MAX: u32 = 8;
+
+/// The target of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum To {
+    Channel,
+    Key(u8),
+    Node(usize),
+    Peer(ConnectionId),
+}
+
+/// A message, or a request with its time-out.
+#[derive(Debug, Clone, Copy)]
+pub struct Call {
+    pub to: To,
+    pub bytes: usize,
+    pub patience: Option<u64>,
+}
+
+/// A pending request.
+#[derive(Debug)]
+pub struct Asked {
+    pub number: u64,
+    /// The time of its time-out. It counts from the node's own clock or the time of the last turn, whichever is later.
+    pub until: u64,
+    way: Way,
+    is_patient: bool,
+    is_cancelled: bool,
+}
+
+impl Seen {
+    /// Returns whether the host has sent its fill.
+    pub fn is_calm(&self) -> bool {
+        self.sent & u64::from(u32::MAX) > self.style.sent_max
+    }
+
+    /// Sends one burst of records. In a mesh, its messages by RID go to node `other`.
+    pub fn say(&mut self, outbox: &mut Outbox<'_>, other: usize) {
+        let style = self.style;
+        let burst = if self.is_calm() { style.burst.min(CALM_BURST_MAX) } else { style.burst };
+        let has_peer = match self.role {
+            // By then, a subscriber has mostly connected.
+            Role::Publisher => self.watched > 3 * SECOND,
+            _ => self.ready().next().is_some(),
+        };
+        let surge = if has_peer { std::mem::take(&mut self.style.surge) } else { 0 };
+        let mut topic = 0;
+        for at in 0..burst + surge {
+            let large = if one_in(8) { below(style.large_bytes as u64 + 1) as usize } else { 0 };
+            let bytes = style.bytes.max(large);
+            let sent = if self.role == Role::Publisher {
+                // Records in a row share a frame if they have one topic.
+                if at < burst && one_in(2) {
+                    topic = below(TOPICS.into()) as u8;
+                }
+                self.publish(outbox, topic, bytes)
+            } else {
+                let is_short = style.short_patience > 0 && one_in(2);
+                let patience =
+                    (at < style.asks).then_some(if is_short { style.short_patience } else { PATIENCE });
+                let to = self.draw_target(other, patience.is_some());
+                self.call(outbox, Call { to, bytes, patience }).map(drop)
+            };
+            if sent.is_err() {
+                break;
+            }
+        }
+        if style.cancels {
+            self.cancel_some(outbox);
+        }
+    }
+
+    fn draw_target(&self, other: usize, is_request: bool) -> To {
+        let is_mesh = matches!(self.role, Role::Mesh { .. });
+        let peers = self.ready().count() as u64;
+        match self.ready().nth(below(peers) as usize) {
+            _ if self.style.keys > 0 => To::Key(below(self.style.keys.into()) as u8),
+            _ if is_mesh && !is_request => To::Node(other),
+            Some((connection, _)) if one_in(8) => To::Peer(connection),
+            _ => To::Channel,
+        }
+    }
+
+    /// Returns the ready connections that calls can take, with the numbers of their nodes.
+    fn ready(&self) -> impl Iterator<Item = (ConnectionId, usize)> {
+        let is_called = |node: usize| match &self.role {
+            Role::Mesh { .. } => node < PLAIN_SERVER,
+            role => role.wanted().contains(&node),
+        };
+        let ready = self.connections.iter().filter(move |(_, known)| known.is_ready && is_called(known.node));
+        ready.map(|(connection, known)| (*connection, known.node))
+    }
+
+    /// Returns the payload of the next record. It begins with the record's number.
+    fn next_payload(&mut self, bytes: usize) -> Vec<u8> {
+        self.sent += 1;
+        let mut payload = vec![0; bytes.max(8)];
+        payload[..8].copy_from_slice(&self.sent.to_be_bytes());
+        payload
+    }
+
+    fn publish(&mut self, outbox: &mut Outbox<'_>, topic: u8, bytes: usize) -> Result<(), SendError> {
+        let payload = self.next_payload(bytes);
+        outbox.publish(&channel(), &[topic], &[&payload]).inspect_err(|error| self.check_refusal(*error))?;
+        let way = Way::Topic { run: self.registrations, topic, is_numbered: self.is_numbered };
+        ledger::with(|ledger| ledger.accept(self.number, self.sent, way, false));
+        Ok(())
+    }
+
+    /// Makes a call, and enters it in the ledger. Returns its way, and its id if it is a request.
+    pub fn call(
+        &mut self,
+        outbox: &mut Outbox<'_>,
+        call: Call,
+    ) -> Result<(Way, Option<RequestId>), SendError> {
+        let ready: Vec<_> = self.ready().collect();
+        let call = match (call.patience, call.to) {
+            (Some(_), To::Channel | To::Key(_)) => match ready.get(below(ready.len() as u64) as usize) {
+                Some((connection, _)) => Call { to: To::Peer(*connection), ..call },
+                None => return Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
+            },
+            _ => call,
+        };
+        let payload = self.next_payload(call.bytes);
+        let (is_mesh, mesh) = (matches!(self.role, Role::Mesh { .. }), mesh());
+        let channel = match self.role {
+            Role::Mesh { .. } => work(),
+            Role::Gateway { .. } => stock(),
+            _ => channel(),
+        };
+        let (key, node);
+        let target = match call.to {
+            To::Channel if is_mesh => Target::MeshChannel(&mesh, &channel),
+            To::Channel => Target::Channel(&channel),
+            To::Key(number) => {
+                key = [number];
+                if is_mesh { Target::MeshKeyed(&mesh, &channel, &key) } else { Target::Keyed(&channel, &key) }
+            }
+            To::Node(number) => {
+                node = rid(number);
+                Target::Node(&mesh, &node)
+            }
+            To::Peer(connection) => Target::Peer(connection),
+        };
+        let before: Vec<_> = ready.iter().map(|(connection, _)| outbox.delivery_to(*connection)).collect();
+        let sent = match call.patience {
+            Some(patience) => outbox.request(target, &[&payload], Duration::from_nanos(patience)).map(Some),
+            None => outbox.send(target, &[&payload]).map(|()| None),
+        };
+        if sent == Err(SendError::WouldBlock) {
+            self.refused.insert(call.to, (simulated::now(), call));
+        }
+        let request = sent.inspect_err(|error| self.check_refusal(*error))?;
+        let taken = ready.iter().zip(before).find(|((connection, _), before)| {
+            outbox.delivery_to(*connection) != *before || call.to == To::Peer(*connection)
+        });
+        let way = match taken {
+            Some((&(connection, to), _)) => Way::Call { to, connection: Some(connection) },
+            None => Way::Call { to: self.number, connection: None },
+        };
+        ledger::with(|ledger| ledger.accept(self.number, self.sent, way, request.is_some()));
+        if let Some((request, patience)) = request.zip(call.patience) {
+            let until = simulated::now().max(self.last_turn.unwrap_or_default()) + patience;
+            let is_patient = patience == PATIENCE;
+            self.requests
+                .insert(request, Asked { number: self.sent, until, way, is_patient, is_cancelled: false });
+        }
+        Ok((way, request))
+    }
+
+    fn check_refusal(&mut self, error: SendError) {
+        match error {
+            SendError::WouldBlock
+            | SendError::RouteNotConnected(_)
+            | SendError::ShuttingDown
+            | SendError::UnknownChannel
+            | SendError::UnknownMesh => {}
+            _ => self.fail(format!("a call failed: {error}")),
+        }
+    }
+
+    /// Cancels a quarter of the pending requests: some that have just been accepted, and older ones.
+    fn cancel_some(&mut self, outbox: &mut Outbox<'_>) {
+        for (request, asked) in &mut self.requests {
+            if one_in(4) && outbox.cancel(*request) {
+                asked.is_cancelled = true;
+                let _ = ledger::with(|ledger| ledger.end(self.number, asked.number, End::Cancelled));
+            }
+        }
+    }
+
+    /// Checks the end of a request.
+    pub(super) fn completed(&mut self, request: RequestId, outcome: Completion<'_>) {
+        let Some(Asked { number, until, way, is_patient, is_cancelled }) = self.requests.remove(&request)
+        else {
+            return self.fail("a request ended twice, or was never sent".into());
+        };
+        let end = match outcome {
+            Completion::Reply(parts) if parts.get(0).and_then(number_in) != Some(number) => {
+                return self.fail(format!("request {number} got the reply to another request"));
+            }
+            // A gateway rejects what its back has not answered.
+            Completion::Reply(_) | Completion::Declined(DeclineReason::Rejected) => End::Answered,
+            Completion::Declined(DeclineReason::ShuttingDown | DeclineReason::Unavailable) => End::Refused,
+            Completion::Unanswered(Unanswered::Cancelled) => End::Cancelled,
+            Completion::Unanswered(Unanswered::TimedOut) => End::TimedOut,
+            Completion::Unanswered(_) => End::Lost,
+            _ => return self.fail(format!("request {number} ended as {outcome:?}")),
+        };
+        if is_cancelled != (end == End::Cancelled) {
+            self.fail(format!("request {number} ended as {end:?}; it was cancelled: {is_cancelled}"));
+        }
+        if let (End::Answered, Way::Call { connection: Some(connection), .. }) = (end, way)
+            && !self.connections.contains_key(&connection)
+        {
+            self.fail(format!("request {number} got a reply after its connection had ended"));
+        }
+        if end == End::TimedOut && self.last_turn.unwrap_or_default() < until {
+            self.fail(format!("request {number} timed out too early"));
+        }
+        if end == End::TimedOut && is_patient && simulated::now() >= until {
+            self.unanswered.push((number, Source::of(self.number, number, way)));
+        }
+        self.book(|ledger, own| ledger.end(own, number, end));
+    }
+}

@@ -1,0 +1,82 @@
+//! What a host is, and how it behaves.
+
+/// The role of a node, with the numbers of the nodes that it must be connected to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Role {
+    #[default]
+    Server,
+    Client {
+        servers: Vec<usize>,
+    },
+    /// A server at its front, and a client of its backs.
+    Gateway {
+        backs: Vec<usize>,
+    },
+    /// A server that only a gateway calls.
+    Back,
+    Mesh {
+        peers: Vec<usize>,
+    },
+    Publisher,
+    Subscriber {
+        publishers: Vec<usize>,
+    },
+}
+
+impl Role {
+    /// Returns the nodes that this one must be connected to.
+    pub fn wanted(&self) -> &[usize] {
+        match self {
+            Self::Client { servers: nodes }
+            | Self::Gateway { backs: nodes }
+            | Self::Mesh { peers: nodes }
+            | Self::Subscriber { publishers: nodes } => nodes,
+            Self::Server | Self::Back | Self::Publisher => &[],
+        }
+    }
+
+    pub fn is_fanout(&self) -> bool {
+        matches!(self, Self::Publisher | Self::Subscriber { .. })
+    }
+
+    pub fn is_gateway(&self) -> bool {
+        matches!(self, Self::Gateway { .. })
+    }
+}
+
+/// The behaviour of a host. All times are in nanoseconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Style {
+    /// The delay from a wake-up to the turn.
+    pub reaction: u64,
+    /// The shortest time between two turns.
+    pub interval: u64,
+    /// The time that the host needs for one received record.
+    pub cost: u64,
+    /// The time between two bursts of records that the host sends. Zero: it sends none.
+    pub every: u64,
+    /// The number of records in one burst.
+    pub burst: u32,
+    /// The number of further records in the first burst that finds a peer. A publisher sends them on one topic.
+    pub surge: u32,
+    /// The size of a record.
+    pub bytes: usize,
+    /// One record in eight has up to this many bytes.
+    pub large_bytes: usize,
+    /// This many records at the start of each burst are requests.
+    pub asks: u32,
+    /// The time-out of every other request. Zero: all have the long one.
+    pub short_patience: u64,
+    /// Whether the host cancels some of its requests.
+    pub cancels: bool,
+    /// The number of keys that the host calls by. Zero: it calls by channel, by RID and by peer.
+    pub keys: u8,
+    /// After this many sent records, the host sends few records, at least 5 s apart.
+    pub sent_max: u64,
+    /// The time from a request to its reply. Zero: the host replies from within the handler.
+    pub answers_after: u64,
+    /// The least size of a reply. It also is at least as large as its request.
+    pub reply_bytes: usize,
+    /// A gateway pauses its front while it has this many unfinished orders.
+    pub orders_max: usize,
+}

@@ -1,0 +1,278 @@
+//! The one ledger of a run: each record that a call has accepted is handled once and in order, or is counted where
+//! a host can see it.
+//!
+//! Records form *streams*: all calls on one connection, or all records of one topic in one run of a publisher. Each
+//! receiver has a place in its stream. The place moves when the host gets a record or a gap. It may pass over a
+//! record only for a reason that a host knows. The ledger uses no number of the engine but those that a host gets.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use wakeful::{ConnectionId, Delivery};
+use zmq::world;
+
+/// How many topics a publisher has. A topic is one byte.
+pub const TOPICS: u8 = 3;
+/// The removal of a filter explains this many jumps: over what arrived without it, and over what was not sent.
+const JUMPS_PER_REMOVAL: u32 = 2;
+
+/// The way of a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Way {
+    /// To one node. Without a connection, that node is the sender.
+    Call { to: usize, connection: Option<ConnectionId> },
+    /// To all subscribers. `run` counts the publisher's registrations.
+    Topic { run: u64, topic: u8, is_numbered: bool },
+}
+
+/// The name of a stream. `life` is the number of the sender's process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    pub from: usize,
+    pub life: u64,
+    pub way: Way,
+}
+
+/// How a request has ended for its caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// The handler answered.
+    Answered,
+    /// The engine of the receiver declined it, because its host took no work.
+    Refused,
+    Cancelled,
+    TimedOut,
+    /// Its connection or its engine ended.
+    Lost,
+}
+
+#[derive(Debug)]
+struct Record {
+    number: u64,
+    /// The time of the call.
+    at: u64,
+    /// The tick of the [departures](zmq::departures::Departures) at the call.
+    tick: u64,
+    is_request: bool,
+    is_handled: bool,
+    /// How the request ended, at which time, and at which tick.
+    end: Option<(End, u64, u64)>,
+}
+
+/// A receiver of a stream.
+#[derive(Debug, Default)]
+struct Reader {
+    /// The place of the first record that is neither handled nor passed over.
+    next: usize,
+    /// How many jumps were put down to removed filters.
+    jumps: u32,
+}
+
+#[derive(Debug, Default)]
+struct Stream {
+    records: Vec<Record>,
+    /// A subscriber is a reader from its first record on.
+    readers: BTreeMap<usize, Reader>,
+}
+
+#[derive(Debug, Default)]
+pub struct Ledger {
+    streams: BTreeMap<Source, Stream>,
+    /// The stream of each record and its place there, by the sender and the record's number.
+    places: BTreeMap<(usize, u64), (Source, usize)>,
+    /// The stream that a gap belongs to, by subscriber, publisher and topic.
+    followed: BTreeMap<(usize, usize, u8), Source>,
+    /// How often a subscriber has removed the filter of a topic.
+    removals: BTreeMap<(usize, u8), u32>,
+    /// The last time at which each node could refuse work.
+    refused_at: BTreeMap<usize, u64>,
+}
+
+std::thread_local! {
+    static LEDGER: RefCell<Ledger> = RefCell::default();
+}
+
+/// Forgets all records before a run.
+pub fn begin() {
+    LEDGER.take();
+}
+
+/// Calls `run` with this thread's ledger.
+pub fn with<T>(run: impl FnOnce(&mut Ledger) -> T) -> T {
+    LEDGER.with_borrow_mut(run)
+}
+
+/// Returns the world's time and the tick of its departures.
+fn moment() -> (u64, u64) {
+    world::with(|world| (world.now(), world.departures.tick))
+}
+
+impl Source {
+    /// Names the stream of a record. The upper half of its number is the number of the sender's process.
+    pub fn of(from: usize, number: u64, way: Way) -> Self {
+        Self { from, life: number >> 32, way }
+    }
+}
+
+impl Record {
+    /// Returns whether a host knows why this call may reach no handler: the request has ended, or the receiver
+    /// refused work after the call.
+    fn is_excused(&self, refused_at: Option<&u64>) -> bool {
+        self.end.is_some() || refused_at.is_some_and(|refused_at| *refused_at >= self.at)
+    }
+
+    /// Returns whether the caller gave up before the request began to leave, and no `lastCall` has counted it.
+    fn has_left_in_vain(&self, from: usize, to: usize) -> bool {
+        let Some((End::Cancelled | End::TimedOut, _, ended)) = self.end else { return false };
+        world::with(|world| {
+            let left = &world.departures;
+            left.requests.get(&(from, self.number)).is_some_and(|began| *began > ended)
+                && left.last_calls.get(&(from, to)).is_none_or(|counted| *counted <= self.tick)
+        })
+    }
+}
+
+impl Ledger {
+    /// Notes that a call has accepted a record.
+    pub fn accept(&mut self, from: usize, number: u64, way: Way, is_request: bool) {
+        let (source, (at, tick)) = (Source::of(from, number, way), moment());
+        let stream = self.streams.entry(source).or_default();
+        if let Way::Call { to, .. } = way {
+            stream.readers.entry(to).or_default();
+        }
+        self.places.insert((from, number), (source, stream.records.len()));
+        stream.records.push(Record { number, at, tick, is_request, is_handled: false, end: None });
+    }
+
+    /// Notes that a node may refuse the calls that are on their way to it. Its host takes no new work (contract §5),
+    /// or has ended its registration.
+    pub fn may_refuse(&mut self, node: usize) {
+        self.refused_at.insert(node, moment().0);
+    }
+
+    /// Notes that a subscriber has removed the filter of a topic.
+    pub fn remove_filter(&mut self, subscriber: usize, topic: u8) {
+        *self.removals.entry((subscriber, topic)).or_default() += 1;
+    }
+
+    /// Notes that a subscriber has registered. It follows no topic yet.
+    pub fn subscribe(&mut self, subscriber: usize) {
+        for stream in self.streams.values_mut() {
+            stream.readers.remove(&subscriber);
+        }
+        self.followed.retain(|(of, ..), _| *of != subscriber);
+        self.removals.retain(|(of, _), _| *of != subscriber);
+    }
+
+    /// Notes that the host of node `to` has got a record. Returns what is wrong with it, or with those before it.
+    pub fn handle(&mut self, from: usize, number: u64, to: usize) -> Result<(), String> {
+        let wrong = |what: &str| Err(format!("record {number} of node {from} {what}"));
+        let Some(&(source, place)) = self.places.get(&(from, number)) else {
+            return wrong("arrived, though its call had failed");
+        };
+        let Stream { records, readers } = self.streams.get_mut(&source).expect("a place has its stream");
+        if let Way::Topic { topic, .. } = source.way {
+            readers.entry(to).or_insert(Reader { next: place, jumps: 0 });
+            self.followed.insert((to, from, topic), source);
+        }
+        let Some(reader) = readers.get_mut(&to) else { return wrong("arrived at the wrong node") };
+        let Some(passed) = records.get(reader.next..place) else {
+            return wrong("arrived twice, after a later one, or after it was reported as missed");
+        };
+        let silent = match source.way {
+            Way::Call { .. } => passed.iter().filter(|it| !it.is_excused(self.refused_at.get(&to))).count(),
+            Way::Topic { is_numbered: false, .. } => 0,
+            Way::Topic { topic, .. } => {
+                reader.jumps += u32::from(!passed.is_empty());
+                let removals = self.removals.get(&(to, topic)).copied().unwrap_or_default();
+                if reader.jumps > JUMPS_PER_REMOVAL * removals { passed.len() } else { 0 }
+            }
+        };
+        if silent > 0 {
+            return wrong(&format!(
+                "arrived, and {silent} records before it are neither handled nor counted"
+            ));
+        }
+        let record = &mut records[place];
+        (reader.next, record.is_handled) = (place + 1, true);
+        match record.end {
+            Some((End::Refused, ..)) => wrong("was handled after it was declined"),
+            _ if record.has_left_in_vain(from, to) => {
+                wrong("had ended before it began to leave, and was handled")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes that a subscriber was told of missed records.
+    pub fn miss(&mut self, from: usize, topic: u8, missed: u64, to: usize) -> Result<(), String> {
+        let source = self.followed.get(&(to, from, topic)).filter(|_| missed > 0);
+        let source = source.ok_or("a gap is empty, or came before the first record of its topic")?;
+        let Stream { records, readers } = self.streams.get_mut(source).expect("a followed stream exists");
+        let reader = readers.entry(to).or_default();
+        reader.next += missed as usize;
+        if reader.next > records.len() {
+            return Err(format!("more records of node {from} were reported as missed than it has published"));
+        }
+        Ok(())
+    }
+
+    /// Notes how a request has ended. Only the first call counts.
+    pub fn end(&mut self, from: usize, number: u64, end: End) -> Result<(), String> {
+        let (source, place) = self.places[&(from, number)];
+        let record = &mut self.streams.get_mut(&source).expect("a place has its stream").records[place];
+        let Way::Call { to, .. } = source.way else { unreachable!("a request is a call") };
+        let wrong = match end {
+            End::Answered if !record.is_handled => Some("was answered, though no host has got it"),
+            End::Refused if record.is_handled => Some("was declined after a host had got it"),
+            End::Refused if !record.is_excused(self.refused_at.get(&to)) => {
+                Some("was declined by a node that serves")
+            }
+            _ => None,
+        };
+        let (at, tick) = moment();
+        record.end.get_or_insert((end, at, tick));
+        wrong.map_or(Ok(()), |wrong| Err(format!("request {number} {wrong}")))
+    }
+
+    /// Returns the stream of a request, and when its caller cancelled it.
+    pub fn cancelled(&self, from: usize, number: u64) -> Option<(Source, u64)> {
+        let (source, place) = *self.places.get(&(from, number))?;
+        let (end, at, _) = self.streams[&source].records[place].end?;
+        (end == End::Cancelled).then_some((source, at))
+    }
+
+    /// Checks the engine's account of a connection. The pending messages are the last ones. Of those before them,
+    /// exactly the discarded ones have reached no host.
+    pub fn check_delivery(&self, source: Source, delivery: Delivery) -> Result<(), String> {
+        let records = self.streams.get(&source).map_or(&[][..], |stream| &stream.records);
+        let messages = records.iter().rev().filter(|record| !record.is_request);
+        let unhandled = messages.clone().skip(delivery.pending as usize).filter(|it| !it.is_handled).count();
+        if unhandled as u64 == delivery.discarded && delivery.pending <= messages.count() as u64 {
+            return Ok(());
+        }
+        Err(format!("{source:?} has {delivery:?}, but {unhandled} earlier messages have reached no host"))
+    }
+
+    /// Returns a record that is neither handled nor counted, though it is due. `due_until` gets a stream and its
+    /// receiver, and returns the time until which their records are due.
+    pub fn overdue(&self, due_until: impl Fn(Source, usize) -> Option<u64>) -> Option<String> {
+        let readers = self.streams.iter().flat_map(|(source, stream)| {
+            stream.readers.iter().map(move |(to, reader)| (*source, *to, &stream.records[reader.next..]))
+        });
+        readers.filter(|(.., open)| !open.is_empty()).find_map(|(source, to, open)| {
+            if let Way::Topic { topic, is_numbered, .. } = source.way
+                && (!is_numbered || self.removals.contains_key(&(to, topic)))
+            {
+                return None;
+            }
+            let until = due_until(source, to)?;
+            let refused_at = self.refused_at.get(&to).filter(|_| matches!(source.way, Way::Call { .. }));
+            let mut due = open.iter().take_while(|it| it.at < until).filter(|it| !it.is_excused(refused_at));
+            let (first, more) = (due.next()?.number, due.count());
+            Some(format!(
+                "record {first} and {more} more are neither handled nor counted at node {to}: {source:?}"
+            ))
+        })
+    }
+}

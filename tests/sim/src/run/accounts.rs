@@ -1,0 +1,150 @@
+//! Says when the ledger's records are due, and checks what the engines owe for them: answers, confirmations,
+//! cancellations and credit.
+
+use wakeful::{ConnectionStatus, RouteState};
+use zmq::world;
+
+use super::checks::{ARRIVAL_MAX, BACKLOG};
+use super::draws::Theme;
+use super::{BEACONS, Run};
+use crate::host::Role;
+use crate::ledger::{self, Source, Way};
+use crate::node::{SECOND, has_credit};
+
+/// A request that a host answers within this time must get its reply.
+const ANSWER_MAX: u64 = 10 * SECOND;
+/// The longest time until the receiver of a request knows that it is cancelled.
+const CANCEL_MAX: u64 = 5 * SECOND;
+/// The longest time for which an idle lane keeps more than its first window.
+const IDLE_MAX: u64 = 20 * SECOND;
+/// The first window of a lane.
+const WINDOW_MIN: u64 = 64 << 10;
+
+impl Run {
+    /// Checks what a host has noted about its records in a turn or a step.
+    pub(super) fn judge_accounts(&mut self, at: usize) {
+        for on in std::mem::take(&mut self.nodes[at].seen.unconfirmed) {
+            if matches!(self.theme, Theme::Rollout | Theme::Pauses | Theme::Changes)
+                && on < self.nodes.len()
+                && self.now < self.ends_at
+            {
+                self.fail(format!(
+                    "messages of node {at} to node {on} stayed unconfirmed, though there was time"
+                ));
+            }
+        }
+        for (number, source) in std::mem::take(&mut self.nodes[at].seen.unanswered) {
+            if self.must_answer(source) {
+                self.fail(format!(
+                    "request {number} of node {at} timed out, though nothing had disturbed it"
+                ));
+            }
+        }
+        for (number, source, since) in std::mem::take(&mut self.nodes[at].seen.uninformed) {
+            if self.now > since + CANCEL_MAX && has_credit(source.from, at) && self.is_prompt(source) {
+                self.fail(format!(
+                    "node {at} has not learned that request {number} is cancelled: {source:?}"
+                ));
+            }
+        }
+    }
+
+    /// Checks that each record that is due is handled or counted.
+    pub(super) fn check_ledger(&mut self) {
+        let due_until = |source: Source, to| match source.way {
+            Way::Call { .. } => {
+                let time = if self.theme.has_backlogs() { BACKLOG } else { ARRIVAL_MAX };
+                self.is_sound(source, time).then(|| self.now.saturating_sub(time))
+            }
+            Way::Topic { .. } => self.has_counts(source, to).then_some(self.now),
+        };
+        if let Some(overdue) = ledger::with(|ledger| ledger.overdue(due_until)) {
+            self.fail(overdue);
+        }
+    }
+
+    /// Returns whether a subscriber must have got the last counts of a stream. They come with a beacon, behind the
+    /// records.
+    fn has_counts(&self, source: Source, to: usize) -> bool {
+        let (publisher, subscriber) = (&self.nodes[source.from], &self.nodes[to]);
+        let Some(known) = subscriber.seen.publishers.get(&source.from) else { return false };
+        let is_running = publisher.life == source.life
+            && matches!(source.way, Way::Topic { run, .. } if run == publisher.seen.registrations)
+            && publisher.is_registered
+            && subscriber.is_registered;
+        let disturbed_at = self.disturbed_at(source.from, to).max(self.woke_at(source.from, to));
+        let heard_at = subscriber.seen.publishers.values().map(|known| known.published_at).max();
+        is_running
+            && self.now > disturbed_at.max(self.lagged_until) + 2 * ARRIVAL_MAX
+            && self.now > publisher.said_at.max(subscriber.stood_at) + BEACONS
+            && subscriber.own(self.now) > known.ready_at.max(heard_at.unwrap_or_default()) + BEACONS
+    }
+
+    /// Returns whether a request of this stream must get its reply in time.
+    fn must_answer(&self, source: Source) -> bool {
+        let Way::Call { to, .. } = source.way else { return false };
+        let is_fast =
+            |node: &crate::node::Node| node.style.answers_after < ANSWER_MAX && !node.role.is_gateway();
+        self.nodes.get(to).is_none_or(is_fast) && self.is_prompt(source)
+    }
+
+    /// Returns whether nothing delays the calls of a stream, or their answers. A path that was blocked can leave a
+    /// completion lane half-open. The engine does not check that lane.
+    fn is_prompt(&self, source: Source) -> bool {
+        let (from, Way::Call { to, .. }) = (source.from, source.way) else { return false };
+        let was_blocked = [(from, to), (to, from)].iter().any(|path| self.disturbed.contains_key(path));
+        !self.is_flooded(to)
+            && !self.is_flooded(from)
+            && !was_blocked
+            && self.is_sound(source, 2 * ARRIVAL_MAX)
+    }
+
+    /// Returns whether the connection of a stream stands, and nothing has disturbed its two nodes for this time.
+    fn is_sound(&self, Source { from, life, way }: Source, time: u64) -> bool {
+        let (sender, Way::Call { to, connection }) = (&self.nodes[from], way) else { return false };
+        let held_at = self.nodes.get(to).map_or(0, |node| node.held_front_at);
+        let disturbed_at = self.disturbed_at(from, to).max(self.woke_at(from, to)).max(held_at);
+        sender.life == life
+            && connection.is_none_or(|connection| sender.seen.connections.contains_key(&connection))
+            && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
+    }
+
+    /// Checks the connections that stand at the end of a run: their accounts, and that the idle ones have confirmed
+    /// all messages and given their credit back.
+    pub(super) fn check_standing(&mut self) {
+        for at in 0..self.nodes.len() {
+            let Some(snapshot) = self.nodes[at].engine.as_ref().map(wakeful::Engine::snapshot) else {
+                continue;
+            };
+            let ready = snapshot.connections.iter().filter(|status| status.state == RouteState::Ready);
+            if let Err(wrong) = ready.into_iter().try_for_each(|status| self.check_connection(at, status)) {
+                self.fail(format!("node {at} at the end: {wrong}"));
+            }
+        }
+    }
+
+    fn check_connection(&self, at: usize, status: &ConnectionStatus) -> Result<(), String> {
+        let (node, ConnectionStatus { peer, flow, delivery, .. }) = (&self.nodes[at], status);
+        let Some(to) = node.seen.connections.get(&peer.connection()).map(|known| known.node) else {
+            return Ok(());
+        };
+        let source = node.seen.source(peer);
+        ledger::with(|ledger| ledger.check_delivery(source, *delivery))?;
+        if !status.has_flow_control || to >= self.nodes.len() || !self.is_prompt(source) {
+            return Ok(());
+        }
+        let is_idle = |from: usize, to: usize| {
+            let sent_at = world::with(|world| world.departures.payload_at.get(&(from, to)).copied());
+            let stood_at = self.nodes[from].stood_at.max(self.nodes[to].stood_at);
+            self.now > sent_at.unwrap_or_default().max(self.nodes[from].said_at).max(stood_at) + IDLE_MAX
+        };
+        let lanes = if matches!(node.role, Role::Mesh { .. }) { 2 } else { 1 };
+        if is_idle(at, to) && delivery.pending > 0 {
+            return Err(format!("{peer} is idle, and has not confirmed {} messages", delivery.pending));
+        }
+        if is_idle(to, at) && flow.receive_window > lanes * WINDOW_MIN {
+            return Err(format!("{peer} is idle, and keeps a window of {} bytes", flow.receive_window));
+        }
+        Ok(())
+    }
+}
