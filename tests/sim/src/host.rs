@@ -61,7 +61,7 @@ pub struct Seen {
     pub requests: BTreeMap<RequestId, Asked>,
     /// The requests to answer.
     pub owed: Vec<Owed>,
-    /// The last call to each target that met `WouldBlock` and waits for `Writable`, and its time.
+    /// The first call to each target that met `WouldBlock` and waits for `Writable`, and its time.
     pub refused: BTreeMap<To, (u64, Call)>,
     pub gateway: Gateway,
     pub is_leaving: bool,

@@ -167,7 +167,7 @@ impl Seen {
             None => outbox.send(target, &[&payload]).map(|()| None),
         };
         if sent == Err(SendError::WouldBlock) {
-            self.refused.insert(call.to, (simulated::now(), call));
+            self.refused.entry(call.to).or_insert((simulated::now(), call));
         }
         let request = sent.inspect_err(|error| self.check_refusal(*error))?;
         let taken = ready.iter().zip(before).find(|((connection, _), before)| {

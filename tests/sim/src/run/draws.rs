@@ -147,6 +147,7 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
                 bytes: if one_in(2) { between(4_000, 9_000) as usize } else { style.bytes },
                 reply_bytes: if one_in(8) { 70_000 } else { between(3_000, 12_000) as usize },
                 cancels: one_in(2),
+                keys: if one_in(2) { between(1, 4) as u8 } else { 0 },
                 sent_max: style.sent_max / 2,
                 ..style
             }
@@ -336,9 +337,9 @@ pub(super) fn draw_faults(theme: Theme, nodes: &[Node], span: u64) -> Vec<(u64, 
         // A pause fills the queues to a node, and the next fault meets them.
         Theme::Crowded if !one_in(3) => {
             let (at, lasts) = (below(span), draw_span());
-            let next = match below(3) {
-                0 => Fault::Weigh { node, weight: 0, lasts },
-                1 => draw_change(nodes),
+            let next = match below(4) {
+                0 | 1 => Fault::Weigh { node, weight: 0, lasts },
+                2 => draw_change(nodes),
                 _ => draw_fault(nodes),
             };
             return vec![(at, Fault::Pause { node, lasts }), (at + below(lasts), next)];
