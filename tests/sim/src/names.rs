@@ -1,8 +1,8 @@
 //! The names, endpoints and registry entries of the nodes of a run.
 
 use wakeful::{
-    ChannelName, Endpoint, Generation, MeshName, NodeDescriptor, ObjectRole, PublisherDescriptor, Rid,
-    SecurityId, ServerDescriptor, Weight,
+    ChannelName, Endpoint, Generation, MeshName, NodeDescriptor, ObjectRole, PublisherDescriptor,
+    Registration, Rid, SecurityId, ServerDescriptor, Weight,
 };
 
 use crate::fuzz::FUZZER;
@@ -38,6 +38,11 @@ pub fn guests_endpoint(node: usize) -> Endpoint {
 
 pub fn channel() -> ChannelName {
     ChannelName::new("orders").unwrap()
+}
+
+/// Returns the registration at the front of a gateway.
+pub fn front() -> Registration {
+    Registration::Server(channel())
 }
 
 /// Returns the channel behind a gateway.

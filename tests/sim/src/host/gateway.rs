@@ -8,6 +8,7 @@ use wakeful::{Outbox, Pressure, RequestId, SendError};
 use super::Seen;
 use super::answers::Owed;
 use super::calls::{Call, PATIENCE, To};
+use crate::names::front;
 
 #[derive(Debug, Default)]
 pub struct Gateway {
@@ -40,7 +41,8 @@ impl Seen {
         let most = if *is_paused { self.style.orders_max / 2 } else { self.style.orders_max };
         if (waiting.len() + forwarded.len() >= most) != *is_paused {
             *is_paused = !*is_paused;
-            outbox.set_pressure(if *is_paused { Pressure::Paused } else { Pressure::Running });
+            let pressure = if *is_paused { Pressure::Paused } else { Pressure::Running };
+            let _ = outbox.set_registration_pressure(&front(), pressure);
         }
     }
 
