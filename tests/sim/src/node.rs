@@ -12,6 +12,7 @@ use wakeful::{Config, Engine, LostReason, Silence};
 use crate::host::{Role, Seen, Style};
 use crate::{ledger, logger};
 use clock::HostClock;
+pub use registration::Sizes;
 
 pub const MILLI: u64 = 1_000_000;
 pub const SECOND: u64 = 1_000_000_000;
@@ -47,8 +48,7 @@ pub struct Node {
     pub numbered_queue: Option<u32>,
     /// The nodes that the host has taken off its list.
     pub unlisted: BTreeSet<usize>,
-    /// By how much all receive windows together may grow.
-    pub window_budget: u64,
+    pub sizes: Sizes,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
@@ -77,6 +77,8 @@ pub struct Node {
     /// The last time at which the node continued after a stop or a suspension. That harms no connection.
     pub woke_at: u64,
     pub is_paused: bool,
+    /// Whether the pause is that of the role's registration alone.
+    pauses_registration: bool,
     /// The last time at which a gateway had paused its front.
     pub held_front_at: u64,
     pub is_drained: bool,
@@ -102,7 +104,7 @@ impl Node {
             also_serves: false,
             numbered_queue: None,
             unlisted: BTreeSet::new(),
-            window_budget: 256 << 20,
+            sizes: Sizes::default(),
             behind: 0,
             clock: HostClock::default(),
             stood: 0,
@@ -119,6 +121,7 @@ impl Node {
             scarce_since: None,
             woke_at: 0,
             is_paused: false,
+            pauses_registration: false,
             held_front_at: 0,
             is_drained: false,
             leaves_by: None,
@@ -175,7 +178,7 @@ impl Node {
         self.engine = Some(
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
-                .window_budget_bytes(self.window_budget)
+                .window_budget_bytes(self.sizes.window_budget)
                 .build()
                 .expect("the config is within its bounds"),
         );

@@ -205,9 +205,10 @@ impl Run {
         let theme = self.theme;
         self.note(format_args!("{theme:?}"));
         for at in 0..self.nodes.len() {
-            let Node { role, style, config, .. } = &self.nodes[at];
-            let (role, style, frames) = (role.clone(), *style, config.queue_frames_max);
-            self.note(format_args!("node {at}: {role:?}, queues of {frames} frames, {style:?}"));
+            let Node { role, style, config, sizes, .. } = &self.nodes[at];
+            let line =
+                format!("{role:?}, queues of {} frames, {sizes:?}, {style:?}", config.queue_frames_max);
+            self.note(format_args!("node {at}: {line}"));
         }
     }
 
@@ -280,6 +281,7 @@ impl Run {
                 checked_at = now;
                 self.check();
                 self.check_ledger();
+                self.check_ceilings();
             }
         }
         if self.failure.is_none() && self.next() <= self.ends_at {

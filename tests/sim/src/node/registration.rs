@@ -1,14 +1,31 @@
 //! What a node registers, and how its host changes that: its lists of endpoints, its filters and its weight.
 
 use wakeful::{
-    ChannelName, Client, Descriptors, Endpoint, Generation, Lanes, MeshNode, NodeEndpoint, Publisher,
-    Registration, Server, Subscriber, TopologyName, Weight,
+    ChannelName, Client, Descriptors, Endpoint, Generation, Lanes, MeshNode, NodeEndpoint, Pressure,
+    Publisher, Registration, Server, Subscriber, TopologyName, Weight,
 };
 
 use super::Node;
 use crate::host::Role;
 use crate::ledger::{self, TOPICS};
 use crate::names::{Entry, NOBODY, channel, endpoint, guests_endpoint, mesh, rid, stock, work};
+use crate::run::draws::one_in;
+
+/// The settings of a node's windows and queues, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sizes {
+    pub window_budget: u64,
+    pub window_max: u32,
+    /// Zero: there is no bound.
+    pub queue_max: u64,
+}
+
+/// Applies [`Sizes`] to a server, a client or a mesh node.
+macro_rules! sized {
+    ($end:expr, $sizes:expr) => {
+        $end.window_bytes_max($sizes.window_max).queue_bytes_max($sizes.queue_max)
+    };
+}
 
 impl Node {
     /// Returns the endpoints that the host names. A list of servers must not be empty.
@@ -33,8 +50,10 @@ impl Node {
         let Some(engine) = &mut self.engine else { return };
         let generation = Generation::new(self.generation).unwrap();
         let bind = |port: u32| format!("tcp://10.0.0.{}:{port}", self.number).parse().unwrap();
-        let server = |channel| Server::new(channel, rid(self.number), bind(5000)).generation(generation);
-        let client = Client::new(called, rid(self.number)).generation(generation);
+        let server = |channel| {
+            sized!(Server::new(channel, rid(self.number), bind(5000)), self.sizes).generation(generation)
+        };
+        let client = sized!(Client::new(called, rid(self.number)), self.sizes).generation(generation);
         let client = if self.is_described { client.described([]) } else { client };
         self.seen.registrations += 1;
         let done = match &self.role {
@@ -48,7 +67,7 @@ impl Node {
                 engine.serve(server(channel())).map(drop)
             }
             Role::Mesh { .. } => {
-                let node = MeshNode::new(mesh(), rid(self.number)).generation(generation);
+                let node = sized!(MeshNode::new(mesh(), rid(self.number)), self.sizes).generation(generation);
                 let node = node.serve(work(), Weight::new(100).unwrap());
                 let node = node.listen(Lanes { application: bind(5000), completion: bind(5001) });
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
@@ -88,19 +107,46 @@ impl Node {
         }
     }
 
-    /// Ends the registration of the node's role.
-    pub fn unregister(&mut self, now: u64) {
-        let registration = match self.role {
+    /// Returns the registration of the node's role. For a gateway, that is its front.
+    fn registration(&self) -> Registration {
+        match self.role {
             Role::Server | Role::Gateway { .. } => Registration::Server(channel()),
             Role::Back => Registration::Server(stock()),
             Role::Client { .. } => Registration::Client(channel()),
             Role::Mesh { .. } => Registration::MeshNode(mesh()),
             Role::Publisher => Registration::Publisher(channel()),
             Role::Subscriber { .. } => Registration::Subscriber(channel()),
-        };
+        }
+    }
+
+    /// Pauses the engine, or only the registration of the node's role. A gateway regulates its front by itself.
+    pub fn pause(&mut self, now: u64) {
+        if self.is_paused {
+            return;
+        }
+        let may_be_alone =
+            self.is_registered && !self.role.is_fanout() && !self.role.is_gateway() && !self.also_serves;
+        self.pauses_registration = may_be_alone && one_in(2);
+        self.is_paused = self.set_pressure(now, Pressure::Paused);
+    }
+
+    /// Returns whether the process runs, so that it could make the call.
+    pub fn set_pressure(&mut self, now: u64, pressure: Pressure) -> bool {
+        let alone = self.pauses_registration.then(|| self.registration());
+        let called = self.call(now, |engine| match &alone {
+            Some(registration) => _ = engine.outbox().set_registration_pressure(registration, pressure),
+            None => engine.set_pressure(pressure),
+        });
+        called.is_some()
+    }
+
+    /// Ends the registration of the node's role.
+    pub fn unregister(&mut self, now: u64) {
+        let registration = self.registration();
         if let Some(Ok(())) = self.call(now, |engine| engine.unregister(&registration)) {
             ledger::with(|ledger| ledger.may_refuse(self.number));
             self.is_registered = false;
+            self.is_paused &= !self.pauses_registration;
         }
     }
 

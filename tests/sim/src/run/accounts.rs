@@ -1,7 +1,7 @@
 //! Says when the ledger's records are due, and checks what the engines owe for them: answers, confirmations,
 //! cancellations and credit.
 
-use wakeful::{ConnectionStatus, RouteState};
+use wakeful::{ConnectionStatus, Engine, RouteState};
 use zmq::world;
 
 use super::checks::{ARRIVAL_MAX, BACKLOG};
@@ -9,7 +9,7 @@ use super::draws::Theme;
 use super::{BEACONS, Run};
 use crate::host::Role;
 use crate::ledger::{self, Source, Way};
-use crate::node::{SECOND, has_credit};
+use crate::node::{Node, SECOND, has_credit};
 
 /// A request that a host answers within this time must get its reply.
 const ANSWER_MAX: u64 = 10 * SECOND;
@@ -19,6 +19,11 @@ const CANCEL_MAX: u64 = 5 * SECOND;
 const IDLE_MAX: u64 = 20 * SECOND;
 /// The first window of a lane.
 const WINDOW_MIN: u64 = 64 << 10;
+
+/// Returns the number of lanes to each peer of a node.
+fn lanes(node: &Node) -> u64 {
+    if matches!(node.role, Role::Mesh { .. }) { 2 } else { 1 }
+}
 
 impl Run {
     /// Checks what a host has noted about its records in a turn or a step.
@@ -83,8 +88,7 @@ impl Run {
     /// Returns whether a request of this stream must get its reply in time.
     fn must_answer(&self, source: Source) -> bool {
         let Way::Call { to, .. } = source.way else { return false };
-        let is_fast =
-            |node: &crate::node::Node| node.style.answers_after < ANSWER_MAX && !node.role.is_gateway();
+        let is_fast = |node: &Node| node.style.answers_after < ANSWER_MAX && !node.role.is_gateway();
         self.nodes.get(to).is_none_or(is_fast) && self.is_prompt(source)
     }
 
@@ -109,42 +113,67 @@ impl Run {
             && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
     }
 
+    /// Checks that no window is above its ceiling, and that unhandled records keep to the budget.
+    pub(super) fn check_ceilings(&mut self) {
+        if !matches!(self.theme, Theme::Crowded | Theme::LargeRecords) {
+            return;
+        }
+        let is_over = |node: &&Node| {
+            let Some(snapshot) = node.engine.as_ref().map(Engine::snapshot) else { return false };
+            let flows = || snapshot.connections.iter().map(|status| status.flow);
+            let beyond = flows().map(|flow| flow.unhandled.saturating_sub(lanes(node) * WINDOW_MIN));
+            beyond.sum::<u64>() + snapshot.window_budget_free > node.sizes.window_budget
+                || flows().any(|flow| flow.receive_window > lanes(node) * u64::from(node.sizes.window_max))
+        };
+        if let Some(node) = self.nodes.iter().find(is_over) {
+            self.fail(format!("node {} holds or promises more than {:?}", node.number, node.sizes));
+        }
+    }
+
     /// Checks the connections that stand at the end of a run: their accounts, and that the idle ones have confirmed
     /// all messages and given their credit back.
     pub(super) fn check_standing(&mut self) {
         for at in 0..self.nodes.len() {
-            let Some(snapshot) = self.nodes[at].engine.as_ref().map(wakeful::Engine::snapshot) else {
+            let Some(snapshot) = self.nodes[at].engine.as_ref().map(Engine::snapshot) else {
                 continue;
             };
             let ready = snapshot.connections.iter().filter(|status| status.state == RouteState::Ready);
-            if let Err(wrong) = ready.into_iter().try_for_each(|status| self.check_connection(at, status)) {
-                self.fail(format!("node {at} at the end: {wrong}"));
+            match ready.map(|status| self.check_connection(at, status)).collect::<Result<Vec<_>, _>>() {
+                Err(wrong) => self.fail(format!("node {at} at the end: {wrong}")),
+                Ok(idle) => {
+                    let taken = self.nodes[at].sizes.window_budget - snapshot.window_budget_free;
+                    if taken > 0 && idle.len() == snapshot.connections.len() && !idle.contains(&false) {
+                        self.fail(format!(
+                            "the peers of node {at} are idle, and keep {taken} bytes of its budget"
+                        ));
+                    }
+                }
             }
         }
     }
 
-    fn check_connection(&self, at: usize, status: &ConnectionStatus) -> Result<(), String> {
+    /// Returns whether the peer is idle, or what is wrong.
+    fn check_connection(&self, at: usize, status: &ConnectionStatus) -> Result<bool, String> {
         let (node, ConnectionStatus { peer, flow, delivery, .. }) = (&self.nodes[at], status);
         let Some(to) = node.seen.connections.get(&peer.connection()).map(|known| known.node) else {
-            return Ok(());
+            return Ok(false);
         };
         let source = node.seen.source(peer);
         ledger::with(|ledger| ledger.check_delivery(source, *delivery))?;
         if !status.has_flow_control || to >= self.nodes.len() || !self.is_prompt(source) {
-            return Ok(());
+            return Ok(false);
         }
         let is_idle = |from: usize, to: usize| {
             let sent_at = world::with(|world| world.departures.payload_at.get(&(from, to)).copied());
             let stood_at = self.nodes[from].stood_at.max(self.nodes[to].stood_at);
             self.now > sent_at.unwrap_or_default().max(self.nodes[from].said_at).max(stood_at) + IDLE_MAX
         };
-        let lanes = if matches!(node.role, Role::Mesh { .. }) { 2 } else { 1 };
         if is_idle(at, to) && delivery.pending > 0 {
             return Err(format!("{peer} is idle, and has not confirmed {} messages", delivery.pending));
         }
-        if is_idle(to, at) && flow.receive_window > lanes * WINDOW_MIN {
+        if is_idle(to, at) && flow.receive_window > lanes(node) * WINDOW_MIN {
             return Err(format!("{peer} is idle, and keeps a window of {} bytes", flow.receive_window));
         }
-        Ok(())
+        Ok(is_idle(to, at))
     }
 }

@@ -9,7 +9,7 @@ use super::faults::Fault;
 use crate::fuzz::{self, Fuzzer};
 use crate::host::{Role, Style};
 use crate::ledger::TOPICS;
-use crate::node::{MILLI, Node, SECOND};
+use crate::node::{MILLI, Node, SECOND, Sizes};
 use crate::plain_server::PLAIN_SERVER;
 
 pub const MICRO: u64 = 1_000;
@@ -173,6 +173,14 @@ fn draw_config(theme: Theme) -> Config {
     config
 }
 
+fn draw_sizes() -> Sizes {
+    Sizes {
+        window_budget: if one_in(3) { below(1 << 20) } else { 256 << 20 },
+        window_max: if one_in(4) { between(64 << 10, 256 << 10) as u32 } else { 896 << 10 },
+        queue_max: if one_in(3) { 1 << between(0, 17) } else { 0 },
+    }
+}
+
 fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     let mut roles = Vec::new();
     let topology = match (theme, below(5)) {
@@ -243,9 +251,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         // Short queues lose records without any fault.
         node.numbered_queue = is_numbered.then(|| if one_in(2) { between(4, 16) as u32 } else { 1_000 });
         node.is_described = is_described;
-        if one_in(4) {
-            node.window_budget = below(2 << 20);
-        }
+        node.sizes = draw_sizes();
         node
     };
     roles.into_iter().enumerate().map(number).collect()

@@ -140,10 +140,7 @@ impl Run {
                 world::with(|world| world.reset(one, other));
                 self.disturbed.insert((one, other), now);
             }
-            Fault::Pause { node, .. } => {
-                let node = &mut self.nodes[node];
-                node.is_paused |= node.call(now, |engine| engine.set_pressure(Pressure::Paused)).is_some();
-            }
+            Fault::Pause { node, .. } => self.nodes[node].pause(now),
             Fault::Drain { node, .. } => {
                 let node = &mut self.nodes[node];
                 node.leave(now, None);
@@ -292,9 +289,7 @@ impl Run {
             Fault::Pause { node, .. } => {
                 let node = &mut self.nodes[node];
                 if node.is_paused {
-                    if node.call(now, |engine| engine.set_pressure(Pressure::Running)).is_some()
-                        || node.engine.is_none()
-                    {
+                    if node.set_pressure(now, Pressure::Running) || node.engine.is_none() {
                         node.is_paused = false;
                         node.disturbed_at = now;
                     } else {
