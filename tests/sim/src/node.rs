@@ -292,7 +292,7 @@ impl Node {
         zmq::world::with(|world| world.watched = seen.watched);
         seen.last_turn = Some(shown.max(last));
         seen.brought.clear();
-        if self.is_drained {
+        if self.is_drained || !self.is_registered {
             ledger::with(|ledger| ledger.may_refuse(self.number));
         }
         let report = engine.turn_at(Instant::at(shown), seen);
