@@ -2,6 +2,7 @@
 
 mod answers;
 mod calls;
+mod ends;
 mod gateway;
 mod style;
 mod writable;
@@ -10,29 +11,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::simulated;
 
-use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, RequestId, Silence};
+use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, RequestId};
 
 use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
 use crate::ledger::{self, Ledger, Source, Way};
 use crate::names::{node_at, number_in, number_of};
-use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
+use crate::node::{MILLI, SECOND};
 use answers::Owed;
-use calls::{Asked, Call, To};
+use calls::{Asked, Call, Keyed, To};
+pub use ends::Drain;
 use gateway::Gateway;
 pub use style::{Role, Style};
 
 /// The most events that a host may get in one second. Records, gaps and completed requests do not count, and
 /// neither do the admissions and losses of fuzzers.
 const EVENTS_MAX: u32 = 60;
-/// The watched time from the last evidence to a verdict, with some tolerance.
-const DEADLINE: u64 = PEER_DEADLINE - 100 * MILLI;
 
 /// A connection or a publisher, from the view of the host.
 #[derive(Debug, Clone)]
 pub struct Known {
     pub node: usize,
     pub is_ready: bool,
+    /// Whether the host has heard of its end, and still gets its records.
+    pub is_gone: bool,
     /// The time when it became ready, on the clock of the host's node.
     pub ready_at: u64,
     /// The time when the host got its last published record, on the same clock.
@@ -64,7 +66,13 @@ pub struct Seen {
     /// The first call to each target that met `WouldBlock` and waits for `Writable`, and its time.
     pub refused: BTreeMap<To, (u64, Call)>,
     pub gateway: Gateway,
-    pub is_leaving: bool,
+    /// The present owner of each key, if keys stay in order.
+    pub keyed: BTreeMap<u8, Keyed>,
+    /// How many messages and requests of nodes the host has got, and how many it has sent to its own node.
+    pub calls_got: u64,
+    pub calls_to_itself: u64,
+    /// The drain of the role's registration alone.
+    pub drain: Option<Drain>,
     /// The number of the last record. The upper half is the number of the process.
     pub sent: u64,
     /// The watched time so far, in nanoseconds.
@@ -112,8 +120,12 @@ impl Seen {
             }
             Event::Published { publisher, parts, .. } => ((node_at(publisher.endpoint()), None), parts),
             Event::Completed { .. } | Event::Writable { .. } | Event::Gap { .. } => return,
-            // An unauthenticated peer may connect any number of times. Each time causes these two events.
-            Event::Admitted { peer } | Event::Lost { peer, .. } if number_of(peer.rid()) == FUZZER => return,
+            // An unauthenticated peer may connect any number of times. Each time causes these events.
+            Event::Admitted { peer } | Event::Disconnected { peer, .. } | Event::Lost { peer, .. }
+                if number_of(peer.rid()) == FUZZER =>
+            {
+                return;
+            }
             _ => {
                 let now = simulated::now();
                 if now >= self.counted.0 + SECOND {
@@ -153,50 +165,12 @@ impl Seen {
         Known {
             node,
             is_ready: false,
+            is_gone: false,
             ready_at,
             published_at: 0,
             watched_at_ready: self.watched,
             last_number: 0,
         }
-    }
-
-    /// Notes a verdict, and checks it against the evidence that really passed (contract §2). The check of the
-    /// 15 s tolerates 0.1 s less.
-    pub fn lost(&mut self, known: &Known, reason: LostReason) {
-        let LostReason::Silence(silence) = reason else {
-            self.ends.extend(known.is_ready.then_some((known.node, reason.name())));
-            return;
-        };
-        let (evidence, is_unread) = zmq::world::with(|world| {
-            let evidence = world.evidence(self.number, known.node);
-            (evidence, world.has_unread(&evidence))
-        });
-        self.verdicts.push((known.node, reason.name(), evidence.was_full));
-        // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
-        // time since the connection became ready counts.
-        let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
-            && !has_credit(self.number, known.node);
-        let evidence_at = if is_held_back { 0 } else { evidence.watched };
-        let watched = self.watched - known.watched_at_ready.max(evidence_at);
-        let wrong = match silence {
-            _ if known.node == FUZZER => return,
-            _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
-            // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
-            _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
-            Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
-            Silence::NoAnswerPaused if !is_held_back => "though the peer has credit",
-            Silence::NoAnswerUnread if !is_held_back && is_unread => {
-                "though the ACK of a peer with credit was unread"
-            }
-            Silence::NoAnswer if evidence.probes < 3 => "after fewer than 3 probes",
-            Silence::NotAskable if !evidence.was_full => "though the queue was never full",
-            _ => return,
-        };
-        self.fail(format!(
-            "the verdict {silence:?} on node {} came {wrong}: {:.3} s, {evidence:?}",
-            known.node,
-            watched as f64 / 1e9
-        ));
     }
 
     /// Makes an entry in the ledger, and fails if the ledger objects. `entry` gets the number of this node.
@@ -206,15 +180,8 @@ impl Seen {
 
     /// Returns the stream of this host's calls to a peer.
     pub fn source(&self, peer: &Peer) -> Source {
-        let way = Way::Call { to: number_of(peer.rid()), connection: Some(peer.connection()) };
+        let way = Way::Call { to: number_of(peer.rid()), connection: peer.connection() };
         Source::of(self.number, self.sent, way)
-    }
-
-    /// Checks the last account of a connection.
-    fn check_delivery(&mut self, peer: &Peer) {
-        let (source, delivery) = (self.source(peer), peer.delivery().expect("a lost peer has its account"));
-        self.book(|ledger, _| ledger.check_delivery(source, delivery));
-        self.unconfirmed.extend((!delivery.is_confirmed()).then(|| number_of(peer.rid())));
     }
 
     /// Checks a message or a request that arrived.
@@ -237,7 +204,11 @@ impl Seen {
             }
         }
         if from != HONEST {
+            self.calls_got += 1;
             self.book(|ledger, own| ledger.handle(from, number, own));
+            if self.drain.is_some_and(|drain| drain.is_complete == Some(true)) {
+                self.fail(format!("record {number} of {peer} came after the drain was complete"));
+            }
         }
     }
 }
@@ -287,6 +258,20 @@ impl Host for Seen {
                 self.check_delivery(peer);
                 self.release_answers(peer.connection());
             }
+            Event::Disconnected { peer, reason, unhandled, .. } => {
+                self.note(format_args!("disconnected {peer}: {reason}, {unhandled} records wait"));
+                let known = self.connections.get_mut(&peer.connection()).map(Known::go);
+                self.disconnected(known, reason);
+                if self.style.closes_early {
+                    outbox.close(peer.connection());
+                }
+            }
+            Event::PublisherDisconnected { publisher, .. } => {
+                self.note(format_args!("publisher disconnected {publisher}"));
+                let known = self.publishers.get_mut(&node_at(publisher.endpoint())).map(Known::go);
+                self.disconnected(known, LostReason::Transport);
+            }
+            Event::Drained { is_complete, .. } => self.drained(is_complete),
             Event::Failed { endpoint, failure, .. } => {
                 self.note(format_args!("failed {endpoint}: {failure}"))
             }

@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use wakeful::{ConnectionId, Delivery};
+use wakeful::{Confirmed, ConnectionId, Delivery};
 use zmq::world;
 
 /// How many topics a publisher has. A topic is one byte.
@@ -19,8 +19,8 @@ const JUMPS_PER_REMOVAL: u32 = 2;
 /// The way of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Way {
-    /// To one node. Without a connection, that node is the sender.
-    Call { to: usize, connection: Option<ConnectionId> },
+    /// To one node, which may be the sender.
+    Call { to: usize, connection: ConnectionId },
     /// To all subscribers. `run` counts the publisher's registrations.
     Topic { run: u64, topic: u8, is_numbered: bool },
 }
@@ -71,6 +71,8 @@ struct Reader {
 #[derive(Debug, Default)]
 struct Stream {
     records: Vec<Record>,
+    /// How many of them are no requests.
+    messages: u64,
     /// A subscriber is a reader from its first record on.
     readers: BTreeMap<usize, Reader>,
 }
@@ -133,8 +135,8 @@ impl Record {
 }
 
 impl Ledger {
-    /// Notes that a call has accepted a record.
-    pub fn accept(&mut self, from: usize, number: u64, way: Way, is_request: bool) {
+    /// Notes that a call has accepted a record. Returns how many messages its stream has now.
+    pub fn accept(&mut self, from: usize, number: u64, way: Way, is_request: bool) -> u64 {
         let (source, (at, tick)) = (Source::of(from, number, way), moment());
         let stream = self.streams.entry(source).or_default();
         if let Way::Call { to, .. } = way {
@@ -142,6 +144,8 @@ impl Ledger {
         }
         self.places.insert((from, number), (source, stream.records.len()));
         stream.records.push(Record { number, at, tick, is_request, is_handled: false, end: None });
+        stream.messages += u64::from(!is_request);
+        stream.messages
     }
 
     /// Notes that a node may refuse the calls that are on their way to it. Its host takes no new work (contract §5),
@@ -170,7 +174,7 @@ impl Ledger {
         let Some(&(source, place)) = self.places.get(&(from, number)) else {
             return wrong("arrived, though its call had failed");
         };
-        let Stream { records, readers } = self.streams.get_mut(&source).expect("a place has its stream");
+        let Stream { records, readers, .. } = self.streams.get_mut(&source).expect("a place has its stream");
         if let Way::Topic { topic, .. } = source.way {
             readers.entry(to).or_insert(Reader { next: place, jumps: 0 });
             self.followed.insert((to, from, topic), source);
@@ -208,7 +212,7 @@ impl Ledger {
     pub fn miss(&mut self, from: usize, topic: u8, missed: u64, to: usize) -> Result<(), String> {
         let source = self.followed.get(&(to, from, topic)).filter(|_| missed > 0);
         let source = source.ok_or("a gap is empty, or came before the first record of its topic")?;
-        let Stream { records, readers } = self.streams.get_mut(source).expect("a followed stream exists");
+        let Stream { records, readers, .. } = self.streams.get_mut(source).expect("a followed stream exists");
         let reader = readers.entry(to).or_default();
         reader.next += missed as usize;
         if reader.next > records.len() {
@@ -242,16 +246,42 @@ impl Ledger {
         (end == End::Cancelled).then_some((source, at))
     }
 
+    /// Returns whether a call is handled, or may never be.
+    pub fn is_settled(&self, from: usize, number: u64) -> bool {
+        let (source, place) = self.places[&(from, number)];
+        let (record, Way::Call { to, .. }) = (&self.streams[&source].records[place], source.way) else {
+            return false;
+        };
+        record.is_handled || record.is_excused(self.refused_at.get(&to))
+    }
+
     /// Checks the engine's account of a connection. The pending messages are the last ones. Of those before them,
-    /// exactly the discarded ones have reached no host.
-    pub fn check_delivery(&self, source: Source, delivery: Delivery) -> Result<(), String> {
+    /// exactly the discarded ones have reached no host, and none of these counts as handled.
+    pub fn check_delivery(
+        &self,
+        source: Source,
+        delivery: Delivery,
+        confirmed: Confirmed,
+    ) -> Result<(), String> {
         let records = self.streams.get(&source).map_or(&[][..], |stream| &stream.records);
-        let messages = records.iter().rev().filter(|record| !record.is_request);
-        let unhandled = messages.clone().skip(delivery.pending as usize).filter(|it| !it.is_handled).count();
-        if unhandled as u64 == delivery.discarded && delivery.pending <= messages.count() as u64 {
-            return Ok(());
+        let messages = (1..).zip(records.iter().filter(|record| !record.is_request));
+        let earlier = || messages.clone().take(confirmed.count() as usize);
+        let unhandled = earlier().filter(|(_, it)| !it.is_handled).count() as u64;
+        let is_wrong = |(number, it): (u64, &Record)| match confirmed.is_handled(number) {
+            true => !it.is_handled,
+            false => number <= confirmed.count() && delivery.discarded == 0,
+        };
+        if unhandled != delivery.discarded || messages.clone().any(is_wrong) {
+            return Err(format!(
+                "{delivery:?} and {confirmed:?}, but {unhandled} of these reached no host: {source:?}"
+            ));
         }
-        Err(format!("{source:?} has {delivery:?}, but {unhandled} earlier messages have reached no host"))
+        if confirmed.count() + delivery.pending != messages.count() as u64 {
+            return Err(format!(
+                "{delivery:?} and {confirmed:?} do not add up to the messages of {source:?}"
+            ));
+        }
+        Ok(())
     }
 
     /// Returns a record that is neither handled nor counted, though it is due. `due_until` gets a stream and its

@@ -1,6 +1,7 @@
 //! One node of a run: its role, its clock, its engine and its host.
 
 mod clock;
+mod leaving;
 mod registration;
 
 use std::collections::BTreeSet;
@@ -9,7 +10,7 @@ use std::time::Instant;
 
 use wakeful::{Config, Engine, LostReason, Silence};
 
-use crate::host::{Role, Seen, Style};
+use crate::host::{Drain, Role, Seen, Style};
 use crate::{ledger, logger};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -72,6 +73,8 @@ pub struct Node {
     pub silent_since: Option<u64>,
     /// The last time at which a fault disturbed the node, other than a stop or a suspension.
     pub disturbed_at: u64,
+    /// The last time at which a process of the node was killed.
+    pub killed_at: u64,
     /// Since when the process has no file descriptor left.
     pub scarce_since: Option<u64>,
     /// The last time at which the node continued after a stop or a suspension. That harms no connection.
@@ -118,6 +121,7 @@ impl Node {
             is_stopped: false,
             silent_since: None,
             disturbed_at: 0,
+            killed_at: 0,
             scarce_since: None,
             woke_at: 0,
             is_paused: false,
@@ -175,6 +179,7 @@ impl Node {
             ..Seen::default()
         };
         logger::restart(self.number);
+        zmq::world::with(|world| world.departures.calls_read.remove(&self.number));
         self.engine = Some(
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
@@ -212,6 +217,7 @@ impl Node {
         self.wakes_at = u64::MAX;
         self.says_at = u64::MAX;
         self.scarce_since = None;
+        self.killed_at = now;
     }
 
     /// Drops the engine, which has stopped. It must have no turn due.
@@ -232,24 +238,6 @@ impl Node {
         let called = self.engine.as_mut().map(call);
         self.wakes_at = self.wakes_at.min(now + self.style.reaction);
         called
-    }
-
-    /// Drains the engine, or lets it relocate. With a deadline, the engine stops after `within` at the
-    /// latest. Without one, the host may enter the state `Error` instead, which discards messages.
-    pub fn leave(&mut self, now: u64, within: Option<u64>) {
-        let by = within.map(|within| self.clock.at(self.own(now)) + within);
-        let deadline = by.map(Instant::at);
-        let relocates = simulated::draw().is_multiple_of(2);
-        let fails = within.is_none() && !self.is_drained && simulated::draw().is_multiple_of(2);
-        let leave = |engine: &mut Engine| match relocates {
-            _ if fails => engine.fail(),
-            true => engine.relocate(deadline),
-            false => engine.drain(deadline),
-        };
-        if let Some(Ok(())) = self.call(now, leave) {
-            (self.is_drained, self.leaves_by) = (true, by);
-            self.seen.is_leaving = by.is_some();
-        }
     }
 
     /// Sends one burst of records. In a mesh, its messages by RID go to node `other`.
@@ -280,6 +268,7 @@ impl Node {
         self.enter(now);
         let own = simulated::now();
         let shown = self.clock.at(own);
+        self.leave_behind_front(shown);
         let Self { engine: Some(engine), seen, .. } = self else { return };
         let last = seen.last_turn.unwrap_or(shown);
         let gap = shown.saturating_sub(last);
@@ -295,7 +284,15 @@ impl Node {
         if self.is_drained || !self.is_registered {
             ledger::with(|ledger| ledger.may_refuse(self.number));
         }
+        let had_stopped = seen.has_stopped;
         let report = engine.turn_at(Instant::at(shown), seen);
+        if seen.has_stopped && !had_stopped {
+            seen.check_counters(&engine.snapshot().counters);
+        }
+        let is_overdue = |drain: Drain| drain.is_complete.is_none() && drain.until <= shown;
+        if seen.drain.is_some_and(is_overdue) && !report.work_left && !seen.has_stopped {
+            seen.fail("the drain of a registration has not ended at its deadline".into());
+        }
         if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped {
             seen.fail("the engine has not stopped at its deadline".into());
         }
@@ -358,6 +355,7 @@ impl Node {
             seen.fail(format!("the engine stopped, but {left} requests have not ended"));
         }
         let snapshot = engine.snapshot();
+        seen.check_counters(&snapshot.counters);
         if !snapshot.connections.is_empty() || !snapshot.sources.is_empty() {
             seen.fail("the engine stopped, but its snapshot still has connections".into());
         }

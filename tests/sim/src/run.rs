@@ -280,6 +280,7 @@ impl Run {
             if now >= checked_at + SECOND {
                 checked_at = now;
                 self.check();
+                self.check_kills();
                 self.check_ledger();
                 self.check_ceilings();
             }

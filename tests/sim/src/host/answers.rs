@@ -35,6 +35,11 @@ impl Seen {
     ) {
         let from = number_of(peer.rid());
         self.check_status(from, payload, token.status());
+        if self.connections.get(&peer.connection()).is_some_and(|it| it.is_gone)
+            && !token.status().is_expired()
+        {
+            self.fail(format!("{peer} is gone, but its request does not show as expired"));
+        }
         if self.style.answers_after > 0 {
             let owed = self.claim(peer, payload, token);
             return self.owed.push(owed);

@@ -3,9 +3,7 @@
 use std::simulated;
 use std::time::Duration;
 
-use wakeful::{
-    Completion, ConnectionId, DeclineReason, NoRoute, Outbox, RequestId, SendError, Target, Unanswered,
-};
+use wakeful::{Completion, ConnectionId, DeclineReason, Outbox, RequestId, SendError, Target, Unanswered};
 
 use super::{Role, Seen};
 use crate::ledger::{self, End, Source, TOPICS, Way};
@@ -45,6 +43,13 @@ pub struct Asked {
     way: Way,
     is_patient: bool,
     is_cancelled: bool,
+}
+
+/// The owner of a key, and the calls that went to it: the number of each, and its id if it is a request.
+#[derive(Debug)]
+pub struct Keyed {
+    owner: ConnectionId,
+    calls: Vec<(u64, Option<RequestId>)>,
 }
 
 impl Seen {
@@ -126,20 +131,12 @@ impl Seen {
         Ok(())
     }
 
-    /// Makes a call, and enters it in the ledger. Returns its way, and its id if it is a request.
+    /// Makes a call, and enters it in the ledger. Returns its connection, and its id if it is a request.
     pub fn call(
         &mut self,
         outbox: &mut Outbox<'_>,
         call: Call,
-    ) -> Result<(Way, Option<RequestId>), SendError> {
-        let ready: Vec<_> = self.ready().collect();
-        let call = match (call.patience, call.to) {
-            (Some(_), To::Channel | To::Key(_)) => match ready.get(below(ready.len() as u64) as usize) {
-                Some((connection, _)) => Call { to: To::Peer(*connection), ..call },
-                None => return Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
-            },
-            _ => call,
-        };
+    ) -> Result<(ConnectionId, Option<RequestId>), SendError> {
         let payload = self.next_payload(call.bytes);
         let (is_mesh, mesh) = (matches!(self.role, Role::Mesh { .. }), mesh());
         let channel = match self.role {
@@ -161,30 +158,63 @@ impl Seen {
             }
             To::Peer(connection) => Target::Peer(connection),
         };
-        let before: Vec<_> = ready.iter().map(|(connection, _)| outbox.delivery_to(*connection)).collect();
         let sent = match call.patience {
-            Some(patience) => outbox.request(target, &[&payload], Duration::from_nanos(patience)).map(Some),
-            None => outbox.send(target, &[&payload]).map(|()| None),
+            Some(patience) => {
+                outbox.request(target, &[&payload], Duration::from_nanos(patience)).map(|request| {
+                    let peer = outbox.peer_of_request(request).expect("a pending request has its peer");
+                    (peer.connection(), Some(request), None)
+                })
+            }
+            None => {
+                outbox.send_with_receipt(target, &[&payload]).map(|it| (it.connection, None, Some(it.number)))
+            }
         };
         if sent == Err(SendError::WouldBlock) {
             self.refused.entry(call.to).or_insert((simulated::now(), call));
         }
-        let request = sent.inspect_err(|error| self.check_refusal(*error))?;
-        let taken = ready.iter().zip(before).find(|((connection, _), before)| {
-            outbox.delivery_to(*connection) != *before || call.to == To::Peer(*connection)
-        });
-        let way = match taken {
-            Some((&(connection, to), _)) => Way::Call { to, connection: Some(connection) },
-            None => Way::Call { to: self.number, connection: None },
-        };
-        ledger::with(|ledger| ledger.accept(self.number, self.sent, way, request.is_some()));
+        let (connection, request, receipt) = sent.inspect_err(|error| self.check_refusal(*error))?;
+        // A host gets no event for the connection of its node to itself.
+        let to = self.connections.get(&connection).map_or(self.number, |known| known.node);
+        self.calls_to_itself += u64::from(to == self.number);
+        let way = Way::Call { to, connection };
+        let messages = ledger::with(|ledger| ledger.accept(self.number, self.sent, way, request.is_some()));
+        if receipt.is_some_and(|number| number != messages) {
+            self.fail(format!("message {messages} to node {to} has the receipt {receipt:?}"));
+        }
+        if let (To::Key(key), true) = (call.to, self.style.keeps_key_order) {
+            self.check_key_order(key, connection, request, outbox);
+        }
         if let Some((request, patience)) = request.zip(call.patience) {
             let until = simulated::now().max(self.last_turn.unwrap_or_default()) + patience;
             let is_patient = patience == PATIENCE;
             self.requests
                 .insert(request, Asked { number: self.sent, until, way, is_patient, is_cancelled: false });
         }
-        Ok((way, request))
+        Ok((connection, request))
+    }
+
+    /// Checks that a key moves only when its old owner has finished its calls, or is lost.
+    fn check_key_order(
+        &mut self,
+        key: u8,
+        owner: ConnectionId,
+        request: Option<RequestId>,
+        outbox: &Outbox<'_>,
+    ) {
+        let keyed = self.keyed.entry(key).or_insert(Keyed { owner, calls: Vec::new() });
+        let is_open = |(number, request): &(u64, Option<RequestId>)| match request {
+            Some(request) => outbox.peer_of_request(*request).is_some(),
+            None => !ledger::with(|ledger| ledger.is_settled(self.number, *number)),
+        };
+        let mut open = None;
+        if keyed.owner != owner {
+            let old = std::mem::replace(keyed, Keyed { owner, calls: Vec::new() });
+            open = old.calls.into_iter().find(is_open).filter(|_| outbox.is_ready(old.owner));
+        }
+        keyed.calls.push((self.sent, request));
+        if let Some((number, _)) = open {
+            self.fail(format!("key {key} has moved before its old owner finished record {number}"));
+        }
     }
 
     fn check_refusal(&mut self, error: SendError) {
@@ -229,7 +259,8 @@ impl Seen {
         if is_cancelled != (end == End::Cancelled) {
             self.fail(format!("request {number} ended as {end:?}; it was cancelled: {is_cancelled}"));
         }
-        if let (End::Answered, Way::Call { connection: Some(connection), .. }) = (end, way)
+        if let (End::Answered, Way::Call { to, connection }) = (end, way)
+            && to != self.number
             && !self.connections.contains_key(&connection)
         {
             self.fail(format!("request {number} got a reply after its connection had ended"));

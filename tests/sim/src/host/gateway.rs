@@ -1,5 +1,5 @@
 //! The host of a gateway. It forwards each order from its front to a back, and answers a request when the back has.
-//! It pauses its front while it has too many unfinished orders.
+//! It pauses its front while it has too many unfinished orders. To leave, it drains its front first.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,6 +17,8 @@ pub struct Gateway {
     /// The requests of the front, by the request that forwards each.
     forwarded: BTreeMap<RequestId, Owed>,
     pub is_paused: bool,
+    /// Whether the host has drained its front, and has yet to drain its engine.
+    pub is_leaving: bool,
 }
 
 impl Seen {
@@ -29,7 +31,7 @@ impl Seen {
             }
             let request = match self.call(outbox, call) {
                 Ok((_, request)) => request,
-                Err(SendError::ShuttingDown) if self.is_leaving && !self.has_stopped => {
+                Err(SendError::ShuttingDown) if self.gateway.is_leaving => {
                     return self.fail("a gateway that leaves cannot forward an accepted order".into());
                 }
                 Err(_) => break,
@@ -37,7 +39,7 @@ impl Seen {
             let owed = self.gateway.waiting.pop_front().and_then(|(_, owed)| owed);
             self.gateway.forwarded.extend(request.zip(owed));
         }
-        let Gateway { waiting, forwarded, is_paused } = &mut self.gateway;
+        let Gateway { waiting, forwarded, is_paused, .. } = &mut self.gateway;
         let most = if *is_paused { self.style.orders_max / 2 } else { self.style.orders_max };
         if (waiting.len() + forwarded.len() >= most) != *is_paused {
             *is_paused = !*is_paused;

@@ -71,6 +71,10 @@ pub struct Style {
     pub cancels: bool,
     /// The number of keys that the host calls by. Zero: it calls by channel, by RID and by peer.
     pub keys: u8,
+    /// Whether the calls of a key must stay in order when it moves.
+    pub keeps_key_order: bool,
+    /// Whether the host gives up the waiting records of a peer that is gone.
+    pub closes_early: bool,
     /// After this many sent records, the host sends few records, at least 5 s apart.
     pub sent_max: u64,
     /// The time from a request to its reply. Zero: the host replies from within the handler.

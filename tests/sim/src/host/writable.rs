@@ -7,7 +7,6 @@ use wakeful::{ConnectionId, Engine, NoRoute, Peer, SendError};
 
 use super::Seen;
 use super::calls::To;
-use crate::ledger::Way;
 use crate::names::number_of;
 use crate::node::SECOND;
 
@@ -46,21 +45,17 @@ impl Seen {
         let (snapshot, outbox) = (engine.snapshot(), &mut engine.outbox());
         let (what, tried) = if let Some(call) = call {
             self.refused.remove(&call.to);
-            let tried = self.call(outbox, call).map(|(way, _)| match way {
-                Way::Call { connection, .. } => connection,
-                Way::Topic { .. } => None,
-            });
-            (format!("{call:?}"), tried)
+            (format!("{call:?}"), self.call(outbox, call).map(|(connection, _)| connection))
         } else {
             let owed = self.owed.remove(answer.expect("a call or an answer is due"));
             let connection = owed.connection;
             let others = self.owed.iter_mut().filter(|it| it.is_refused && it.connection == connection);
             others.for_each(|it| it.at = simulated::now());
-            ("an answer".to_owned(), self.pay(owed, outbox).map(|()| Some(connection)))
+            ("an answer".to_owned(), self.pay(owed, outbox).map(|()| connection))
         };
         let is_missing = match tried {
             Ok(connection) => {
-                let status = snapshot.connections.iter().find(|it| Some(it.peer.connection()) == connection);
+                let status = snapshot.connections.iter().find(|it| it.peer.connection() == connection);
                 status.is_some_and(|status| status.flow.queued == 0)
             }
             // A call can be the first to notice the end of a transport.

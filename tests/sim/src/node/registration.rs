@@ -55,6 +55,7 @@ impl Node {
         };
         let client = sized!(Client::new(called, rid(self.number)), self.sizes).generation(generation);
         let client = if self.is_described { client.described([]) } else { client };
+        let client = if self.style.keeps_key_order { client.keep_key_order() } else { client };
         self.seen.registrations += 1;
         let done = match &self.role {
             Role::Server => engine.serve(server(channel())).map(drop),
@@ -68,6 +69,7 @@ impl Node {
             }
             Role::Mesh { .. } => {
                 let node = sized!(MeshNode::new(mesh(), rid(self.number)), self.sizes).generation(generation);
+                let node = if self.style.keeps_key_order { node.keep_key_order() } else { node };
                 let node = node.serve(work(), Weight::new(100).unwrap());
                 let node = node.listen(Lanes { application: bind(5000), completion: bind(5001) });
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
@@ -108,7 +110,7 @@ impl Node {
     }
 
     /// Returns the registration of the node's role. For a gateway, that is its front.
-    fn registration(&self) -> Registration {
+    pub(super) fn registration(&self) -> Registration {
         match self.role {
             Role::Server | Role::Gateway { .. } => Registration::Server(channel()),
             Role::Back => Registration::Server(stock()),
@@ -145,7 +147,8 @@ impl Node {
         let registration = self.registration();
         if let Some(Ok(())) = self.call(now, |engine| engine.unregister(&registration)) {
             ledger::with(|ledger| ledger.may_refuse(self.number));
-            self.is_registered = false;
+            (self.is_registered, self.seen.drain) = (false, None);
+            self.seen.keyed.clear();
             self.is_paused &= !self.pauses_registration;
         }
     }

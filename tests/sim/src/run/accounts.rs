@@ -38,6 +38,16 @@ impl Run {
                 ));
             }
         }
+        let seen = &self.nodes[at].seen;
+        if self.theme == Theme::Rollout
+            && seen.has_stopped
+            && !seen.gateway.waiting.is_empty()
+            && self.now < self.ends_at
+        {
+            self.fail(format!(
+                "node {at} has left with orders that it did not forward, though there was time"
+            ));
+        }
         for (number, source) in std::mem::take(&mut self.nodes[at].seen.unanswered) {
             if self.must_answer(source) {
                 self.fail(format!(
@@ -59,7 +69,12 @@ impl Run {
         let due_until = |source: Source, to| match source.way {
             Way::Call { .. } => {
                 let time = if self.theme.has_backlogs() { BACKLOG } else { ARRIVAL_MAX };
-                self.is_sound(source, time).then(|| self.now.saturating_sub(time))
+                // Replies on a half-open completion lane fill their queue, and the calls then wait (contract §3).
+                let may_wait = || {
+                    lanes(&self.nodes[source.from]) > 1
+                        && world::with(|world| world.has_half_open(source.from, to))
+                };
+                (self.is_sound(source, time) && !may_wait()).then(|| self.now.saturating_sub(time))
             }
             Way::Topic { .. } => self.has_counts(source, to).then_some(self.now),
         };
@@ -109,7 +124,7 @@ impl Run {
         let held_at = self.nodes.get(to).map_or(0, |node| node.held_front_at);
         let disturbed_at = self.disturbed_at(from, to).max(self.woke_at(from, to)).max(held_at);
         sender.life == life
-            && connection.is_none_or(|connection| sender.seen.connections.contains_key(&connection))
+            && (to == from || sender.seen.connections.get(&connection).is_some_and(|known| !known.is_gone))
             && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
     }
 
@@ -159,7 +174,8 @@ impl Run {
             return Ok(false);
         };
         let source = node.seen.source(peer);
-        ledger::with(|ledger| ledger.check_delivery(source, *delivery))?;
+        let confirmed = node.engine.as_ref().and_then(|engine| engine.confirmed(peer.connection()));
+        ledger::with(|ledger| ledger.check_delivery(source, *delivery, confirmed.unwrap_or_default()))?;
         if !status.has_flow_control || to >= self.nodes.len() || !self.is_prompt(source) {
             return Ok(false);
         }

@@ -9,9 +9,9 @@ use super::draws::Theme;
 use super::{HEALING, Run};
 use crate::fuzz::FUZZER;
 use crate::guest::{HONEST, LIAR};
-use crate::host::Role;
+use crate::host::{Known, Role};
 use crate::logger;
-use crate::node::{MILLI, Node, SECOND, is_own_doing};
+use crate::node::{MILLI, Node, SECOND, has_credit, is_own_doing};
 use crate::plain_server::PLAIN_SERVER;
 
 /// The time after a disturbance in which a healthy observer may still judge a healthy peer. The disturbance
@@ -29,6 +29,8 @@ const VERDICT_MAX: u64 = 17 * SECOND + 500 * MILLI;
 /// The same time for a peer whose queue was full. The queue may refuse each of three probes for a whole check
 /// interval.
 const UNASKABLE_MAX: u64 = 23 * SECOND;
+/// The longest time until a host hears of the end of a transport.
+const NOTICE_MAX: u64 = SECOND;
 /// The longest time until a record arrives over a connection that still stands, once no fault disturbs the
 /// two nodes. In this time, a connection that is half-open ends.
 pub(super) const ARRIVAL_MAX: u64 = 20 * SECOND;
@@ -189,7 +191,7 @@ impl Run {
             // A published record is evidence when the host gets it. A slow host gets it long after it was
             // sent.
             let ready: Vec<(usize, u64)> = known
-                .filter(|known| known.is_ready)
+                .filter(|known| known.is_ready && !known.is_gone)
                 .map(|known| (known.node, known.ready_at.max(known.published_at)))
                 .collect();
             let overdue = node.overdue(now);
@@ -228,6 +230,31 @@ impl Run {
         self.late = late;
     }
 
+    /// Checks that each host hears at once that a peer with credit was killed, even in a pause or behind a backlog.
+    pub(super) fn check_kills(&mut self) {
+        let is_unheard = |node: &Node, known: &Known| {
+            let (at, on) = (node.number, known.node);
+            let Some(peer) = self.nodes.get(on).filter(|_| !known.is_gone && has_credit(at, on)) else {
+                return false;
+            };
+            // A blocked path can lose the end of a connection.
+            let was_blocked = |path| self.walls.contains_key(&path) || self.disturbed.contains_key(&path);
+            let since = peer.killed_at.max(node.woke_at).max(node.stood_at).max(self.lagged_until);
+            known.is_ready
+                && known.ready_at + node.behind < peer.killed_at
+                && !(was_blocked((at, on)) || was_blocked((on, at)))
+                && self.now > since + NOTICE_MAX
+        };
+        let running =
+            |node: &&Node| node.engine.is_some() && !node.is_stopped && !node.stands_still(self.now);
+        let unheard = self.nodes.iter().filter(running).find_map(|node| {
+            Some((node.number, node.seen.connections.values().find(|known| is_unheard(node, known))?.node))
+        });
+        if let Some((at, on)) = unheard {
+            self.fail(format!("node {at} has not heard that node {on} was killed"));
+        }
+    }
+
     /// Checks that each node is connected to all nodes that its role names.
     pub(super) fn check_healed(&mut self) {
         for at in 0..self.nodes.len() {
@@ -245,7 +272,10 @@ impl Run {
                 return;
             }
             let is_ready = |wanted: &usize| {
-                node.seen.connections.values().any(|known| known.node == *wanted && known.is_ready)
+                node.seen
+                    .connections
+                    .values()
+                    .any(|known| known.node == *wanted && known.is_ready && !known.is_gone)
                     || node.seen.publishers.contains_key(wanted)
             };
             let wanted = node.role.wanted();

@@ -103,6 +103,8 @@ fn draw_style(role: &Role) -> Style {
         short_patience: if one_in(4) { between(MILLI, 2 * SECOND) } else { 0 },
         cancels: one_in(4),
         keys: if one_in(3) { between(1, 4) as u8 } else { 0 },
+        keeps_key_order: one_in(2),
+        closes_early: one_in(3),
         sent_max: between(10, 600),
         answers_after: match below(6) {
             0 | 1 if *role == Role::Back => between(MILLI, 200 * MILLI),

@@ -1,6 +1,6 @@
 //! The faults of a run: how each begins, and how it ends.
 
-use wakeful::{Engine, Pressure};
+use wakeful::Pressure;
 use zmq::world;
 
 use super::Run;
@@ -301,13 +301,8 @@ impl Run {
             // A host that has stopped cannot resume.
             Fault::Drain { node, .. } => {
                 let node = &mut self.nodes[node];
-                if node.is_drained && !node.seen.has_stopped {
-                    let resume = |engine: &mut Engine| engine.resume().expect("a drained host can resume");
-                    if node.call(now, resume).is_some() || node.engine.is_none() {
-                        (node.is_drained, node.leaves_by) = (false, None);
-                    } else {
-                        self.plan(now + SECOND, Step::End(fault));
-                    }
+                if node.is_drained && !node.seen.has_stopped && !node.resume(now) {
+                    self.plan(now + SECOND, Step::End(fault));
                 }
             }
             Fault::Leave { node, lasts } => {

@@ -238,6 +238,7 @@ impl World {
                     let kind = state.kind;
                     self.note_read(link, end, &record, kind);
                     self.note_probe(link, end, &record);
+                    self.note_arrival(link, end, &record);
                     return Some((record, link, fd));
                 }
                 None => {

@@ -426,6 +426,16 @@ impl World {
         })
     }
 
+    /// Returns whether a connection between two processes has lost a path, and neither end has closed it.
+    pub fn has_half_open(&self, one: Process, other: Process) -> bool {
+        self.links.values().any(|link| {
+            [one, other]
+                .iter()
+                .all(|process| link.ends.iter().any(|end| end.process == *process && !end.is_closed))
+                && link.ways.iter().any(|way| way.cut == Some(Cut::Lost))
+        })
+    }
+
     /// Returns whether a file descriptor has an edge, and consumes it.
     pub fn take_edge(&mut self, descriptor: RawFd) -> bool {
         self.edges.remove(&descriptor)

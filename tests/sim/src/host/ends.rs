@@ -1,0 +1,107 @@
+//! Checks the ends that a host hears of: of a connection, of a drain, and of its engine.
+
+use wakeful::{Counters, LostReason, Peer, Silence};
+
+use super::{Known, Seen};
+use crate::fuzz::FUZZER;
+use crate::names::number_of;
+use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
+
+/// The watched time from the last evidence to a verdict, with some tolerance.
+const DEADLINE: u64 = PEER_DEADLINE - 100 * MILLI;
+
+/// The drain of one registration.
+#[derive(Debug, Clone, Copy)]
+pub struct Drain {
+    /// Its deadline, on the host's clock.
+    pub until: u64,
+    /// What its event said, once that has come.
+    pub is_complete: Option<bool>,
+}
+
+impl Known {
+    /// Notes that the peer is gone. Returns what was known before.
+    pub(super) fn go(&mut self) -> Self {
+        let before = self.clone();
+        self.is_gone = true;
+        before
+    }
+}
+
+impl Seen {
+    /// Notes a verdict, and checks it against the evidence that really passed (contract §2). The check of the
+    /// 15 s tolerates 0.1 s less.
+    pub fn lost(&mut self, known: &Known, reason: LostReason) {
+        let LostReason::Silence(silence) = reason else {
+            self.ends.extend((known.is_ready && !known.is_gone).then_some((known.node, reason.name())));
+            return;
+        };
+        let (evidence, is_unread) = zmq::world::with(|world| {
+            let evidence = world.evidence(self.number, known.node);
+            (evidence, world.has_unread(&evidence))
+        });
+        self.verdicts.push((known.node, reason.name(), evidence.was_full));
+        // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
+        // time since the connection became ready counts.
+        let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
+            && !has_credit(self.number, known.node);
+        let evidence_at = if is_held_back { 0 } else { evidence.watched };
+        let watched = self.watched - known.watched_at_ready.max(evidence_at);
+        let wrong = match silence {
+            _ if known.node == FUZZER => return,
+            _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
+            // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
+            _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
+            Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
+            Silence::NoAnswerPaused if !is_held_back => "though the peer has credit",
+            Silence::NoAnswerUnread if !is_held_back && is_unread => {
+                "though the ACK of a peer with credit was unread"
+            }
+            Silence::NoAnswer if evidence.probes < 3 => "after fewer than 3 probes",
+            Silence::NotAskable if !evidence.was_full => "though the queue was never full",
+            _ => return,
+        };
+        self.fail(format!(
+            "the verdict {silence:?} on node {} came {wrong}: {:.3} s, {evidence:?}",
+            known.node,
+            watched as f64 / 1e9
+        ));
+    }
+
+    /// Checks the early event at the end of a transport. `known` is its peer before the event.
+    pub(super) fn disconnected(&mut self, known: Option<Known>, reason: LostReason) {
+        match known {
+            Some(known) if !known.is_gone => self.lost(&known, reason),
+            _ => self.fail("a peer was disconnected twice, or outside its connection".into()),
+        }
+    }
+
+    /// Checks the last account of a connection.
+    pub(super) fn check_delivery(&mut self, peer: &Peer) {
+        let (source, delivery) = (self.source(peer), peer.delivery().expect("a lost peer has its account"));
+        let confirmed = peer.confirmed().expect("a lost peer has its account");
+        self.book(|ledger, _| ledger.check_delivery(source, delivery, confirmed));
+        self.unconfirmed.extend((!delivery.is_confirmed()).then(|| number_of(peer.rid())));
+    }
+
+    /// Checks the event at the end of a registration's drain.
+    pub(super) fn drained(&mut self, is_complete: bool) {
+        self.note(format_args!("drained, complete: {is_complete}"));
+        let Some(drain) = self.drain.as_mut().filter(|drain| drain.is_complete.is_none()) else {
+            return self.fail("a drain ended twice, or had not begun".into());
+        };
+        drain.is_complete = Some(is_complete);
+        if !is_complete && self.last_turn.unwrap_or_default() < drain.until {
+            self.fail("a drain was given up before its deadline".into());
+        }
+    }
+
+    /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.
+    pub fn check_counters(&mut self, counters: &Counters) {
+        let read = zmq::world::with(|world| world.departures.calls_read.get(&self.number).copied());
+        let missing = read.unwrap_or_default() + self.calls_to_itself - self.calls_got;
+        if missing > counters.unhandled + counters.work_refused + counters.unadmitted {
+            self.fail(format!("{missing} calls were read and not handled, but the engine has {counters:?}"));
+        }
+    }
+}
