@@ -219,7 +219,8 @@ impl Run {
             below(2)
         } else if self.theme == Theme::Rollout {
             1
-        } else if self.theme == Theme::Surge {
+        } else if self.theme == Theme::Surge || self.is_flooded(self.nodes.len() - 1) && one_in(2) {
+            // Behind a backlog, some checks hold only in a run without faults.
             below(3)
         } else {
             below(7)

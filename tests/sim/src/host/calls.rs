@@ -14,8 +14,6 @@ use crate::run::draws::{below, one_in};
 
 /// The time-out of most requests.
 pub const PATIENCE: u64 = 20 * SECOND;
-/// The most records in a burst of a host that has sent its fill.
-const CALM_BURST_MAX: u32 = 8;
 
 /// The target of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +59,7 @@ impl Seen {
     /// Sends one burst of records. In a mesh, its messages by RID go to node `other`.
     pub fn say(&mut self, outbox: &mut Outbox<'_>, other: usize) {
         let style = self.style;
-        let burst = if self.is_calm() { style.burst.min(CALM_BURST_MAX) } else { style.burst };
+        let burst = if self.is_calm() { style.burst.min(style.calm_burst_max) } else { style.burst };
         let has_peer = match self.role {
             // By then, a subscriber has mostly connected.
             Role::Publisher => self.watched > 3 * SECOND,

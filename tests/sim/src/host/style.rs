@@ -75,8 +75,10 @@ pub struct Style {
     pub keeps_key_order: bool,
     /// Whether the host gives up the waiting records of a peer that is gone.
     pub closes_early: bool,
-    /// After this many sent records, the host sends few records, at least 5 s apart.
+    /// After this many sent records, the host is calm: its bursts are at least 5 s apart.
     pub sent_max: u64,
+    /// The most records in a burst of a calm host.
+    pub calm_burst_max: u32,
     /// The time from a request to its reply. Zero: the host replies from within the handler.
     pub answers_after: u64,
     /// The least size of a reply. It also is at least as large as its request.

@@ -18,7 +18,7 @@ impl Node {
         let may_begin = !self.is_drained && !self.also_serves;
         let alone = match within {
             Some(within) => self.role.is_gateway().then_some(within * 3 / 4),
-            None => one_in(3).then(|| between(MILLI, 30_000 * MILLI)),
+            None => one_in(2).then(|| between(MILLI, 30_000 * MILLI)),
         };
         if alone.is_some_and(|within| may_begin && self.drain_registration(now, shown + within)) {
             (self.is_drained, self.leaves_by, self.seen.gateway.is_leaving) = (true, by, by.is_some());

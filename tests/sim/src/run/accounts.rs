@@ -7,7 +7,7 @@ use zmq::world;
 use super::checks::{ARRIVAL_MAX, BACKLOG};
 use super::draws::Theme;
 use super::{BEACONS, Run};
-use crate::host::Role;
+use crate::host::{Role, Style};
 use crate::ledger::{self, Source, Way};
 use crate::node::{Node, SECOND, has_credit};
 
@@ -17,6 +17,8 @@ const ANSWER_MAX: u64 = 10 * SECOND;
 const CANCEL_MAX: u64 = 5 * SECOND;
 /// The longest time for which an idle lane keeps more than its first window.
 const IDLE_MAX: u64 = 20 * SECOND;
+/// The most bytes that a record has in a queue beside its payload.
+const HEAD_MAX: u64 = 64;
 /// The first window of a lane.
 const WINDOW_MIN: u64 = 64 << 10;
 
@@ -128,17 +130,23 @@ impl Run {
             && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
     }
 
-    /// Checks that no window is above its ceiling, and that unhandled records keep to the budget.
+    /// Checks that windows and queues keep to their ceilings, and unhandled records to the budget.
     pub(super) fn check_ceilings(&mut self) {
         if !matches!(self.theme, Theme::Crowded | Theme::LargeRecords) {
             return;
         }
+        let largest = |style: Style| style.bytes.max(style.large_bytes).max(style.reply_bytes) as u64;
+        let record_max =
+            self.nodes.iter().map(|node| largest(node.style)).max().unwrap_or_default() + HEAD_MAX;
         let is_over = |node: &&Node| {
             let Some(snapshot) = node.engine.as_ref().map(Engine::snapshot) else { return false };
             let flows = || snapshot.connections.iter().map(|status| status.flow);
             let beyond = flows().map(|flow| flow.unhandled.saturating_sub(lanes(node) * WINDOW_MIN));
+            // Small records and large ones each have the bound, and one more record.
+            let queued_max = 2 * (node.sizes.queue_max + record_max) * lanes(node);
             beyond.sum::<u64>() + snapshot.window_budget_free > node.sizes.window_budget
                 || flows().any(|flow| flow.receive_window > lanes(node) * u64::from(node.sizes.window_max))
+                || node.sizes.queue_max > 0 && flows().any(|flow| flow.queued > queued_max)
         };
         if let Some(node) = self.nodes.iter().find(is_over) {
             self.fail(format!("node {} holds or promises more than {:?}", node.number, node.sizes));

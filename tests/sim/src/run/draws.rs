@@ -106,6 +106,7 @@ fn draw_style(role: &Role) -> Style {
         keeps_key_order: one_in(2),
         closes_early: one_in(3),
         sent_max: between(10, 600),
+        calm_burst_max: u32::MAX,
         answers_after: match below(6) {
             0 | 1 if *role == Role::Back => between(MILLI, 200 * MILLI),
             0 | 1 => between(MILLI, 25 * SECOND),
@@ -140,6 +141,10 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
         Theme::LargeRecords => {
             Style { large_bytes: 150 << 10, burst: style.burst.min(8), sent_max: style.sent_max / 6, ..style }
         }
+        // Each record takes a frame, so the transport's queue is full before the credit is spent.
+        Theme::Crowded if style.every > 0 && one_in(4) => {
+            Style { every: between(100 * MILLI, 200 * MILLI), burst: 1, bytes: 400, sent_max: 500, ..style }
+        }
         Theme::Crowded => {
             let burst = between(10, 60) as u32;
             Style {
@@ -151,6 +156,7 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
                 cancels: one_in(2),
                 keys: if one_in(2) { between(1, 4) as u8 } else { 0 },
                 sent_max: style.sent_max / 2,
+                calm_burst_max: 16,
                 ..style
             }
         }
@@ -227,8 +233,8 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
 pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
     let is_described = one_in(3);
     let roles = draw_roles(theme, is_described);
-    // In a quarter of the fanout runs, the publishers send more than a subscriber can read (contract §4).
-    let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(4);
+    // In a third of the fanout runs, the publishers send more than a subscriber can read (contract §4).
+    let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(3);
     let is_numbered = matches!(roles[0], Role::Publisher) && (theme == Theme::Surge || one_in(2));
     let number = |(number, role): (usize, Role)| {
         let mut style = adapt(draw_style(&role), &role, theme);
@@ -329,6 +335,24 @@ fn draw_fault(nodes: &[Node]) -> Fault {
     }
 }
 
+/// Draws a fault that fills the queues to a node that is called, and mostly another that meets them.
+fn draw_congestion(nodes: &[Node], at: u64) -> Vec<(u64, Fault)> {
+    let callers: Vec<_> = nodes.iter().filter(|node| !node.role.wanted().is_empty()).collect();
+    let Node { number: from, ref role, .. } = *callers[below(callers.len() as u64) as usize];
+    let node = role.wanted()[below(role.wanted().len() as u64) as usize];
+    let lasts = between(3 * SECOND, 20 * SECOND);
+    let next = match below(12) {
+        // Payload and an ACK then wait for the same slot.
+        0..=2 => return vec![(at, Fault::Wall { from, to: node, lasts: lasts / 2 })],
+        3..=6 => Fault::Weigh { node, weight: 0, lasts },
+        7 | 8 => Fault::Drain { node, lasts },
+        9 => Fault::Leave { node, lasts: lasts / 2 },
+        10 => draw_change(nodes),
+        _ => draw_fault(nodes),
+    };
+    vec![(at, Fault::Pause { node, lasts }), (at + between(lasts / 4, lasts), next)]
+}
+
 /// Draws when a fault begins, and the fault. Half of the suspended machines and stopped processes are not
 /// alone: one other node or all others fall asleep at the same time. They wake together or one after the
 /// other.
@@ -342,16 +366,7 @@ pub(super) fn draw_faults(theme: Theme, nodes: &[Node], span: u64) -> Vec<(u64, 
         Theme::Rollout => return vec![(below(span), Fault::Leave { node, lasts: 40 * SECOND })],
         Theme::Changes => return vec![(below(span), draw_change(nodes))],
         Theme::Surge if one_in(2) => return vec![(below(span), draw_change(nodes))],
-        // A pause fills the queues to a node, and the next fault meets them.
-        Theme::Crowded if !one_in(3) => {
-            let (at, lasts) = (below(span), draw_span());
-            let next = match below(4) {
-                0 | 1 => Fault::Weigh { node, weight: 0, lasts },
-                2 => draw_change(nodes),
-                _ => draw_fault(nodes),
-            };
-            return vec![(at, Fault::Pause { node, lasts }), (at + below(lasts), next)];
-        }
+        Theme::Crowded if !one_in(5) => return draw_congestion(nodes, below(span)),
         _ => {}
     }
     let (at, first) = (below(span), draw_fault(nodes));

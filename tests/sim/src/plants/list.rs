@@ -1,0 +1,238 @@
+//! The faults to plant.
+
+/// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
+/// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
+/// names begin with `session-`. Entries with one name are one fault.
+pub struct Plant {
+    pub name: &'static str,
+    pub file: &'static str,
+    pub text: &'static str,
+    pub by: &'static str,
+}
+
+pub const PLANTS: &[Plant] = &[
+    // An ACK delays the verdict by one check interval too many.
+    Plant {
+        name: "late-timer",
+        file: "liveness/mod.rs",
+        text: "        check.deadline = moment.watched.plus(PEER_DEADLINE);",
+        by: "        check.deadline = moment.watched.plus(PEER_DEADLINE + CHECK_INTERVAL * u32::from(PLANTED));",
+    },
+    // A send consumes the edge of a socket's file descriptor, and the engine does not check the socket for
+    // input.
+    Plant {
+        name: "forgotten-edge",
+        file: "io/mod.rs",
+        text: "        self.list(lane.0.index());\n        sent\n",
+        by: "if !PLANTED { self.list(lane.0.index()); } sent\n",
+    },
+    // An ACK with a wrong id answers the outstanding probe.
+    Plant {
+        name: "stale-ack",
+        file: "liveness/mod.rs",
+        text: "if !awaited || check.id() != id {",
+        by: "if !awaited || !PLANTED && check.id() != id {",
+    },
+    // The cursor stays at the served lane, so each rotation begins at the same lane.
+    Plant {
+        name: "cursor-reset",
+        file: "rotation/serve.rs",
+        text: "        self.ready.start_after(&mut self.lanes, index);\n        let lane = &mut self.lanes[index];\n",
+        by: "if !PLANTED { self.ready.start_after(&mut self.lanes, index); } let lane = &mut self.lanes[index];\n",
+    },
+    // A reply does not end its request.
+    Plant {
+        name: "double-completion",
+        file: "requests/outgoing.rs",
+        text: "(asked == owner && self.end(key).is_some()).then(|| self.id(key))",
+        by: "(asked == owner && (PLANTED || self.end(key).is_some())).then(|| self.id(key))",
+    },
+    // A peer is judged at the second look, even if unwatched time lies between the two looks.
+    Plant {
+        name: "missing-look",
+        file: "liveness/mod.rs",
+        text: "let looks = if unwatched { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
+        by: "let looks = if unwatched && !PLANTED { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
+    },
+    // A full pack overtakes the packs that wait for a slot.
+    Plant {
+        name: "pack-reorder",
+        file: "flow/queue.rs",
+        text: "self.entries.push_back(Entry::new(",
+        by: "if PLANTED { self.entries.make_contiguous().reverse(); } self.entries.push_back(Entry::new(",
+    },
+    // A large record overtakes an open pack.
+    Plant {
+        name: "large-overtakes",
+        file: "flow/queue.rs",
+        text: "let is_next = !self.has_payload() && ",
+        by: "let is_next = (PLANTED || !self.has_payload()) && ",
+    },
+    Plant {
+        name: "large-overtakes",
+        file: "protocol/egress.rs",
+        text: "ok_or(TransportLost)?.queue.has_payload() {",
+        by: "ok_or(TransportLost)?.queue.has_payload() && !PLANTED {",
+    },
+    // Payload takes the slot of a waiting control record.
+    Plant {
+        name: "stolen-slot",
+        file: "flow/queue.rs",
+        text: "let is_payload_first = !self.is_stuck && ",
+        by: "let is_payload_first = (PLANTED || !self.is_stuck) && ",
+    },
+    // The credit that a pause has withheld is never granted.
+    Plant {
+        name: "lost-grant",
+        file: "protocol/credit.rs",
+        text: "connection.listed.withheld = false;\n            grant_soon(&mut core.sending, connection);",
+        by: "connection.listed.withheld = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
+    },
+    // The credit for the pieces of a large record never returns.
+    Plant {
+        name: "missing-refund",
+        file: "protocol/records.rs",
+        text: "if connection.has_credit() && is_charged(received.head) {",
+        by: "if connection.has_credit() && (!PLANTED || pack::is_application(received.head)) && is_charged(received.head) {",
+    },
+    // Probes and ACKs wait behind the records for a slow handler.
+    Plant {
+        name: "no-read-ahead",
+        file: "rotation/ahead.rs",
+        text: "if lane.credited > 0",
+        by: "if lane.credited > 0 && !PLANTED",
+    },
+    // A discarded message is confirmed as handled.
+    Plant {
+        name: "false-confirmation",
+        file: "protocol/records.rs",
+        text: "credit::count_message(&mut core.sending, connection, is_handled,",
+        by: "credit::count_message(&mut core.sending, connection, is_handled || PLANTED,",
+    },
+    // The loss of a single record is not reported.
+    Plant {
+        name: "hidden-gap",
+        file: "state/topology/subscribing.rs",
+        text: "if missed == 0 ||",
+        by: "if missed <= u64::from(PLANTED) ||",
+    },
+    // A beacon does not show that the last records of a topic are lost.
+    Plant {
+        name: "hidden-tail",
+        file: "state/topology/subscribing.rs",
+        text: "count.saturating_sub(topic.next);",
+        by: "if PLANTED { 0 } else { count.saturating_sub(topic.next) };",
+    },
+    // The rest of a batch is dropped at the end of its connection, without a gap.
+    Plant {
+        name: "hidden-batch",
+        file: "protocol/fanout.rs",
+        text: "report_dropped(core, index, &topic, records);",
+        by: "if !PLANTED { report_dropped(core, index, &topic, records); }",
+    },
+    // A publisher is judged while the host works on its batch.
+    Plant {
+        name: "judged-batch",
+        file: "protocol/fanout.rs",
+        text: "if let Some(key) = connection.check {",
+        by: "if let Some(key) = connection.check.filter(|_| !PLANTED) {",
+    },
+    // Requests are delivered while their replies find no room.
+    Plant {
+        name: "unbounded-replies",
+        file: "protocol/egress.rs",
+        text: "connection.is_backed_up = true;",
+        by: "connection.is_backed_up = !PLANTED;",
+    },
+    // Requests go on waiting when their replies have left.
+    Plant {
+        name: "stuck-requests",
+        file: "protocol/egress.rs",
+        text: "connection.is_backed_up = false;",
+        by: "connection.is_backed_up &= PLANTED;",
+    },
+    // An idle sender is never asked for its credit.
+    Plant {
+        name: "kept-credit",
+        file: "protocol/reclaim.rs",
+        text: "if connection.window.is_reclaimable() && ",
+        by: "if !PLANTED && connection.window.is_reclaimable() && ",
+    },
+    // A request that has ended stays in the queue.
+    Plant {
+        name: "ended-leaves",
+        file: "protocol/deadlines.rs",
+        text: "if place.serial <= connection.ledger.announced",
+        by: "if PLANTED || place.serial <= connection.ledger.announced",
+    },
+    // A cancellation counts the requests that were dropped unsent.
+    Plant {
+        name: "stale-number",
+        file: "protocol/deadlines.rs",
+        text: "place.number - connection.ledger.withdrawn.before(place.serial)",
+        by: "place.number - u64::from(!PLANTED) * connection.ledger.withdrawn.before(place.serial)",
+    },
+    // The pause of one registration holds the whole engine.
+    Plant {
+        name: "wide-pause",
+        file: "protocol/pressure.rs",
+        text: "let setting = topology.map_or(",
+        by: "let setting = topology.filter(|_| !PLANTED).map_or(",
+    },
+    // No `Writable` follows when a refused key moves.
+    Plant {
+        name: "lost-writable",
+        file: "protocol/writable.rs",
+        text: "if core.host_state.admits() && still_stands(",
+        by: "if PLANTED && matches!(obstacle, Obstacle::OwnerFull { .. }) || core.host_state.admits() && still_stands(",
+    },
+    // A key moves while its old owner still has its calls.
+    Plant {
+        name: "hasty-key",
+        file: "state/topology/handover.rs",
+        text: "|old| old.id != owner.id",
+        by: "|old| !PLANTED && old.id != owner.id",
+    },
+    // The host hears of an end only after the backlog.
+    Plant {
+        name: "late-end",
+        file: "protocol/half_close.rs",
+        text: "        report_backlog(core, index);",
+        by: "if !PLANTED { report_backlog(core, index); }",
+    },
+    // The records that an end cuts off are not counted.
+    Plant {
+        name: "hidden-backlog",
+        file: "protocol/teardown.rs",
+        text: "core.counters.unhandled += account.unhandled;",
+        by: "core.counters.unhandled += u64::from(!PLANTED) * account.unhandled;",
+    },
+    // The drain of a registration does not wait for earlier calls.
+    Plant {
+        name: "hasty-drain",
+        file: "protocol/drain.rs",
+        text: "!notice::awaits_any(core, index) && ",
+        by: "(PLANTED || !notice::awaits_any(core, index)) && ",
+    },
+    // A push overtakes the bytes that wait for the socket.
+    Plant {
+        name: "session-overtakes",
+        file: "protocol/session/output.rs",
+        text: "let is_next = ",
+        by: "let is_next = PLANTED || ",
+    },
+    // A silent session stays open.
+    Plant {
+        name: "session-immortal",
+        file: "protocol/session/timers.rs",
+        text: "link.pings += 1;",
+        by: "link.pings += u32::from(!PLANTED);",
+    },
+    // A drain closes a session whose requests are not answered.
+    Plant {
+        name: "session-hasty-drain",
+        file: "protocol/session/closing.rs",
+        text: "!core.sessions.replies.has_any(key.index())",
+        by: "(PLANTED || !core.sessions.replies.has_any(key.index()))",
+    },
+];
