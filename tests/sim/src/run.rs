@@ -112,9 +112,9 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
     let latency = if one_in(3) { (MILLI, 40 * MILLI) } else { (20 * MICRO, 200 * MICRO) };
     let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
-    let buffer = if one_in(3) { 1 << 10 } else { 32 << 10 };
-    world::begin(Habits { latency, io_lag, monitor_lag, buffer });
     let theme = Theme::draw(is_fuzzing);
+    let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
+    world::begin(Habits { latency, io_lag, monitor_lag, buffer });
     let mut nodes = draw_nodes(theme);
     nodes[0].also_serves = matches!(nodes[0].role, Role::Mesh { .. }) && one_in(3);
     let served_at = match nodes[0].role {

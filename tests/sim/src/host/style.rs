@@ -35,6 +35,11 @@ impl Role {
         }
     }
 
+    /// Returns whether the host sends records of its own accord.
+    pub fn speaks(&self) -> bool {
+        matches!(self, Self::Client { .. } | Self::Mesh { .. } | Self::Publisher)
+    }
+
     pub fn is_fanout(&self) -> bool {
         matches!(self, Self::Publisher | Self::Subscriber { .. })
     }

@@ -80,7 +80,6 @@ impl Theme {
 }
 
 fn draw_style(role: &Role) -> Style {
-    let says = matches!(role, Role::Client { .. } | Role::Mesh { .. } | Role::Publisher);
     let every = match below(4) {
         0 => 0,
         1 => between(MILLI, 20 * MILLI),
@@ -94,7 +93,7 @@ fn draw_style(role: &Role) -> Style {
             _ => 0,
         },
         cost: if one_in(4) { between(10 * MICRO, 200 * MICRO) } else { 0 },
-        every: if says { every } else { 0 },
+        every: if role.speaks() { every } else { 0 },
         burst: if one_in(4) { between(1, 60) as u32 } else { between(1, 4) as u32 },
         bytes: if one_in(2) { between(8, 400) as usize } else { 8 },
         large_bytes: if one_in(4) && *role != Role::Publisher { 6 << 10 } else { 0 },
@@ -142,21 +141,21 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
             Style { large_bytes: 150 << 10, burst: style.burst.min(8), sent_max: style.sent_max / 6, ..style }
         }
         // Each record takes a frame, so the transport's queue is full before the credit is spent.
-        Theme::Crowded if style.every > 0 && one_in(4) => {
+        Theme::Crowded if role.speaks() && one_in(4) => {
             Style { every: between(100 * MILLI, 200 * MILLI), burst: 1, bytes: 400, sent_max: 500, ..style }
         }
         Theme::Crowded => {
             let burst = between(10, 60) as u32;
             Style {
-                every: if style.every > 0 { between(500 * MILLI, 4 * SECOND) } else { 0 },
+                every: if role.speaks() { between(500 * MILLI, 4 * SECOND) } else { 0 },
                 burst,
                 asks: if one_in(3) { style.asks } else { burst },
-                bytes: if one_in(2) { between(4_000, 9_000) as usize } else { style.bytes },
+                bytes: if one_in(4) { style.bytes } else { between(4_000, 12_000) as usize },
                 reply_bytes: if one_in(8) { 70_000 } else { between(3_000, 12_000) as usize },
                 cancels: one_in(2),
-                keys: if one_in(2) { between(1, 4) as u8 } else { 0 },
+                keys: if one_in(3) { 0 } else { between(1, 4) as u8 },
                 sent_max: style.sent_max / 2,
-                calm_burst_max: 16,
+                calm_burst_max: 24,
                 ..style
             }
         }
@@ -338,16 +337,18 @@ fn draw_fault(nodes: &[Node]) -> Fault {
 /// Draws a fault that fills the queues to a node that is called, and mostly another that meets them.
 fn draw_congestion(nodes: &[Node], at: u64) -> Vec<(u64, Fault)> {
     let callers: Vec<_> = nodes.iter().filter(|node| !node.role.wanted().is_empty()).collect();
-    let Node { number: from, ref role, .. } = *callers[below(callers.len() as u64) as usize];
+    let Node { number: from, ref role, style, .. } = *callers[below(callers.len() as u64) as usize];
     let node = role.wanted()[below(role.wanted().len() as u64) as usize];
     let lasts = between(3 * SECOND, 20 * SECOND);
-    let next = match below(12) {
-        // Payload and an ACK then wait for the same slot.
-        0..=2 => return vec![(at, Fault::Wall { from, to: node, lasts: lasts / 2 })],
-        3..=6 => Fault::Weigh { node, weight: 0, lasts },
-        7 | 8 => Fault::Drain { node, lasts },
-        9 => Fault::Leave { node, lasts: lasts / 2 },
-        10 => draw_change(nodes),
+    // Behind single records, payload and an ACK wait for the same slot.
+    if style.burst == 1 {
+        return vec![(at, Fault::Wall { from, to: node, lasts: between(6 * SECOND, 10 * SECOND) })];
+    }
+    let next = match below(10) {
+        0..=3 => Fault::Weigh { node, weight: 0, lasts },
+        4..=6 => Fault::Drain { node, lasts },
+        7 => Fault::Leave { node, lasts: lasts / 2 },
+        8 => draw_change(nodes),
         _ => draw_fault(nodes),
     };
     vec![(at, Fault::Pause { node, lasts }), (at + between(lasts / 4, lasts), next)]
