@@ -22,7 +22,7 @@ pub const PLANTS: &[Plant] = &[
     // input.
     Plant {
         name: "forgotten-edge",
-        file: "io/mod.rs",
+        file: "io/libzmq/mod.rs",
         text: "        self.list(lane.0.index());\n        sent\n",
         by: "if !PLANTED { self.list(lane.0.index()); } sent\n",
     },
