@@ -241,7 +241,7 @@ pub enum RegisterError {
     NotApplicable,
     /// Keys were given, but the direct transport does not encrypt. The engine never sends unencrypted instead.
     #[error(
-        "the direct transport cannot use keys: build the engine with `Transport::Libzmq`, or use a secret"
+        "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`), or use a secret"
     )]
     KeysNeedLibzmq,
 }

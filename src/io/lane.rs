@@ -134,6 +134,8 @@ pub(crate) enum LaneEvent {
     UsedDescriptors,
     /// A publisher that knows its subscribers now has this many whose filters have arrived.
     Subscribers(usize),
+    /// A publisher has closed a subscriber that broke the protocol or a bound.
+    BadSubscriber,
 }
 
 /// The way in which ZeroMQ's own handshake failed.

@@ -31,7 +31,7 @@ pub(crate) fn send_message(
     let named = peer_channel(core, to, parts, false)?;
     let record = message(to, named.as_ref());
     let bytes = size(&record, parts);
-    let connection = pick(core, to, parts, bytes)?;
+    let connection = pick(core, to, parts, bytes, 0)?;
     send_payload(core, connection, &record, parts, bytes, false)
         .inspect_err(|error| note_refusal(core, to, connection, *error))?;
     Ok(connection)
@@ -48,7 +48,7 @@ pub(crate) fn join_message(
     let named = peer_channel(core, to, parts, false)?;
     let record = message(to, named.as_ref());
     let bytes = size(&record, parts);
-    let index = pick(core, to, parts, bytes)?;
+    let index = pick(core, to, parts, bytes, 0)?;
     let packed = pack::packed_bytes(bytes, parts.len());
     if !core.table.get(index).is_some_and(|it| it.queue.joins(packed) && it.queue.has_room(packed)) {
         return Ok(Some(index));
@@ -100,10 +100,11 @@ pub(crate) fn send_request(
             None => Record::NodeRequest { correlation },
         })
     };
-    let connection = pick(core, to, parts, size(&record(1, false)?, parts))?;
+    let (bytes, timed_bytes) = (size(&record(1, false)?, parts), size(&record(1, true)?, parts));
+    let connection = pick(core, to, parts, bytes, timed_bytes - bytes)?;
     let picked = core.table.get(connection).ok_or(LOST)?;
     // A request at the peer's limit has no room for its time.
-    let is_timed = picked.calls.is_extended && check_size(picked, size(&record(1, true)?, parts)).is_ok();
+    let is_timed = picked.calls.is_extended && check_size(picked, timed_bytes).is_ok();
     let serial = picked.ledger.accepted + 1;
     let place =
         Place { serial, number: serial - picked.ledger.withdrawn.applied, is_keyed: to.keyed().is_some() };
@@ -240,9 +241,15 @@ fn send_answer(
     Ok(())
 }
 
-/// Selects the connection for a call.
+/// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
 #[inline(always)]
-fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Result<ConnectionIx, SendError> {
+fn pick(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+    bytes: usize,
+    time_bytes: usize,
+) -> Result<ConnectionIx, SendError> {
     check_parts(parts, 1)?;
     // A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
     // nodes by RID, to move its work there.
@@ -255,14 +262,15 @@ fn pick(core: &mut Core, to: Target<'_>, parts: &[&[u8]], bytes: usize) -> Resul
         return Err(SendError::ShuttingDown);
     }
     let Core { topologies, table, loopback, config, requests, .. } = core;
+    let packed = pack::packed_bytes(bytes, parts.len());
+    let packed_for = |member: &Connection| packed + time_bytes * usize::from(member.calls.is_extended);
     if let Some(only) = selection::only_server(topologies, table, to) {
-        if only.queue.has_room(pack::packed_bytes(bytes, parts.len())) {
+        if only.queue.has_room(packed_for(only)) {
             return Ok(only.id.index());
         }
     }
-    let packed = pack::packed_bytes(bytes, parts.len());
     match selection::select(topologies, table, requests, to, |member| {
-        has_room(member, packed, loopback, config)
+        has_room(member, packed_for(member), loopback, config)
     })? {
         Destination::Connection(connection) => {
             to.keyed().map_or(Ok(()), |(channel, key)| keep_key_order(core, connection, channel, key))?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::publishing;
 use super::{dialling, lifecycle};
 use crate::io::{Handshake, LaneEvent};
+use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::{Failure, LostReason};
@@ -62,6 +63,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
         LaneEvent::Accepted { .. }
         | LaneEvent::Stopped
         | LaneEvent::UsedDescriptors
+        | LaneEvent::BadSubscriber
         | LaneEvent::Subscribers(_) => {}
     }
 }
@@ -92,6 +94,18 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             core.file_descriptors.note_use();
             if let Some(gone) = core.table.accepted(lane, fd) {
                 lifecycle::transport_lost(core, gone);
+            }
+        }
+        LaneEvent::BadSubscriber => {
+            core.counters.protocol_errors += 1;
+            if let Some(name) = core.topologies.listening_on(lane).map(|it| it.name.clone()) {
+                core.log(
+                    About::Connection,
+                    Level::Warn,
+                    format_args!(
+                        "{name}: a subscriber has exceeded filters_max or broken the protocol, and is closed"
+                    ),
+                );
             }
         }
         LaneEvent::UsedDescriptors => core.file_descriptors.note_use(),

@@ -133,7 +133,10 @@ pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(_) => state.audience.failed(),
         LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
         LaneEvent::Subscribers(count) => state.audience.count = count,
-        LaneEvent::Unreachable | LaneEvent::Stopped | LaneEvent::UsedDescriptors => {}
+        LaneEvent::Unreachable
+        | LaneEvent::Stopped
+        | LaneEvent::UsedDescriptors
+        | LaneEvent::BadSubscriber => {}
     }
     if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {
         let next = now.plus(SETTLING.0);

@@ -20,6 +20,7 @@ use crate::io::lane::{
 };
 use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::io::stream::{self, Accept, Stream};
+use crate::wire::HEAD_BYTES_MAX;
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
 
 /// The most commands that one step takes from a link that has brought no record yet.
@@ -180,7 +181,9 @@ impl Direct {
             has_tried = true;
             let mut handshake = Handshake::new(listener.own, None);
             handshake.begin(&mut self.links.out);
-            let mut link = Link::new(Stage::Shaking(handshake), listener.frame_bytes_max);
+            // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
+            let mut link =
+                Link::new(Stage::Shaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
             (link.listener, link.is_opening) = (Some(key), true);
             link.remote = remote.map(|remote| remote.ip().to_canonical());
             let Ok(link) = self.links.insert(registry, link, stream) else {
@@ -297,6 +300,7 @@ impl Direct {
         let listener = link.listener.filter(|_| mem::take(&mut link.is_opening));
         if let Some(listener) = listener.and_then(|key| self.listeners.get_mut(key)) {
             listener.opening -= 1;
+            link.frame_bytes_max = listener.frame_bytes_max;
         }
     }
 

@@ -4,7 +4,7 @@
 //! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
 //! queued, and only what a queue refuses is dropped.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 use std::ops::Range;
 use std::time::Duration;
@@ -22,16 +22,19 @@ use crate::wire::{RESERVED_TOPIC, zmtp};
 
 /// A batch of this size leaves at once.
 const BATCH_BYTES: usize = 64 << 10;
-/// A subscriber of this protocol sets the beacon's filter last, and counts from then on. Any other counts when no
-/// filter has come for the first time. Before its first filter, and in all, it gets the second time.
+/// wakeful's subscriber sets the beacon's filter last, and counts at once. After any other filter, a subscriber counts
+/// when none has come for the first time. Before its first filter, and in all, it gets the second time, unless new
+/// filters still wait to be read.
 const FILTERS_QUIET: Duration = Duration::from_millis(100);
 const FILTERS_PATIENCE: Duration = Duration::from_secs(2);
 
 struct Subscriber {
     /// `None` once it has gone, while its filters are being removed.
     link: Option<u32>,
-    /// How often it has set each filter.
-    filters: BTreeMap<Prefix, u32>,
+    /// No counts, because libzmq's subscriber sends each subscription to a prefix, but only its last cancellation.
+    filters: BTreeSet<Prefix>,
+    /// Whether its last change added a filter.
+    is_growing: bool,
     /// Its messages in the batch, by their numbers.
     runs: Vec<Range<u32>>,
     /// Its messages in the store, and how much of the first has left.
@@ -98,7 +101,8 @@ impl Publisher {
         self.counts_at.get_or_insert(latest);
         self.subscribers.insert(Subscriber {
             link: Some(link),
-            filters: BTreeMap::new(),
+            filters: BTreeSet::new(),
+            is_growing: false,
             runs: Vec::new(),
             queue: VecDeque::new(),
             at: 0,
@@ -124,30 +128,23 @@ impl Publisher {
     /// Sets or removes a filter. Returns false if the subscriber has too many.
     pub(super) fn filter(&mut self, number: u32, prefix: &[u8], is_wanted: bool, now: WatchTime) -> bool {
         let subscriber = &mut self.subscribers[number as usize];
-        let known = subscriber.filters.len();
-        match (subscriber.filters.get_mut(prefix), is_wanted) {
-            (Some(times), true) => *times = times.saturating_add(1),
-            (Some(times @ 2..), false) => *times -= 1,
-            (Some(_), false) => {
-                subscriber.filters.remove(prefix);
-                self.filters.remove(prefix, number);
-            }
-            // The beacon's filter comes on top of the limit.
-            (None, true) if known > self.filters_max => return false,
-            (None, true) => {
-                subscriber.filters.insert(prefix.into(), 1);
-                self.filters.add(prefix, number);
-            }
-            (None, false) => {}
-        }
+        subscriber.is_growing = is_wanted && !subscriber.filters.contains(prefix);
         if let Some((quiet, latest)) = &mut subscriber.counts_at {
-            *quiet = now.plus(FILTERS_QUIET).min(*latest);
+            let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
+            *quiet = if is_last { now } else { now.plus(FILTERS_QUIET).min(*latest) };
             self.counts_at = Some(self.counts_at.map_or(*quiet, |earlier| earlier.min(*quiet)));
-            if is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC) {
-                subscriber.counts_at = None;
-                self.count += 1;
-                self.changes.push(self.count);
+        }
+        if subscriber.is_growing {
+            // The beacon's filter comes on top of the limit.
+            if subscriber.filters.len() > self.filters_max {
+                return false;
             }
+            subscriber.filters.insert(prefix.into());
+            self.filters.add(prefix, number);
+            // Subscribers that come and go must not add filters faster than they are removed.
+            self.remove_gone(2);
+        } else if !is_wanted && subscriber.filters.remove(prefix) {
+            self.filters.remove(prefix, number);
         }
         true
     }
@@ -159,7 +156,8 @@ impl Publisher {
             for (_, subscriber) in &mut self.subscribers {
                 let Some((quiet, latest)) = subscriber.counts_at else { continue };
                 let has_unread = subscriber.link.is_some_and(|link| links.all[link].is_busy);
-                if latest <= now || quiet <= now && !has_unread {
+                let counts = if has_unread { latest <= now && !subscriber.is_growing } else { quiet <= now };
+                if counts {
                     subscriber.counts_at = None;
                     self.count += 1;
                     self.changes.push(self.count);
@@ -168,10 +166,14 @@ impl Publisher {
                 }
             }
         }
+        self.remove_gone(most)
+    }
+
+    fn remove_gone(&mut self, most: usize) -> usize {
         let mut removed = 0;
         while let Some(&number) = self.gone.last().filter(|_| removed < most && self.batch.readers.is_empty())
         {
-            if let Some((prefix, _)) = self.subscribers[number as usize].filters.pop_first() {
+            if let Some(prefix) = self.subscribers[number as usize].filters.pop_first() {
                 self.filters.remove(&prefix, number);
             } else {
                 self.subscribers.remove(number as usize);
@@ -197,7 +199,7 @@ impl Publisher {
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
         self.subscribers.iter().filter_map(|(_, subscriber)| {
             let Subscriber { link, filters, queue, dropped, .. } = subscriber;
-            let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
+            let filters = filters.len() - usize::from(filters.contains(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
                 remote: links.all[(*link)?].remote,
                 filters,

@@ -7,10 +7,10 @@ use mio::Registry;
 use super::handshake::Met;
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage};
-use super::{Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, key_of_listener};
+use super::{Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener, key_of_listener};
 use crate::io::error::SendRefused;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::lane::{Handshake as Failure, LaneId};
+use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
@@ -227,14 +227,18 @@ impl Direct {
         if let Some(listener) = listener {
             self.attend(listener);
         }
-        if result.is_err() {
+        if let (Err(_), Some(listener)) = (&result, listener) {
+            self.heard.push_back((id_of_listener(listener), LaneEvent::BadSubscriber));
+        }
+        if !result.is_ok_and(|is_up| is_up) {
             self.end(registry, index, Failure::Broken);
         }
     }
 
-    fn take_filters(&mut self, registry: &Registry, index: u32, left: &mut usize) -> Result<(), Fault> {
-        // Even the last link of a turn gets somewhere.
-        let mut own = (*left).max(STEP_WORK);
+    /// Returns whether the link is still up.
+    fn take_filters(&mut self, registry: &Registry, index: u32, left: &mut usize) -> Result<bool, Fault> {
+        // The links behind this one share the turn, and even the last gets somewhere.
+        let mut own = (*left / (self.links.busy.len() + 1)).max(STEP_WORK);
         while own > 0 {
             let link = &mut self.links.all[index];
             let work = match link.input.decode(link.frame_bytes_max)? {
@@ -253,14 +257,14 @@ impl Direct {
                 Decoded::Needs(needed) if needed > SMALL_READ_BYTES => return Err(Fault::TooLarge),
                 Decoded::Needs(needed) => match self.links.read(index, needed, SMALL_READ_BYTES) {
                     Filled::Bytes(_) => STEP_WORK / 4,
-                    Filled::Empty => return Ok(()),
-                    Filled::Ended => return Err(Fault::Command),
+                    Filled::Empty => return Ok(true),
+                    Filled::Ended => return Ok(false),
                 },
             };
             (own, *left) = (own.saturating_sub(work), left.saturating_sub(work));
         }
         self.links.attend(index);
-        Ok(())
+        Ok(true)
     }
 
     /// Takes the message that begins the input of a subscriber. Only its first frame can be a filter.

@@ -40,6 +40,7 @@ impl Handshakes {
             LaneEvent::Unreachable
             | LaneEvent::Stopped
             | LaneEvent::UsedDescriptors
+            | LaneEvent::BadSubscriber
             | LaneEvent::Subscribers(_) => {}
         }
         false

@@ -123,3 +123,12 @@ fn two_engines_are_ready_after_a_few_steps_with_and_without_a_secret() {
         }
     }
 }
+
+#[test]
+fn a_first_record_larger_than_any_hello_is_refused_by_its_length() {
+    let (mut node, at) = super::server();
+    let mut wire = Wire::met(&mut node, &at, "DEALER");
+    wire.write(&mut node, &[&[2][..], &(3_u64 << 20).to_be_bytes(), &[0; 64]].concat());
+    wire.await_end(&mut node);
+    assert_eq!(node.events(), []);
+}

@@ -112,8 +112,8 @@ fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when
 fn a_foreign_subscriber_counts_at_the_beacons_filter_or_when_its_filters_have_rested() {
     let (mut node, at) = publisher(|it| it);
     let mut wires = [(); 3].map(|()| Wire::met(&mut node, &at, "SUB"));
-    wires[0].write(&mut node, &[filter(true, TOPIC), filter(true, b"a")].concat());
-    wires[1].write(&mut node, &filter(true, b"a"));
+    wires[0].write(&mut node, &[filter(true, b"a"), filter(true, TOPIC)].concat());
+    wires[1].write(&mut node, &[filter(true, TOPIC), filter(true, b"a")].concat());
     until_filters(&mut node, &[1, 1, 0]);
     for (millis, count) in [(99, 1), (1, 2), (950, 2), (949, 2), (1, 3)] {
         let _ = node.pass(ms(millis));
@@ -122,7 +122,7 @@ fn a_foreign_subscriber_counts_at_the_beacons_filter_or_when_its_filters_have_re
 }
 
 #[test]
-fn subscriptions_are_counted_in_both_forms_and_a_record_comes_once() {
+fn filters_are_a_set_in_both_forms_and_a_record_comes_once() {
     let (mut node, at) = publisher(|it| it);
     let mut wire = Wire::met(&mut node, &at, "SUB");
     let (subscribe, cancel) = (b"\x04\x0b\x09SUBSCRIBEa".to_vec(), b"\x04\x08\x06CANCELa".to_vec());
@@ -132,8 +132,8 @@ fn subscriptions_are_counted_in_both_forms_and_a_record_comes_once() {
             3,
             &["a", "ab", "z"][..],
         ),
-        ([cancel, filter(false, b"ab")].concat(), 2, &["a", "ab", "z"]),
-        ([filter(false, b"a"), filter(false, b"never")].concat(), 1, &["z"]),
+        (cancel, 2, &["ab", "z"]),
+        ([filter(false, b"ab"), filter(false, b"never")].concat(), 1, &["z"]),
     ];
     for (said, filters, wanted) in steps {
         wire.write(&mut node, &said);
@@ -160,5 +160,34 @@ fn a_subscriber_with_too_many_filters_is_closed_alone() {
     node.engine.publish(&ticks(), b"c", &[]).unwrap();
     assert_eq!(wires[1].next(&mut node), [b"c"]);
     until_filters(&mut node, &[3]);
+    wires[1].stream.shutdown(std::net::Shutdown::Both).unwrap();
+    until_filters(&mut node, &[]);
+    assert_eq!(node.engine.snapshot().counters.protocol_errors, 1);
     assert!(node.engine.broadcast(Publisher::new("other".parse().unwrap(), any()).filters_max(0)).is_err());
+}
+
+fn many_filters(count: u32) -> Vec<u8> {
+    (0..count).flat_map(|number| filter(true, &number.to_be_bytes())).collect()
+}
+
+#[test]
+fn a_crowd_counts_only_when_its_filters_are_read_and_delays_no_handshake() {
+    let (mut node, at) = publisher(|it| it);
+    let front =
+        node.serve(wakeful::Server::new(wakeful_testkit::channel(), wakeful_testkit::rid("server"), any()));
+    let mut wires: Vec<Wire> = (0..30).map(|_| Wire::met(&mut node, &at, "SUB")).collect();
+    for _ in 0..3 {
+        let _ = node.pass(ms(650));
+    }
+    let said = [many_filters(4_000), filter(true, TOPIC)].concat();
+    assert!(wires.iter_mut().all(|wire| wire.offer(&said) == Some(said.len())));
+    let _client = Wire::ready(&mut node, &front, "client");
+    assert!(subscribers(&node).iter().all(|it| it.filters < 4_000), "the client has waited for the filters");
+    until(&mut [&mut node], "all subscribers", |nodes| {
+        nodes[0].now += ms(5);
+        let complete = subscribers(nodes[0]).iter().filter(|it| it.filters == 4_000).count();
+        let counted = nodes[0].engine.snapshot().topologies[0].ready;
+        assert!(counted <= complete, "{counted} count, {complete} have their filters");
+        counted == 30
+    });
 }

@@ -221,6 +221,9 @@ impl Host for Node {
                 lines.peer("lost", peer, json!({ "reason": lost(reason) }));
                 self.unsent.remove(&peer.connection());
             }
+            Event::Disconnected { peer, reason, unhandled, .. } => {
+                lines.peer("disconnected", peer, json!({ "reason": lost(reason), "unhandled": unhandled }));
+            }
             Event::Writable { peer, .. } => {
                 if let Some(peer) = peer {
                     self.answer_left(peer.connection(), outbox);

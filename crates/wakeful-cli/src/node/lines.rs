@@ -89,6 +89,9 @@ impl Lines {
         let losses = seen.losses.iter().map(|each| {
             json!({ "who": each.whom.to_string(), "reason": lost(each.reason), "ago_ms": whole_ms(each.ago) })
         });
+        let subscribers = seen.subscribers.iter().map(|each| {
+            json!({ "remote": each.remote, "filters": each.filters, "queued": each.queued, "dropped": each.dropped })
+        });
         let counted = &seen.counters;
         let line = json!({
             "host": format!("{:?}", seen.host), "leaves_within_ms": seen.leaves_within.map(whole_ms), "pressure": format!("{:?}", seen.pressure), "stalls": seen.stalls, "unwatched_ms": whole_ms(seen.unwatched),
@@ -99,7 +102,7 @@ impl Lines {
             "topologies": topologies.collect::<Vec<_>>(), "last_stalls": ledger.collect::<Vec<_>>(),
             "losses": losses.collect::<Vec<_>>(), "left_out": seen.left_out.connections + seen.left_out.sources,
             "fenced_open": seen.fenced_open, "unadmitted": seen.unadmitted, "requests": seen.requests,
-            "replies": seen.replies, "contexts": seen.contexts,
+            "replies": seen.replies, "contexts": seen.contexts, "subscribers": subscribers.collect::<Vec<_>>(),
             "session_groups": seen.session_groups.iter().map(session_group).collect::<Vec<_>>(),
             "registry_unavailable_ms": seen.registries.iter().find_map(|each| each.unavailable_for).map(whole_ms),
             "counters": {
