@@ -1,11 +1,14 @@
 //! The names, endpoints and registry entries of the nodes of a run.
 
 use wakeful::{
-    ChannelName, Endpoint, Generation, MeshName, NodeDescriptor, ObjectRole, PublisherDescriptor, Rid,
-    SecurityId, ServerDescriptor, Weight,
+    ChannelName, Endpoint, Generation, MeshName, NodeDescriptor, ObjectRole, PublisherDescriptor,
+    Registration, Rid, SecurityId, ServerDescriptor, Weight,
 };
 
 use crate::fuzz::FUZZER;
+
+/// The number of an endpoint at which nobody listens.
+pub const NOBODY: usize = 90;
 
 /// Returns the number at the beginning of a record.
 pub fn number_in(payload: &[u8]) -> Option<u64> {
@@ -35,6 +38,16 @@ pub fn guests_endpoint(node: usize) -> Endpoint {
 
 pub fn channel() -> ChannelName {
     ChannelName::new("orders").unwrap()
+}
+
+/// Returns the registration at the front of a gateway.
+pub fn front() -> Registration {
+    Registration::Server(channel())
+}
+
+/// Returns the channel behind a gateway.
+pub fn stock() -> ChannelName {
+    ChannelName::new("stock").unwrap()
 }
 
 pub fn mesh() -> MeshName {

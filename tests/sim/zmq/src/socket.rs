@@ -238,6 +238,7 @@ impl World {
                     let kind = state.kind;
                     self.note_read(link, end, &record, kind);
                     self.note_probe(link, end, &record);
+                    self.note_arrival(link, end, &record);
                     return Some((record, link, fd));
                 }
                 None => {
@@ -428,6 +429,7 @@ impl World {
         self.check_plain(link, end, &record);
         self.check_slot(link, end, &record);
         self.note_sent(link, end, &record);
+        self.note_departure(link, end, &record);
         if let Some(this) = self.links.get_mut(&link) {
             this.ends[end].pipe.written += 1;
             this.ends[end].pipe.out.push_back(record);

@@ -14,6 +14,7 @@ use std::os::fd::RawFd;
 
 use std::simulated;
 
+use crate::departures::Departures;
 use crate::evidence::Evidence;
 use crate::socket::{Command, SocketState};
 use crate::{Error, Result, SocketEvent, SocketType};
@@ -202,6 +203,7 @@ pub struct World {
     pub(crate) owed_acks: BTreeMap<(LinkIx, usize), bool>,
     /// The watched time of the running process. The driver sets it before each turn.
     pub watched: u64,
+    pub departures: Departures,
 }
 
 impl World {
@@ -236,6 +238,7 @@ impl World {
             credited: BTreeSet::new(),
             owed_acks: BTreeMap::new(),
             watched: 0,
+            departures: Departures::default(),
         }
     }
 
@@ -420,6 +423,16 @@ impl World {
                 && link.ends.iter().all(is_open)
                 && passes(&link.ways[end])
                 && (!has_probes || passes(&link.ways[1 - end]))
+        })
+    }
+
+    /// Returns whether a connection between two processes has lost a path, and neither end has closed it.
+    pub fn has_half_open(&self, one: Process, other: Process) -> bool {
+        self.links.values().any(|link| {
+            [one, other]
+                .iter()
+                .all(|process| link.ends.iter().any(|end| end.process == *process && !end.is_closed))
+                && link.ways.iter().any(|way| way.cut == Some(Cut::Lost))
         })
     }
 
