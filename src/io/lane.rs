@@ -136,6 +136,8 @@ pub(crate) enum LaneEvent {
     Subscribers(usize),
     /// A publisher has closed a subscriber that broke the protocol or a bound.
     BadSubscriber,
+    /// The peer has closed, and records are still unread. `Disconnected` follows the last one.
+    Ending,
 }
 
 /// The way in which ZeroMQ's own handshake failed.

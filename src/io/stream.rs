@@ -18,6 +18,10 @@ use super::lane::KEEP_ALIVE;
 /// a process reconnect at once, and they wait here for the host's next turn.
 const BACKLOG: i32 = 4096;
 
+/// Nothing but this buffer moves bytes between two turns. TCP's grows to 4 MiB by itself. Linux doubles this number, and
+/// takes the memory only while bytes wait.
+const UNIX_BUFFER_BYTES: usize = 2 << 20;
+
 /// `MSG_NOSIGNAL`. Without it, a write to a closed connection kills a host that does not ignore `SIGPIPE`. On Apple's
 /// systems, mio sets an option of the socket instead.
 const NO_SIGNAL: i32 = if cfg!(any(target_os = "linux", target_os = "android")) { 0x4000 } else { 0 };
@@ -126,9 +130,13 @@ impl Stream {
         }
     }
 
-    /// Turns on TCP keep-alive. The engine bases no decision on it, so a refusal does not matter.
-    pub(super) fn keep_alive(&self) {
-        let Self::Tcp(stream) = self else { return };
+    /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket. The engine bases no decision on either, so a
+    /// refusal does not matter.
+    pub(super) fn set_options(&self) {
+        let Self::Tcp(stream) = self else {
+            let _ = self.socket().set_send_buffer_size(UNIX_BUFFER_BYTES);
+            return;
+        };
         let (idle, interval, tries) = KEEP_ALIVE;
         let settings =
             TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(tries.unsigned_abs());

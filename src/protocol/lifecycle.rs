@@ -314,7 +314,8 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
     // libzmq holds at most `queue_frames_max` frames of a connection. The rest is a margin.
-    let frames_left = 2 * u32::from(core.config.queue_frames_max);
+    let frames_left =
+        if core.io.queues_frames() { 2 * u32::from(core.config.queue_frames_max) } else { u32::MAX };
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
         if let Phase::HalfClosed(half_closed) = connection.phase() {

@@ -9,6 +9,7 @@ use super::{dialling, lifecycle};
 use crate::io::{Handshake, LaneEvent};
 use crate::logs::{About, Level};
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
@@ -26,8 +27,13 @@ pub(crate) fn drain_events(core: &mut Core) {
             event => {
                 let Some(lane) = core.io.owner(id).map(LaneIx::of_number) else { continue };
                 match core.table.lane(lane).map(|entry| &entry.attached) {
+                    Some(&(Attached::Dialled { connection } | Attached::Accepted { connection, .. }))
+                        if event == LaneEvent::Ending =>
+                    {
+                        ending(core, connection);
+                    }
                     Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
-                    // The end of its transport is the only event of such a lane.
+                    // The end of its transport is the only other event of such a lane.
                     Some(&Attached::Accepted { connection, .. }) => {
                         lifecycle::transport_lost(core, connection);
                     }
@@ -40,6 +46,14 @@ pub(crate) fn drain_events(core: &mut Core) {
                 }
             }
         }
+    }
+}
+
+/// Stops the use of a connection, and its probes, while its last records are read. In a handshake the end counts only
+/// behind them, because they may say why it has come.
+fn ending(core: &mut Core, connection: ConnectionIx) {
+    if core.table.get(core.table.application_lane_of(connection)).is_some_and(Connection::may_deliver) {
+        lifecycle::transport_lost(core, connection);
     }
 }
 
@@ -64,6 +78,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
         | LaneEvent::Stopped
         | LaneEvent::UsedDescriptors
         | LaneEvent::BadSubscriber
+        | LaneEvent::Ending
         | LaneEvent::Subscribers(_) => {}
     }
 }
@@ -121,6 +136,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         | LaneEvent::Connected
         | LaneEvent::Unreachable
         | LaneEvent::Subscribers(_)
+        | LaneEvent::Ending
         | LaneEvent::Stopped => {}
     }
 }

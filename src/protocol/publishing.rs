@@ -136,6 +136,7 @@ pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::Unreachable
         | LaneEvent::Stopped
         | LaneEvent::UsedDescriptors
+        | LaneEvent::Ending
         | LaneEvent::BadSubscriber => {}
     }
     if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {

@@ -91,6 +91,8 @@ pub(super) struct Link {
     pub(super) listing: Listing,
     /// Whether it is on the list of links with work for the next turn.
     pub(super) is_busy: bool,
+    /// Whether the caller has heard that the unread input is the last.
+    pub(super) is_end_told: bool,
 }
 
 impl Link {
@@ -108,6 +110,7 @@ impl Link {
             is_opening: false,
             listing: Listing::Quiet,
             is_busy: false,
+            is_end_told: false,
         }
     }
 
@@ -172,7 +175,7 @@ impl Links {
     ) -> std::io::Result<Key> {
         link.output.wants_room = link.listener.is_none();
         stream.watch(registry, token(self.all.next_key().index()), link.output.wants_room)?;
-        stream.keep_alive();
+        stream.set_options();
         link.stream = Some(stream);
         Ok(self.all.insert(link))
     }

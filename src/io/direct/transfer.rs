@@ -10,7 +10,7 @@ use super::link::{Link, Listing, Stage};
 use super::{Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener, key_of_listener};
 use crate::io::error::SendRefused;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId};
+use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, ORDERLY};
 use crate::wire::zmtp::{self, Command, Decoded, Fault};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
@@ -18,6 +18,10 @@ const READ_BYTES: usize = 256 << 10;
 /// A receive that has read this many bytes, or taken this many commands, returns without a record.
 const RECEIVED_BYTES_MAX: usize = 1 << 20;
 const RECEIVED_COMMANDS_MAX: usize = 16;
+/// A socket that had this many bytes may have been full.
+const FULL_BYTES: usize = 32 << 10;
+/// How far a link reads ahead after a long gap. That covers the default window of TCP.
+const CATCH_UP_BYTES: usize = 1 << 20;
 
 impl Direct {
     #[inline]
@@ -40,6 +44,9 @@ impl Direct {
             let decoded = link.input.decode(link.frame_bytes_max);
             if let Ok(Decoded::Message(message)) = decoded {
                 link.input.hand_over(message, into, &mut self.links.pool);
+                if link.input.unread == Unread::ToTheEnd && !std::mem::replace(&mut link.is_end_told, true) {
+                    self.heard.push_back((LaneId(key), LaneEvent::Ending));
+                }
                 if message.is_truncated || link.is_opening {
                     self.note_special(index, message.is_truncated);
                 }
@@ -62,6 +69,10 @@ impl Direct {
                 Ok(Decoded::Message(_)) | Err(_) => Filled::Ended,
             };
             match filled {
+                Filled::Bytes(read @ FULL_BYTES..) if self.moment.gap >= ORDERLY => {
+                    bytes += read;
+                    self.catch_up(index);
+                }
                 Filled::Bytes(read) => bytes += read,
                 Filled::Empty => {
                     self.links.all[index].listing = Listing::Quiet;
@@ -72,6 +83,22 @@ impl Direct {
                     return Reading::Nothing;
                 }
             }
+        }
+    }
+
+    /// Reads ahead until the socket is empty. The peer may have closed while this host stood still, with its last records
+    /// in its kernel. Any answer to the first record would then reset the connection, and destroy them.
+    #[cold]
+    fn catch_up(&mut self, index: u32) {
+        let mut filled = Filled::Bytes(0);
+        while filled != Filled::Empty {
+            // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
+            let input = &mut self.links.all[index].input;
+            input.unread = input.unread.max(Unread::Maybe);
+            if filled == Filled::Ended || input.bytes().len() >= CATCH_UP_BYTES {
+                return;
+            }
+            filled = self.links.read(index, 1, CATCH_UP_BYTES);
         }
     }
 

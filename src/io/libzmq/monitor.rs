@@ -41,6 +41,7 @@ impl Handshakes {
             | LaneEvent::Stopped
             | LaneEvent::UsedDescriptors
             | LaneEvent::BadSubscriber
+            | LaneEvent::Ending
             | LaneEvent::Subscribers(_) => {}
         }
         false

@@ -200,7 +200,10 @@ fn a_drain_delivers_a_large_window_of_small_messages_before_their_sender_answers
         });
         ends[0].engine.set_pressure(Pressure::Paused);
         run(&mut ends, |[_, sender]| {
-            sender.fill(130_000, 8);
+            // In frames of their own, so many would not fit the window.
+            if sender.status().flow.queued == 0 {
+                sender.burst((130_000 - sender.sent).min(500));
+            }
             sender.sent == 130_000 && sender.status().flow.queued == 0
         });
         ends[0].engine.set_pressure(Pressure::Running);

@@ -5,6 +5,7 @@ use std::time::Instant;
 use wakeful::{Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Transport};
 use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
+use wakeful_testkit::stream::{ALL, pass, run};
 use wakeful_testkit::zmtp::{large, record};
 use wakeful_testkit::{CHANNEL, Node, ms, s, seeded, settle, transport, until, until_lost};
 
@@ -73,9 +74,8 @@ fn the_last_records_reach_a_peer_that_goes_on_writing() {
 #[test]
 fn records_that_came_before_a_reset_are_delivered_although_a_write_has_failed() {
     let (mut node, at) = server();
-    node.inbox.echo = true;
     let mut wire = Wire::ready(&mut node, &at, "peer");
-    let both = [record(&[&channel_request(1, CHANNEL), b"?"]), record(&[&channel_send(CHANNEL), b"word"])];
+    let both = [record(&[&probe(2)]), record(&[&channel_send(CHANNEL), b"word"])];
     assert_eq!(wire.offer(&both.concat().repeat(300)), Some(300 * both.concat().len()));
     drop(wire);
     until_lost(&mut [&mut node]);
@@ -163,4 +163,40 @@ fn a_dialler_on_libzmq_that_turns_late_learns_why_it_was_refused() {
     until(&mut [&mut client], "the failure", |nodes| !nodes[0].inbox.events.is_empty());
     let refused = Failure::Refused(RejectReason::RuntimeNotServing);
     assert!(matches!(client.events()[..], [OwnedEvent::Failed { failure, .. }] if failure == refused));
+}
+
+/// A turn takes only a share of the records, and a second. So the backlog outlasts the time in which a peer must answer.
+#[test]
+fn a_long_backlog_of_a_peer_that_has_closed_is_delivered_without_a_verdict() {
+    const RECORDS: usize = 1000;
+    let (mut node, at) = server_with(Config { share_bytes_max: 4096, ..seeded() });
+    let mut wire = Wire::ready(&mut node, &at, "peer");
+    wire.write(&mut node, &record(&[&channel_send(CHANNEL), &[b'w'; 100]]).repeat(RECORDS));
+    wire.stream.shutdown(std::net::Shutdown::Write).unwrap();
+    let begin = node.now;
+    while node.engine.snapshot().connections.len() == 1 {
+        assert!(node.now < begin + s(6000), "no end");
+        let _ = node.pass(s(1));
+    }
+    let events = node.events();
+    assert!(node.now > begin + s(20), "the backlog is too short");
+    assert_eq!(
+        (texts(&events).len(), lost(&events)),
+        (RECORDS, vec![("peer".to_owned(), LostReason::Transport)])
+    );
+}
+
+/// Over TCP, the receiver's first grant would reset the connection, and destroy what is still in the sender's kernel.
+#[test]
+fn a_receiver_that_has_stood_still_reads_what_the_kernel_of_a_closed_sender_has_kept() {
+    transport::pin(Transport::Direct);
+    for way in ALL {
+        let [receiver, mut sender] = way.pair();
+        sender.fill(60, 4000);
+        drop(sender);
+        let mut ends = [receiver];
+        pass(&mut ends, ms(400));
+        run(&mut ends, |ends| !ends[0].host.lost.is_empty());
+        assert_eq!((ends[0].host.messages, ends[0].host.lost[0].0), (60, LostReason::Orderly), "{way:?}");
+    }
 }

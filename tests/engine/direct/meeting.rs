@@ -8,9 +8,9 @@ use wakeful_testkit::fanout::{published, ticks};
 use wakeful_testkit::mesh::listening;
 use wakeful_testkit::raw::{ADMIT, channel_send, probe};
 use wakeful_testkit::steps::{losses, texts};
-use wakeful_testkit::stream::{self, assert_no_loss};
+use wakeful_testkit::stream::{self, ALL, assert_no_loss, run};
 use wakeful_testkit::zmtp::{greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Node, any, channel, ms, rid, s, seeded, until};
+use wakeful_testkit::{CHANNEL, Node, any, channel, ms, rid, s, seeded, transport, until};
 
 use super::{Wire, hello, node_with, server};
 
@@ -227,4 +227,17 @@ fn a_wrong_or_missing_secret_gives_the_same_failure_between_any_two_transports()
             "{pair:?}: {events:?}"
         );
     }
+}
+
+/// Linux's default buffer would take 208 KiB.
+#[test]
+fn a_unix_socket_takes_more_than_its_default_between_two_turns() {
+    transport::pin(Transport::Direct);
+    let mut ends = ALL[2].pair();
+    run(&mut ends, |[receiver, sender]| {
+        sender.fill(8, 1 << 20);
+        receiver.host.messages == 8 && sender.status().flow.send_window >= 1 << 20
+    });
+    ends[1].send(300_000).unwrap();
+    run(&mut ends[..1], |ends| ends[0].host.messages == 9);
 }

@@ -43,6 +43,11 @@ impl SockRef<'_> {
         Ok(())
     }
 
+    /// Has no effect.
+    pub fn set_send_buffer_size(&self, _: usize) -> Result<()> {
+        Ok(())
+    }
+
     /// Writes what the socket takes.
     pub fn send_with_flags(&self, bytes: &[u8], _: i32) -> Result<usize> {
         self.stream().write(bytes)
