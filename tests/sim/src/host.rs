@@ -59,6 +59,8 @@ pub struct Seen {
     pub is_numbered: bool,
     /// The topics whose filters are removed.
     pub unfiltered: BTreeSet<u8>,
+    /// The publishers and topics with a gap before their first record, and whether the publisher was lost since.
+    pub early_gaps: BTreeMap<(usize, u8), bool>,
     pub ended: BTreeSet<ConnectionId>,
     pub requests: BTreeMap<RequestId, Asked>,
     /// The requests to answer.
@@ -182,6 +184,16 @@ impl Seen {
     pub fn source(&self, peer: &Peer) -> Source {
         let way = Way::Call { to: number_of(peer.rid()), connection: peer.connection() };
         Source::of(self.number, self.sent, way)
+    }
+
+    /// Enters a gap in the ledger. Only the end of a connection may report records before a topic's first one: those
+    /// that had arrived.
+    fn missed(&mut self, from: usize, topic: u8, missed: u64) {
+        match ledger::with(|ledger| ledger.miss(from, topic, missed, self.number)) {
+            Ok(true) => {}
+            Ok(false) => _ = self.early_gaps.entry((from, topic)).or_default(),
+            Err(wrong) => self.fail(wrong),
+        }
     }
 
     /// Checks a message or a request that arrived.
@@ -311,14 +323,16 @@ impl Host for Seen {
             }
             Event::PublisherLost { publisher, reason } => {
                 self.note(format_args!("publisher lost {publisher}: {reason}"));
-                match self.publishers.remove(&node_at(publisher.endpoint())) {
+                let from = node_at(publisher.endpoint());
+                self.early_gaps.range_mut((from, 0)..(from + 1, 0)).for_each(|(_, is_lost)| *is_lost = true);
+                match self.publishers.remove(&from) {
                     Some(known) => self.lost(&known, reason),
                     None => self.fail(format!("{publisher} was lost, but was not ready")),
                 }
             }
             Event::Gap { publisher, topic, missed, .. } => {
                 self.note(format_args!("missed {missed} on topic {} of {publisher}", topic[0]));
-                self.book(|ledger, own| ledger.miss(node_at(publisher.endpoint()), topic[0], missed, own));
+                self.missed(node_at(publisher.endpoint()), topic[0], missed);
             }
             Event::Published { publisher, topic, parts } => {
                 simulated::set_now(simulated::now() + self.style.cost);

@@ -208,17 +208,30 @@ impl Ledger {
         }
     }
 
-    /// Notes that a subscriber was told of missed records.
-    pub fn miss(&mut self, from: usize, topic: u8, missed: u64, to: usize) -> Result<(), String> {
-        let source = self.followed.get(&(to, from, topic)).filter(|_| missed > 0);
-        let source = source.ok_or("a gap is empty, or came before the first record of its topic")?;
-        let Stream { records, readers, .. } = self.streams.get_mut(source).expect("a followed stream exists");
-        let reader = readers.entry(to).or_default();
-        reader.next += missed as usize;
-        if reader.next > records.len() {
-            return Err(format!("more records of node {from} were reported as missed than it has published"));
+    /// Notes that a subscriber was told of missed records. Returns whether its host follows their stream: it has got
+    /// a record of this topic in this run.
+    pub fn miss(&mut self, from: usize, topic: u8, missed: u64, to: usize) -> Result<bool, String> {
+        if missed == 0 {
+            return Err("a gap is empty".into());
         }
-        Ok(())
+        let Some(&source) = self.followed.get(&(to, from, topic)) else { return Ok(false) };
+        let Stream { records, readers, .. } =
+            self.streams.get_mut(&source).expect("a followed stream exists");
+        let reader = readers.entry(to).or_default();
+        if reader.next + missed as usize <= records.len() {
+            reader.next += missed as usize;
+            return Ok(true);
+        }
+        // A gap does not name its run.
+        let is_later = |other: &Source| {
+            other.from == from
+                && *other > source
+                && matches!(other.way, Way::Topic { topic: it, .. } if it == topic)
+        };
+        if self.streams.keys().any(is_later) {
+            return Ok(false);
+        }
+        Err(format!("more records of node {from} were reported as missed than it has published"))
     }
 
     /// Notes how a request has ended. Only the first call counts.

@@ -316,6 +316,9 @@ impl Node {
             ));
         }
         if !report.work_left {
+            if seen.early_gaps.values().any(|is_lost| !is_lost) {
+                seen.fail("a gap came before the first record of its topic, and no end has followed".into());
+            }
             seen.check_writable(engine);
         }
         if seen.next_answer().is_some_and(|at| at <= own) {

@@ -17,6 +17,8 @@ pub struct Drain {
     pub until: u64,
     /// What its event said, once that has come.
     pub is_complete: Option<bool>,
+    /// Whether a connection has ended with unhandled records since it began.
+    pub has_lost: bool,
 }
 
 impl Known {
@@ -81,6 +83,9 @@ impl Seen {
         let (source, delivery) = (self.source(peer), peer.delivery().expect("a lost peer has its account"));
         let confirmed = peer.confirmed().expect("a lost peer has its account");
         self.book(|ledger, _| ledger.check_delivery(source, delivery, confirmed));
+        if let Some(drain) = &mut self.drain {
+            drain.has_lost |= peer.unhandled() > Some(0);
+        }
         self.unconfirmed.extend((!delivery.is_confirmed()).then(|| number_of(peer.rid())));
     }
 
@@ -91,7 +96,7 @@ impl Seen {
             return self.fail("a drain ended twice, or had not begun".into());
         };
         drain.is_complete = Some(is_complete);
-        if !is_complete && self.last_turn.unwrap_or_default() < drain.until {
+        if !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until {
             self.fail("a drain was given up before its deadline".into());
         }
     }
