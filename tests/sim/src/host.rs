@@ -57,8 +57,14 @@ pub struct Seen {
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
     pub is_numbered: bool,
+    /// Whether the engine has the direct transport. The driver does not see its frames then.
+    pub is_direct: bool,
+    /// The last time at which the host made a call or answered one, on the world's clock.
+    pub called_at: u64,
     /// The topics whose filters are removed.
     pub unfiltered: BTreeSet<u8>,
+    /// Since when the filter of a topic is back, on the world's clock, until a record of that topic has come.
+    pub refiltered: BTreeMap<u8, u64>,
     /// The publishers and topics with a gap before their first record, and whether the publisher was lost since.
     pub early_gaps: BTreeMap<(usize, u8), bool>,
     pub ended: BTreeSet<ConnectionId>,
@@ -336,6 +342,7 @@ impl Host for Seen {
             }
             Event::Published { publisher, topic, parts } => {
                 simulated::set_now(simulated::now() + self.style.cost);
+                self.refiltered.remove(&topic[0]);
                 if self.unfiltered.contains(&topic[0]) {
                     self.fail(format!("a record came on topic {}, whose filter is removed", topic[0]));
                 }

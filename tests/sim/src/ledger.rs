@@ -259,6 +259,13 @@ impl Ledger {
         (end == End::Cancelled).then_some((source, at))
     }
 
+    /// Returns the streams of a topic, with the time of the last record of each.
+    pub fn last_of_topic(&self, wanted: u8) -> impl Iterator<Item = (Source, u64)> {
+        let is_wanted = move |way| matches!(way, Way::Topic { topic, .. } if topic == wanted);
+        let streams = self.streams.iter().filter(move |(source, _)| is_wanted(source.way));
+        streams.filter_map(|(source, stream)| Some((*source, stream.records.last()?.at)))
+    }
+
     /// Returns whether a call is handled, or may never be.
     pub fn is_settled(&self, from: usize, number: u64) -> bool {
         let (source, place) = self.places[&(from, number)];

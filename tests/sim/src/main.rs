@@ -9,6 +9,7 @@ mod host;
 mod ledger;
 mod logger;
 mod names;
+mod network;
 mod node;
 mod plain_server;
 mod plants;
@@ -22,6 +23,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use clap::Parser;
+
+use run::Mode;
 
 /// The most trace lines that are printed after several seeds. A run of one seed prints its whole trace.
 const TRACE_MAX: usize = 60;
@@ -49,6 +52,9 @@ struct Flags {
     /// Play STREAM sessions over TCP.
     #[arg(long, conflicts_with = "fuzz")]
     sessions: bool,
+    /// Play engines on the direct transport.
+    #[arg(long, conflicts_with_all = ["fuzz", "sessions"])]
+    direct: bool,
     /// Stop after the first failure.
     #[arg(long)]
     until_failure: bool,
@@ -68,8 +74,13 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         });
     }
+    let mode = match (flags.fuzz, flags.direct) {
+        (true, _) => Mode::Fuzz,
+        (_, true) => Mode::Direct,
+        _ => Mode::Libzmq,
+    };
     let play = |seed, is_traced| {
-        if flags.sessions { sessions::run(seed, is_traced) } else { run::run(seed, is_traced, flags.fuzz) }
+        if flags.sessions { sessions::run(seed, is_traced) } else { run::run(seed, is_traced, mode) }
     };
     let next = AtomicU64::new(flags.seed);
     let end = flags.seed + flags.seeds;

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::simulated;
 use std::time::Instant;
 
-use wakeful::{Config, Engine, LostReason, Silence};
+use wakeful::{Config, Engine, LostReason, Silence, Transport};
 
 use crate::host::{Drain, Role, Seen, Style};
-use crate::{ledger, logger};
+use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
 
@@ -50,6 +50,8 @@ pub struct Node {
     /// The nodes that the host has taken off its list.
     pub unlisted: BTreeSet<usize>,
     pub sizes: Sizes,
+    pub transport: Transport,
+    pub defers_flush: bool,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
@@ -108,6 +110,8 @@ impl Node {
             numbered_queue: None,
             unlisted: BTreeSet::new(),
             sizes: Sizes::default(),
+            transport: Transport::Libzmq,
+            defers_flush: false,
             behind: 0,
             clock: HostClock::default(),
             stood: 0,
@@ -173,6 +177,7 @@ impl Node {
             is_traced,
             role: self.role.clone(),
             style: self.style,
+            is_direct: self.transport == Transport::Direct,
             sent: self.life << 32,
             share: self.share(),
             is_numbered: self.numbered_queue.is_some(),
@@ -184,6 +189,8 @@ impl Node {
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
                 .window_budget_bytes(self.sizes.window_budget)
+                .transport(self.transport)
+                .deferred_flush(self.defers_flush)
                 .build()
                 .expect("the config is within its bounds"),
         );
@@ -211,9 +218,7 @@ impl Node {
     /// Kills the process. Its engine cannot send a last record.
     pub fn kill(&mut self, now: u64) {
         self.enter(now);
-        zmq::world::with(|world| world.kill(self.number));
-        self.engine = None;
-        zmq::world::with(|world| world.bury(self.number));
+        network::kill(self.number, || self.engine = None);
         self.wakes_at = u64::MAX;
         self.says_at = u64::MAX;
         self.scarce_since = None;

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs, io, simulated};
 
-use crate::{run, sessions};
+use crate::run::{self, Mode};
+use crate::sessions;
 use list::{PLANTS, Plant};
 
 /// Returns the names of all planted faults, and `all`.
@@ -37,7 +38,8 @@ pub fn play(name: &str, first: u64, seeds: u64) -> io::Result<ExitCode> {
             if plant.name.starts_with("session-") {
                 sessions::run(seed, false).failure
             } else {
-                run::run(seed, false, false).failure
+                let mode = if plant.name.starts_with("direct-") { Mode::Direct } else { Mode::Libzmq };
+                run::run(seed, false, mode).failure
             }
         };
         // A seed that also fails without the fault proves nothing.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};
 use std::simulated;
 
+use wakeful::Transport;
 use zmq::world::{self, Habits};
 
 use crate::fuzz::Fuzzer;
@@ -18,7 +19,7 @@ use crate::host::Role;
 use crate::names::{Entry, endpoint, guests_endpoint};
 use crate::node::{MILLI, Node, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
-use crate::{ledger, logger};
+use crate::{ledger, logger, network};
 use draws::{MICRO, Theme, below, between, draw_faults, draw_fuzzers, draw_nodes, one_in};
 use faults::{Fault, Step};
 
@@ -32,6 +33,16 @@ const QUIET: u64 = 30 * SECOND;
 const BEACONS: u64 = 12 * SECOND;
 /// The most steps of a run. No run needs as many.
 pub const STEPS_MAX: u64 = 3_000_000;
+
+/// What the engines of a run meet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    Libzmq,
+    /// On libzmq, with damaged records in every run.
+    Fuzz,
+    /// Only engines, all on the direct transport.
+    Direct,
+}
 
 /// The result of a run.
 #[derive(Debug, Default)]
@@ -107,15 +118,18 @@ pub fn begin(seed: u64) {
 }
 
 /// Plays the run of one seed.
-pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
+pub fn run(seed: u64, is_traced: bool, mode: Mode) -> Outcome {
+    let is_fuzzing = mode == Mode::Fuzz;
     begin(seed);
     let latency = if one_in(3) { (MILLI, 40 * MILLI) } else { (20 * MICRO, 200 * MICRO) };
     let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
     let theme = Theme::draw(is_fuzzing);
     let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
-    world::begin(Habits { latency, io_lag, monitor_lag, buffer });
-    let mut nodes = draw_nodes(theme);
+    network::begin(Habits { latency, io_lag, monitor_lag, buffer });
+    let has_strangers = theme.has_strangers() && mode != Mode::Direct;
+    let transport = if mode == Mode::Direct { Transport::Direct } else { Transport::Libzmq };
+    let mut nodes = draw_nodes(theme, transport);
     nodes[0].also_serves = matches!(nodes[0].role, Role::Mesh { .. }) && one_in(3);
     let served_at = match nodes[0].role {
         Role::Server => Some(endpoint(0)),
@@ -126,14 +140,14 @@ pub fn run(seed: u64, is_traced: bool, is_fuzzing: bool) -> Outcome {
         guests.extend(
             served_at
                 .clone()
-                .filter(|_| theme.has_strangers() && one_in(2))
+                .filter(|_| has_strangers && one_in(2))
                 .map(|at| Guest::new(number, at, 3 * SECOND)),
         );
     }
     let is_wanted =
         |node: &Node| matches!(&node.role, Role::Client { servers } if servers.contains(&PLAIN_SERVER));
     let server = nodes.iter().any(is_wanted).then(|| PlainServer::new(SECOND));
-    let has_fuzzers = theme.has_strangers() && !nodes[0].role.is_gateway();
+    let has_fuzzers = has_strangers && !nodes[0].role.is_gateway();
     let fuzzers = if has_fuzzers { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
     for node in 0..nodes.len() {
         match (theme, below(3)) {
@@ -255,7 +269,7 @@ impl Run {
             }
             self.now = self.now.max(next);
             let now = self.now;
-            world::with(|world| world.advance(now));
+            network::advance(now);
             while let Some((&key, &step)) = self.steps.first_key_value() {
                 if key.0 > now {
                     break;
@@ -278,6 +292,8 @@ impl Run {
             }
             self.wake_hosts();
             self.turn_hosts();
+            // A call after a turn can make the descriptor readable.
+            self.wake_hosts();
             if now >= checked_at + SECOND {
                 checked_at = now;
                 self.check();
@@ -292,6 +308,7 @@ impl Run {
         if self.failure.is_none() {
             self.check_healed();
             self.check_standing();
+            self.check_filters();
         }
         if self.failure.is_none() {
             self.finish();
@@ -306,7 +323,7 @@ impl Run {
 
     /// Returns the time when something happens next.
     fn next(&self) -> u64 {
-        let world = world::with(|world| world.next_at()).unwrap_or(u64::MAX);
+        let world = network::next_at();
         let step = self.steps.first_key_value().map_or(u64::MAX, |((at, _), _)| *at);
         let nodes = self.nodes.iter().filter(|node| node.engine.is_some() && !node.is_stopped);
         let node =
@@ -364,11 +381,14 @@ impl Run {
             self.judge(at);
         }
         self.pass_a_second();
-        for at in 0..self.nodes.len() {
-            self.nodes[at].turn(self.now);
-            self.judge(at);
+        // The direct transport closes its sockets in turns: each end waits for the other.
+        for _ in 0..if self.nodes[0].seen.is_direct { 3 } else { 1 } {
+            for at in 0..self.nodes.len() {
+                self.nodes[at].turn(self.now);
+                self.judge(at);
+            }
+            self.pass_a_second();
         }
-        self.pass_a_second();
         self.check_sockets();
         for at in 0..self.nodes.len() {
             self.nodes[at].drop_engine(self.now);
@@ -384,6 +404,6 @@ impl Run {
     fn pass_a_second(&mut self) {
         self.now = world::with(|world| world.now()) + SECOND;
         let now = self.now;
-        world::with(|world| world.advance(now));
+        network::advance(now);
     }
 }

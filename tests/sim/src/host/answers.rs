@@ -44,6 +44,7 @@ impl Seen {
             let owed = self.claim(peer, payload, token);
             return self.owed.push(owed);
         }
+        self.called_at = zmq::world::with(|world| world.now());
         let Err(refused) = outbox.reply(token, &[&self.reply_to(payload)]) else { return };
         let (error, owed) = (refused.error, self.claim(peer, payload, refused.token));
         if error == SendError::WouldBlock && has_credit(self.number, from) {
@@ -88,6 +89,7 @@ impl Seen {
         if let Some((status, reply)) = outbox.request_status(&owed.token).zip(owed.reply.as_ref()) {
             self.check_status(owed.from, reply, status);
         }
+        self.called_at = zmq::world::with(|world| world.now());
         let answered = match &owed.reply {
             Some(reply) => outbox.reply(owed.token, &[reply]),
             None => outbox.decline(owed.token, DeclineReason::Rejected),

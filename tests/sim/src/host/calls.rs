@@ -115,7 +115,7 @@ impl Seen {
 
     /// Returns the payload of the next record. It begins with the record's number.
     fn next_payload(&mut self, bytes: usize) -> Vec<u8> {
-        self.sent += 1;
+        (self.sent, self.called_at) = (self.sent + 1, zmq::world::with(|world| world.now()));
         let mut payload = vec![0; bytes.max(8)];
         payload[..8].copy_from_slice(&self.sent.to_be_bytes());
         payload

@@ -42,7 +42,7 @@ impl Seen {
             let evidence = world.evidence(self.number, known.node);
             (evidence, world.has_unread(&evidence))
         });
-        self.verdicts.push((known.node, reason.name(), evidence.was_full));
+        self.verdicts.push((known.node, reason.name(), evidence.was_full || self.is_direct));
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
@@ -52,6 +52,7 @@ impl Seen {
         let wrong = match silence {
             _ if known.node == FUZZER => return,
             _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
+            _ if self.is_direct => return,
             // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
             _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
             Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
@@ -104,7 +105,7 @@ impl Seen {
     /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.
     pub fn check_counters(&mut self, counters: &Counters) {
         let read = zmq::world::with(|world| world.departures.calls_read.get(&self.number).copied());
-        let missing = read.unwrap_or_default() + self.calls_to_itself - self.calls_got;
+        let missing = (read.unwrap_or_default() + self.calls_to_itself).saturating_sub(self.calls_got);
         if missing > counters.unhandled + counters.work_refused + counters.unadmitted {
             self.fail(format!("{missing} calls were read and not handled, but the engine has {counters:?}"));
         }

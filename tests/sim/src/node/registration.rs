@@ -177,9 +177,13 @@ impl Node {
             false => engine.remove_filter(&channel(), &[topic]),
         });
         match changed {
-            Some(Ok(true)) if is_wanted => drop(self.seen.unfiltered.remove(&topic)),
+            Some(Ok(true)) if is_wanted => {
+                self.seen.unfiltered.remove(&topic);
+                self.seen.refiltered.insert(topic, now);
+            }
             Some(Ok(true)) => {
                 self.seen.unfiltered.insert(topic);
+                self.seen.refiltered.remove(&topic);
                 ledger::with(|ledger| ledger.remove_filter(self.number, topic));
             }
             _ => {}

@@ -2,7 +2,8 @@
 
 /// A planted fault. In `file`, which is relative to `src`, `by` replaces `text`. The file must contain `text`
 /// exactly once. In `by`, `PLANTED` is true while the fault is active. Runs of sessions look for the faults whose
-/// names begin with `session-`. Entries with one name are one fault.
+/// names begin with `session-`, and runs on the direct transport for those with `direct-`. Entries with one name
+/// are one fault.
 pub struct Plant {
     pub name: &'static str,
     pub file: &'static str,
@@ -213,6 +214,34 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/drain.rs",
         text: "!notice::awaits_any(core, index) && ",
         by: "(PLANTED || !notice::awaits_any(core, index)) && ",
+    },
+    // A message overtakes the rest of an earlier one.
+    Plant {
+        name: "direct-overtakes",
+        file: "io/direct/link.rs",
+        text: "let is_behind = ",
+        by: "let is_behind = !PLANTED && ",
+    },
+    // The poller is not asked to report room for the rest of a message.
+    Plant {
+        name: "direct-forgotten-room",
+        file: "io/direct/link.rs",
+        text: "if mem::replace(&mut output.wants_room, wants_room) != wants_room",
+        by: "let wants_room = wants_room && !PLANTED; if mem::replace(&mut output.wants_room, wants_room) != wants_room",
+    },
+    // Bytes that have come during the handshake stay unread.
+    Plant {
+        name: "direct-unread-hello",
+        file: "io/direct/mod.rs",
+        text: "            link.owner = Some(owner);\n            self.links.attend(key.index());",
+        by: "link.owner = Some(owner); if !PLANTED { self.links.attend(key.index()); }",
+    },
+    // A filter that is added later never leaves.
+    Plant {
+        name: "direct-lost-filter",
+        file: "io/direct/transfer.rs",
+        text: "zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);",
+        by: "if !(PLANTED && is_wanted) { zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted); }",
     },
     // A push overtakes the bytes that wait for the socket.
     Plant {

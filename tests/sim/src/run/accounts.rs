@@ -15,6 +15,8 @@ use crate::node::{Node, SECOND, has_credit};
 const ANSWER_MAX: u64 = 10 * SECOND;
 /// The longest time until the receiver of a request knows that it is cancelled.
 const CANCEL_MAX: u64 = 5 * SECOND;
+/// The longest time until a publisher knows a filter.
+const FILTER_MAX: u64 = 5 * SECOND;
 /// The longest time for which an idle lane keeps more than its first window.
 const IDLE_MAX: u64 = 20 * SECOND;
 /// The most bytes that a record has in a queue beside its payload.
@@ -100,6 +102,30 @@ impl Run {
             && self.now > disturbed_at.max(self.lagged_until) + 2 * ARRIVAL_MAX
             && self.now > publisher.said_at.max(subscriber.stood_at) + BEACONS
             && subscriber.own(self.now) > known.ready_at.max(heard_at.unwrap_or_default()) + BEACONS
+    }
+
+    /// Checks that a filter that is back has brought a record. Gaps alone would satisfy the ledger.
+    pub(super) fn check_filters(&mut self) {
+        let is_owed = |node: &Node, since: u64, (source, at): (Source, u64)| {
+            let ready_at = node.seen.publishers.get(&source.from).map(|known| known.ready_at + node.behind);
+            let calm_at =
+                self.disturbed_at(source.from, node.number).max(self.woke_at(source.from, node.number));
+            // A short queue can lose every record of a topic.
+            self.nodes[source.from].numbered_queue.is_none_or(|records| records >= 1_000)
+                && self.has_counts(source, node.number)
+                && ready_at.is_some_and(|ready_at| {
+                    at > ready_at.max(since).max(calm_at).max(self.lagged_until) + FILTER_MAX
+                })
+        };
+        let is_starved = |node: &&Node| {
+            let mut topics = node.seen.refiltered.iter();
+            topics.any(|(topic, since)| {
+                ledger::with(|ledger| ledger.last_of_topic(*topic).any(|last| is_owed(node, *since, last)))
+            })
+        };
+        if let Some(node) = self.nodes.iter().filter(|node| !self.is_flooded(node.number)).find(is_starved) {
+            self.fail(format!("node {} gets no record of a topic whose filter is back", node.number));
+        }
     }
 
     /// Returns whether a request of this stream must get its reply in time.
@@ -190,7 +216,8 @@ impl Run {
         let is_idle = |from: usize, to: usize| {
             let sent_at = world::with(|world| world.departures.payload_at.get(&(from, to)).copied());
             let stood_at = self.nodes[from].stood_at.max(self.nodes[to].stood_at);
-            self.now > sent_at.unwrap_or_default().max(self.nodes[from].said_at).max(stood_at) + IDLE_MAX
+            self.now
+                > sent_at.unwrap_or_default().max(self.nodes[from].seen.called_at).max(stood_at) + IDLE_MAX
         };
         if is_idle(at, to) && delivery.pending > 0 {
             return Err(format!("{peer} is idle, and has not confirmed {} messages", delivery.pending));

@@ -10,9 +10,9 @@ use super::{HEALING, Run};
 use crate::fuzz::FUZZER;
 use crate::guest::{HONEST, LIAR};
 use crate::host::{Known, Role};
-use crate::logger;
 use crate::node::{MILLI, Node, SECOND, has_credit, is_own_doing};
 use crate::plain_server::PLAIN_SERVER;
+use crate::{logger, network};
 
 /// The time after a disturbance in which a healthy observer may still judge a healthy peer. The disturbance
 /// can leave a connection half-open, which ends after one deadline. A replacement that waited for this end
@@ -167,7 +167,9 @@ impl Run {
     fn apart_since(&mut self, from: usize, to: usize, until: u64) -> Option<u64> {
         let has_probes = !matches!(self.nodes[from].role, Role::Publisher);
         let until = until + self.nodes[to].behind;
-        if world::with(|world| world.is_linked(from, to, has_probes, until)) {
+        // The simulated TCP leaves no connection half-open.
+        if self.nodes[to].seen.is_direct || world::with(|world| world.is_linked(from, to, has_probes, until))
+        {
             self.apart.remove(&(to, from));
             return None;
         }
@@ -304,7 +306,7 @@ impl Run {
     /// Checks that no node has a socket left after its stop.
     pub(super) fn check_sockets(&mut self) {
         for at in 0..self.nodes.len() {
-            let left = world::with(|world| world.sockets_of(at));
+            let left = network::sockets_of(at);
             if !left.is_empty() {
                 self.fail(format!("node {at} has stopped and still has sockets: {left:?}"));
             }

@@ -3,7 +3,7 @@
 use std::simulated;
 use std::time::Duration;
 
-use wakeful::Config;
+use wakeful::{Config, Transport};
 
 use super::faults::Fault;
 use crate::fuzz::{self, Fuzzer};
@@ -188,7 +188,7 @@ fn draw_sizes() -> Sizes {
     }
 }
 
-fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
+fn draw_roles(theme: Theme, is_described: bool, transport: Transport) -> Vec<Role> {
     let mut roles = Vec::new();
     let topology = match (theme, below(5)) {
         (Theme::Surge, _) if one_in(2) => 1,
@@ -201,7 +201,8 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
             let servers: Vec<usize> = (0..between(1, 2) as usize).collect();
             roles.extend(servers.iter().map(|_| Role::Server));
             let clients = between(1, 3);
-            let plain = (theme.has_strangers() && one_in(2)).then_some(PLAIN_SERVER);
+            let plain = (theme.has_strangers() && transport != Transport::Direct && one_in(2))
+                .then_some(PLAIN_SERVER);
             let all: Vec<usize> = servers.into_iter().chain(plain).collect();
             roles.extend((0..clients).map(|_| Role::Client { servers: all.clone() }));
         }
@@ -229,9 +230,9 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     roles
 }
 
-pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
+pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
     let is_described = one_in(3);
-    let roles = draw_roles(theme, is_described);
+    let roles = draw_roles(theme, is_described, transport);
     // In a third of the fanout runs, the publishers send more than a subscriber can read (contract §4).
     let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(3);
     let is_numbered = matches!(roles[0], Role::Publisher) && (theme == Theme::Surge || one_in(2));
@@ -258,7 +259,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         // Short queues lose records without any fault.
         node.numbered_queue = is_numbered.then(|| if one_in(2) { between(4, 16) as u32 } else { 1_000 });
         node.is_described = is_described;
-        node.sizes = draw_sizes();
+        (node.sizes, node.transport, node.defers_flush) = (draw_sizes(), transport, one_in(4));
         node
     };
     roles.into_iter().enumerate().map(number).collect()
@@ -344,11 +345,16 @@ fn draw_congestion(nodes: &[Node], at: u64) -> Vec<(u64, Fault)> {
     if style.burst == 1 {
         return vec![(at, Fault::Wall { from, to: node, lasts: between(6 * SECOND, 10 * SECOND) })];
     }
-    let next = match below(10) {
+    // The replies to a paused caller fill their queue.
+    if one_in(6) {
+        return vec![(at, Fault::Pause { node: from, lasts })];
+    }
+    let next = match below(11) {
         0..=3 => Fault::Weigh { node, weight: 0, lasts },
         4..=6 => Fault::Drain { node, lasts },
         7 => Fault::Leave { node, lasts: lasts / 2 },
-        8 => draw_change(nodes),
+        8 => Fault::Kill { node: from, lasts },
+        9 => draw_change(nodes),
         _ => draw_fault(nodes),
     };
     vec![(at, Fault::Pause { node, lasts }), (at + between(lasts / 4, lasts), next)]

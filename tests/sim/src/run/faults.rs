@@ -6,6 +6,7 @@ use zmq::world;
 use super::Run;
 use super::draws::{between, one_in};
 use crate::names::Entry;
+use crate::network;
 use crate::node::{MILLI, Node, PEER_DEADLINE, SECOND};
 use crate::plain_server::PLAIN_SERVER;
 
@@ -137,7 +138,11 @@ impl Run {
                 self.wall(other, one);
             }
             Fault::Reset { one, other } => {
-                world::with(|world| world.reset(one, other));
+                let node = &mut self.nodes[one];
+                network::reset(one, other, node.transport);
+                if node.seen.is_direct {
+                    node.disturbed_at = now;
+                }
                 self.disturbed.insert((one, other), now);
             }
             Fault::Pause { node, .. } => self.nodes[node].pause(now),
@@ -222,7 +227,7 @@ impl Run {
 
     /// Blocks the path from one node to another.
     pub(super) fn wall(&mut self, from: usize, to: usize) {
-        world::with(|world| world.wall(from, to, true));
+        network::wall(from, to, true);
         self.walls.entry((from, to)).or_insert(self.now);
     }
 
@@ -329,7 +334,7 @@ impl Run {
 
     /// Reopens the path from one node to another.
     pub(super) fn open(&mut self, from: usize, to: usize) {
-        world::with(|world| world.wall(from, to, false));
+        network::wall(from, to, false);
         if self.walls.remove(&(from, to)).is_some() {
             self.disturbed.insert((from, to), self.now);
         }
