@@ -294,6 +294,10 @@ impl Node {
         if seen.has_stopped && !had_stopped {
             seen.check_counters(&engine.snapshot().counters);
         }
+        let is_cut_short = seen.drain.as_mut().is_some_and(|drain| std::mem::take(&mut drain.is_cut_short));
+        if is_cut_short && engine.snapshot().counters.work_refused == 0 {
+            seen.fail("a drain was given up before its deadline".into());
+        }
         let is_overdue = |drain: Drain| drain.is_complete.is_none() && drain.until <= shown;
         if seen.drain.is_some_and(is_overdue) && !report.work_left && !seen.has_stopped {
             seen.fail("the drain of a registration has not ended at its deadline".into());

@@ -19,6 +19,8 @@ pub struct Drain {
     pub is_complete: Option<bool>,
     /// Whether a connection has ended with unhandled records since it began.
     pub has_lost: bool,
+    /// Whether it has just ended as incomplete, early and without such a loss. Only a refused message explains that.
+    pub is_cut_short: bool,
 }
 
 impl Known {
@@ -97,9 +99,8 @@ impl Seen {
             return self.fail("a drain ended twice, or had not begun".into());
         };
         drain.is_complete = Some(is_complete);
-        if !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until {
-            self.fail("a drain was given up before its deadline".into());
-        }
+        drain.is_cut_short =
+            !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until;
     }
 
     /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.

@@ -41,7 +41,8 @@ impl Node {
         let drain =
             |engine: &mut Engine| engine.outbox().drain_registration(&registration, Instant::at(until));
         let has_begun = matches!(self.call(now, drain), Some(Ok(())));
-        self.seen.drain = has_begun.then_some(Drain { until, is_complete: None, has_lost: false });
+        self.seen.drain =
+            has_begun.then_some(Drain { until, is_complete: None, has_lost: false, is_cut_short: false });
         has_begun
     }
 
