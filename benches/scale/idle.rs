@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, SessionEvent, Snapshot, host_fn};
-use wakeful_benchkit::engine::{await_events, await_ready, channel, engine, listen, rid, step};
+use wakeful_benchkit::engine::{await_events, await_ready, channel, engine, engine_of, listen, rid, step};
 use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::session;
@@ -13,9 +13,9 @@ use wakeful_benchkit::table::median;
 
 /// Returns a row of the table `idle`. Clients share one ROUTER, and each server has a socket of its own.
 pub fn rest(count: usize, kind: &str) -> [f64; 5] {
-    let mut engine = engine();
+    let mut engine = engine_of(kind);
     let empty = resident_kib("self");
-    let _crowd = if kind == "servers" {
+    let _crowd = if kind.starts_with("servers") {
         let mut crowd = Child::start(&["servers", &count.to_string(), ""]);
         let endpoints = (0..count).map(|_| crowd.line("listening").parse().unwrap());
         engine.connect(endpoints.fold(Client::new(channel(), rid("host")), Client::server)).unwrap();

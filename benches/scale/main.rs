@@ -50,9 +50,15 @@ fn main() {
             (1_000, "clients"),
             (10_000, "clients"),
             (1_000, "servers"),
+            (1, "client, direct"),
+            (1_000, "clients, direct"),
+            (10_000, "clients, direct"),
+            (1_000, "servers, direct"),
             (10_000, "sessions"),
         ];
-        for &(count, kind) in full_or(&full[..], &[(5, "clients"), (5, "servers"), (5, "sessions")]) {
+        for &(count, kind) in
+            full_or(&full[..], &[(5, "clients"), (5, "servers"), (5, "clients, direct"), (5, "sessions")])
+        {
             row(&format!("{} {kind}", whole(count)), measure::<5>("idle", count, kind));
         }
     });

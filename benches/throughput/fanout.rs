@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{Event, Publisher, Subscriber};
-use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine, step};
+use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine_of, step};
 use wakeful_benchkit::options::{full_or, is_chosen, option, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent, say, say_numbers};
 use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table};
@@ -24,11 +24,13 @@ fn lap() -> u64 {
 pub fn print() {
     let head = [
         "thousand a second to each",
-        "numbered",
-        "classic",
+        "numbered, direct",
+        "classic, direct",
+        "numbered, libzmq",
+        "classic, libzmq",
         "raw PUB/SUB",
-        "numbered / raw",
-        "classic / raw",
+        "numbered, direct / raw",
+        "classic, direct / raw",
     ];
     table("fanout", &head, || {
         for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
@@ -36,12 +38,12 @@ pub fn print() {
                 if !is_chosen("--rows", &format!("{topics}-to-{count}")) {
                     continue;
                 }
-                let rates: [_; 3] = alternate(rounds(5), |column| {
-                    let kind = ["numbered", "classic", "raw"][column];
+                let rates: [_; 5] = alternate(rounds(5), |column| {
+                    let kind = ["numbered-direct", "classic-direct", "numbered", "classic", "raw"][column];
                     Child::start(&["publisher", kind, topics, count]).numbers::<1>("rate")[0] / 1e3
                 });
                 let cells = rates.iter().map(|rates| figure(median(rates)));
-                let ratios = rates[..2].iter().map(|ours| ratios(ours, &rates[2]));
+                let ratios = rates[..2].iter().map(|ours| ratios(ours, &rates[4]));
                 row(&format!("{label} to {count}"), cells.chain(ratios));
             }
         }
@@ -79,10 +81,11 @@ fn publish(kind: &str, topics: u64, count: usize) {
             }
         })
     } else {
-        let (mut engine, channel) = (engine(), channel());
+        let (mut engine, channel) = (engine_of(kind), channel());
         let publisher = Publisher::new(channel.clone(), any_port()).queue_records_max(QUEUE);
-        let bound =
-            engine.broadcast(if kind == "numbered" { publisher.numbered() } else { publisher }).unwrap();
+        let bound = engine
+            .broadcast(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
+            .unwrap();
         pace(kind, &bound.to_string(), count, |first, length| {
             let mut outbox = engine.outbox();
             for (topic, record) in burst(first, length) {
@@ -126,7 +129,7 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
             confirmed += lap;
         }
     };
-    let span = Duration::from_millis(option("--millis").unwrap_or(full_or(300, 1)));
+    let span = Duration::from_millis(option("--millis").unwrap_or(full_or(1_000, 1)));
     run(span / 3);
     run(span)
 }
@@ -159,8 +162,8 @@ fn subscribe(kind: &str, endpoint: &str) {
         }
     }
     let subscriber = Subscriber::new(channel()).filter(b"topic").queue_records_max(QUEUE);
-    let (mut engine, subscriber) = (engine(), subscriber.publisher(endpoint.parse().unwrap()));
-    engine.subscribe(if kind == "numbered" { subscriber.numbered() } else { subscriber }).unwrap();
+    let (mut engine, subscriber) = (engine_of(kind), subscriber.publisher(endpoint.parse().unwrap()));
+    engine.subscribe(if kind.starts_with("numbered") { subscriber.numbered() } else { subscriber }).unwrap();
     let mut work_left = false;
     loop {
         work_left = step(&mut engine, if work_left { Duration::ZERO } else { PATIENCE }, |event, _| {

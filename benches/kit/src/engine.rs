@@ -27,6 +27,15 @@ pub fn builder(config: Config) -> EngineBuilder {
     })
 }
 
+/// Returns an engine on the direct transport if `kind` says so, and otherwise the usual one.
+pub fn engine_of(kind: &str) -> Engine {
+    if kind.contains("direct") {
+        builder(Config::default()).transport(Transport::Direct).build().unwrap()
+    } else {
+        engine()
+    }
+}
+
 pub fn channel() -> ChannelName {
     ChannelName::new(CHANNEL).unwrap()
 }

@@ -79,7 +79,7 @@ impl Job {
             is_pinned: false,
             spins: false,
             is_deferred: false,
-            millis: 300,
+            millis: 1_000,
         }
     }
 
