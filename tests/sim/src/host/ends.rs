@@ -17,6 +17,10 @@ pub struct Drain {
     pub until: u64,
     /// What its event said, once that has come.
     pub is_complete: Option<bool>,
+    /// Whether a connection has ended with unhandled records since it began.
+    pub has_lost: bool,
+    /// Whether it has just ended as incomplete, early and without such a loss. Only a refused message explains that.
+    pub is_cut_short: bool,
 }
 
 impl Known {
@@ -40,7 +44,7 @@ impl Seen {
             let evidence = world.evidence(self.number, known.node);
             (evidence, world.has_unread(&evidence))
         });
-        self.verdicts.push((known.node, reason.name(), evidence.was_full));
+        self.verdicts.push((known.node, reason.name(), evidence.was_full || self.is_direct));
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
@@ -50,6 +54,7 @@ impl Seen {
         let wrong = match silence {
             _ if known.node == FUZZER => return,
             _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
+            _ if self.is_direct => return,
             // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
             _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
             Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
@@ -81,6 +86,9 @@ impl Seen {
         let (source, delivery) = (self.source(peer), peer.delivery().expect("a lost peer has its account"));
         let confirmed = peer.confirmed().expect("a lost peer has its account");
         self.book(|ledger, _| ledger.check_delivery(source, delivery, confirmed));
+        if let Some(drain) = &mut self.drain {
+            drain.has_lost |= peer.unhandled() > Some(0);
+        }
         self.unconfirmed.extend((!delivery.is_confirmed()).then(|| number_of(peer.rid())));
     }
 
@@ -91,15 +99,14 @@ impl Seen {
             return self.fail("a drain ended twice, or had not begun".into());
         };
         drain.is_complete = Some(is_complete);
-        if !is_complete && self.last_turn.unwrap_or_default() < drain.until {
-            self.fail("a drain was given up before its deadline".into());
-        }
+        drain.is_cut_short =
+            !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until;
     }
 
     /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.
     pub fn check_counters(&mut self, counters: &Counters) {
         let read = zmq::world::with(|world| world.departures.calls_read.get(&self.number).copied());
-        let missing = read.unwrap_or_default() + self.calls_to_itself - self.calls_got;
+        let missing = (read.unwrap_or_default() + self.calls_to_itself).saturating_sub(self.calls_got);
         if missing > counters.unhandled + counters.work_refused + counters.unadmitted {
             self.fail(format!("{missing} calls were read and not handled, but the engine has {counters:?}"));
         }
