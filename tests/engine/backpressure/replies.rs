@@ -38,8 +38,9 @@ fn backed_up(way: Way, proxy: &mut Option<Proxy>) -> [End; 3] {
     ends[1].call(|engine, to| {
         let mut outbox = engine.outbox();
         (0..400).for_each(|_| _ = outbox.request(to, &[b"?"], s(600)).unwrap());
+        // It shares the frame of the requests, so it has passed the proxy when they have.
+        outbox.send(to, &[&[0; 8]]).unwrap();
     });
-    ends[1].send(8).unwrap();
     run(&mut ends[..1], |ends| {
         let connections = ends[0].engine.snapshot().connections;
         connections.iter().any(|each| each.flow.queued > 64 * 5_000 && each.held > 200)

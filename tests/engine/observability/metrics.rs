@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use wakeful::{
     ChannelName, Client, Config, Metric, MetricKind, MetricValue, Metrics, Pressure, Publisher, Registration,
-    Server, Subscriber,
+    Server, Subscriber, Transport,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};
 use wakeful_testkit::{
-    CHANNEL, Node, channel, ms, mute, pair, rid, s, settle, token_in, unhurried, until, until_ready,
+    CHANNEL, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, unhurried, until,
+    until_ready,
 };
 
 const SERVER: [(&str, &str); 3] = [("topology", "ClientServer"), ("end", "server"), ("name", CHANNEL)];
@@ -37,8 +38,11 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
         .engine
         .listen_sessions(wakeful::SessionListener::new(channel(), "tcp://127.0.0.1:0".parse().unwrap()))
         .unwrap();
+    transport::pin(Transport::Direct);
+    let mut direct = Node::new();
+    direct.engine.broadcast(Publisher::new(channel(), any())).unwrap();
     let mut seen: Vec<String> = Vec::new();
-    for node in [&server, &client] {
+    for node in [&server, &client, &direct] {
         let exposed = exposed(node);
         for family in &exposed.0 {
             let metric = Metric::named(&family.name).unwrap();
@@ -57,7 +61,7 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
     }
     let all: Vec<_> = Metric::all().map(|metric| metric.name).collect();
     seen.sort_by_key(|name| all.iter().position(|there| there == name));
-    assert_eq!(seen, all, "each metric must have samples in one of the two engines");
+    assert_eq!(seen, all, "each metric must have samples in one of the engines");
     let unknown = Metric::named("wakeful_unknown").unwrap_err();
     assert_eq!(unknown.to_string(), "no metric is called `wakeful_unknown`");
 }
