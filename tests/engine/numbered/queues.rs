@@ -53,7 +53,7 @@ fn a_publisher_counts_subscribers_but_no_strangers_and_reports_them_if_asked() {
 fn queues_in_bytes_bound_what_waits_for_a_stalled_subscriber() {
     const RECORD: u32 = 512 << 10;
     for is_numbered in [false, true] {
-        // The buffers of a path are smaller than one record. Those of TCP depend on the machine.
+        // The buffers of a path have a known size. Those of TCP depend on the machine.
         let classic = wakeful::Publisher::new(channel(), wakeful_testkit::stream::ALL[2].bind());
         let (mut source, mut sink) = pair(
             if is_numbered { classic.numbered() } else { classic }.queue_bytes_max(4 << 20, RECORD),
@@ -74,7 +74,9 @@ fn queues_in_bytes_bound_what_waits_for_a_stalled_subscriber() {
             nodes[0].inbox.events.iter().any(is_last)
         });
         let kept = sink.events().iter().position(is_last).unwrap();
-        assert!((4..=20).contains(&kept), "{kept}");
+        // libzmq's socket holds less than one record, and that of the direct transport up to 4 MiB.
+        let in_socket = if wakeful_testkit::transport::has_direct() { 8 } else { 0 };
+        assert!((4..=20 + in_socket).contains(&kept), "{kept}");
     }
 }
 
