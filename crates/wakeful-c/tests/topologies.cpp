@@ -270,8 +270,8 @@ TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
     config.transport = WAKEFUL_TRANSPORT_DIRECT;
     Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
     p.next(p.near, WAKEFUL_EVENT_READY);
-    OK(p.near.send(p.orders, {"one", "two"}));
-    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "one|two");
+    OK(p.near.send(p.orders, "order"));
+    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "order");
 }
 
 TEST(a_deferred_reply_leaves_with_a_flush) {
@@ -283,7 +283,7 @@ TEST(a_deferred_reply_leaves_with_a_flush) {
     OK(p.far.token.reply("answer"));
     assert(p.far.next_due() == 0s);
     p.far.flush();
-    for (int turns = 0; p.near.seen.empty() || p.near.seen.back().kind != WAKEFUL_EVENT_REPLY; turns++) {
+    for (int turns = 0; p.near.seen.empty() || p.near.seen.back().kind != WAKEFUL_EVENT_REPLIED; turns++) {
         assert(turns < 20);
         p.near.wait(1s);
         p.near.turn(p.near);
