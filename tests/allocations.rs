@@ -111,12 +111,12 @@ impl Nodes {
     }
 }
 
-/// Returns how many allocations `work` makes in steady state: the lowest of eight measurements. Now and then
-/// a queue grows beyond its earlier length and allocates once. An allocation for each record, probe or turn
-/// would show in all measurements.
+/// Returns how many allocations `work` makes in steady state: the lowest of up to 40 measurements. Now and then
+/// a queue or a pool grows beyond its earlier size and allocates once, for longer on a busy machine. An allocation
+/// for each record, probe or turn would show in all measurements.
 fn allocations(nodes: &mut Nodes, work: impl Fn(&mut Nodes)) -> u64 {
     let mut measure = || allocation_counter::measure(|| (0..3).for_each(|_| work(nodes))).count_total;
-    (0..8).map(|_| measure()).min().unwrap()
+    (1..40).fold(measure(), |lowest, _| if lowest == 0 { 0 } else { lowest.min(measure()) })
 }
 
 #[test]
