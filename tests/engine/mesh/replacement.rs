@@ -475,7 +475,7 @@ fn the_host_gets_the_loss_of_a_peer_before_the_node_connects_to_its_next_run() {
         node.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: expected }]).unwrap();
         settle(&mut [&mut node, &mut next]);
         pass_all(&mut [&mut node, &mut next], s(5), ms(100));
-        assert_eq!((node.events(), next.events()), (vec![], vec![]));
+        assert_eq!((kinds(&node.events()), next.events()), (vec!["disconnected"], vec![]));
         let mesh = &node.engine.snapshot().topologies[0];
         assert_eq!((mesh.not_connected, mesh.not_required), (1, 0));
         node.engine.set_pressure(Pressure::Running);
