@@ -154,7 +154,13 @@ fn a_lost_peer_whose_key_is_revoked_delivers_no_more_records() {
     server.engine.set_allowed_keys(&SERVER(), Some(&[own.public.into()])).unwrap();
     server.engine.set_pressure(Pressure::Running);
     settle(&mut [&mut server]);
-    assert!(matches!(server.events()[..], [OwnedEvent::Lost { reason: LostReason::KeyRevoked, .. }]));
+    assert!(matches!(
+        server.events()[..],
+        [
+            OwnedEvent::Disconnected { unhandled: 1, .. },
+            OwnedEvent::Lost { reason: LostReason::KeyRevoked, .. }
+        ]
+    ));
 }
 
 #[test]
