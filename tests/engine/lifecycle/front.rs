@@ -6,7 +6,7 @@ use wakeful::{
     ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
     SendError, Server, host_fn,
 };
-use wakeful_testkit::stream::{End, TCP, assert_no_loss, pass, run};
+use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
 use wakeful_testkit::{Node, any, channel, ms, rid, s, until_ready};
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
@@ -57,14 +57,20 @@ fn a_gateway_forwards_all_accepted_orders_while_its_front_drains() {
     }
 }
 
+/// Returns a receiver that has claimed one request, and its sender. The real clock decides no deadline of theirs.
+fn with_open_request(way: Way) -> [End; 2] {
+    let mut ends = way.pair();
+    pass(&mut ends, s(3_600));
+    ends.iter_mut().for_each(End::turn);
+    ends[1].ask(1);
+    run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+    ends
+}
+
 #[test]
 fn a_drain_is_reported_once_after_the_last_answer_and_can_be_taken_back() {
     for way in TCP {
-        let mut ends = way.pair();
-        pass(&mut ends, s(3_600));
-        ends.iter_mut().for_each(End::turn);
-        ends[1].ask(1);
-        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+        let mut ends = with_open_request(way);
         ends[0].engine.drain_registration(&way.registration(), None).unwrap();
         run(&mut ends, |[_, sender]| sender.status().host_state == HostState::Draining);
         assert_eq!(ends[1].send(8), Err(SendError::RouteNotConnected(NoRoute::NotFound)));
@@ -88,11 +94,7 @@ fn a_drain_is_reported_once_after_the_last_answer_and_can_be_taken_back() {
 #[test]
 fn the_deadline_reports_an_incomplete_drain_and_leaves_its_requests_open() {
     for way in TCP {
-        let mut ends = way.pair();
-        pass(&mut ends, s(3_600));
-        ends.iter_mut().for_each(End::turn);
-        ends[1].ask(1);
-        run(&mut ends, |[receiver, _]| receiver.host.tokens.len() == 1);
+        let mut ends = with_open_request(way);
         let deadline = ends[0].now + ms(700);
         ends[0].engine.drain_registration(&way.registration(), deadline).unwrap();
         for (time, reports) in [(699, 0), (1, 1)] {

@@ -198,6 +198,7 @@ fn with_unread_frames() -> (wakeful_testkit::Node, wakeful_testkit::Node) {
     }
     let _ = source.turn();
     sink.engine.wait(Some(s(30))).unwrap();
+    // Only a turn could show that libzmq's threads have brought the later frames, and it would read them.
     std::thread::sleep(ms(300));
     (source, sink)
 }
