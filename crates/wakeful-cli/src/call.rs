@@ -11,13 +11,12 @@ use wakeful::{
     RejectReason, Rid, SendError, Subscriber, Target, host_fn,
 };
 
-use crate::credentials::Credentials;
+use crate::connection::ConnectionFlags;
 use crate::input::printable;
 use crate::node::flags::millis;
 use crate::node::names::{known, name};
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::{RESPONSE_MAX, random_generation};
-use crate::transport::TransportFlag;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -72,9 +71,7 @@ struct CallerFlags {
     #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
     timeout: u64,
     #[command(flatten)]
-    credentials: Credentials,
-    #[command(flatten)]
-    transport: TransportFlag,
+    connection: ConnectionFlags,
 }
 
 enum Remote<'a> {
@@ -93,11 +90,11 @@ struct Caller {
 impl Caller {
     fn dial(remote: &Remote<'_>, connect: Vec<String>, flags: &CallerFlags) -> Outcome<Self> {
         let end = Instant::now() + Duration::from_millis(flags.timeout);
-        let mut engine = flags.transport.engine()?;
+        let mut engine = flags.connection.engine()?;
         // Process ids repeat among containers, and a peer takes one connection for each RID.
         let rid =
             flags.rid.clone().map_or_else(|| Rid::new(format!("cli-{:x}", random_generation().get())), Ok)?;
-        let (endpoints, own) = (known(connect)?.endpoints().into_iter(), &flags.credentials);
+        let (endpoints, own) = (known(connect)?.endpoints().into_iter(), &flags.connection.credentials);
         let silent = "no answer in time; the host there may hang, or a firewall may drop the packets";
         let troubles = endpoints.clone().map(|at| (at.as_str().to_owned(), silent.to_owned())).collect();
         match *remote {
@@ -191,7 +188,7 @@ pub fn request(flags: &RequestFlags) -> Outcome {
         None => (Remote::Server(&flags.channel), Target::Channel(&flags.channel)),
     };
     let mut caller = Caller::dial(&remote, flags.connect.clone(), &flags.caller)?;
-    let mut registry = Registry::start(&flags.registry, &flags.caller.credentials, || {
+    let mut registry = Registry::start(&flags.registry, &flags.caller.connection.credentials, || {
         Ok(Part::Client(flags.channel.clone()))
     })?;
     let parts: Vec<&[u8]> = flags.parts.iter().map(String::as_bytes).collect();

@@ -11,6 +11,8 @@ use wakeful::{AllowedKey, KeyPair, PublicKey, Secret};
 
 use crate::input::{self, Fault};
 
+pub const NOT_FOR_SESSIONS: &str = "sessions take neither --keys nor --secret-file";
+
 #[derive(Args)]
 pub struct Credentials {
     /// A file with this node's keys, from `keys` or in ZeroMQ's .key_secret form. All traffic is encrypted then.
@@ -23,6 +25,10 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    pub fn are_given(&self) -> bool {
+        self.keys.is_some() || self.secret_file.is_some()
+    }
+
     pub fn public(&self) -> Option<PublicKey> {
         self.keys.as_ref().map(|keys| keys.public)
     }

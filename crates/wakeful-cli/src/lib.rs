@@ -5,10 +5,10 @@
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
 mod call;
+mod connection;
 mod credentials;
 pub mod input;
 mod node;
-mod transport;
 mod watch;
 
 use std::error::Error;
@@ -76,6 +76,9 @@ fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
             let what = "--flood needs something to send: a client's --request, a mesh node's --send or --request, or a \
                         publisher's --publish";
             Err(command.error(ErrorKind::MissingRequiredArgument, what).into())
+        }
+        Task::Node(role) if role.protects_sessions() => {
+            Err(command.error(ErrorKind::ArgumentConflict, credentials::NOT_FOR_SESSIONS).into())
         }
         Task::Node(role) => node::run(*role),
         Task::Request(flags) => call::request(&flags),

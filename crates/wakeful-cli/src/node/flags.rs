@@ -8,10 +8,10 @@ use wakeful::{
     Weight,
 };
 
-use crate::credentials::{Credentials, read_allowed};
+use crate::connection::ConnectionFlags;
+use crate::credentials::read_allowed;
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
-use crate::transport::TransportFlag;
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
@@ -53,8 +53,6 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]
-    pub credentials: Credentials,
-    #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
@@ -81,8 +79,6 @@ pub struct ClientFlags {
     /// The longest wait for a reply, in milliseconds.
     #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
     pub timeout: u64,
-    #[command(flatten)]
-    pub credentials: Credentials,
     #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
@@ -139,8 +135,6 @@ pub struct MeshFlags {
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]
-    pub credentials: Credentials,
-    #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
@@ -192,8 +186,6 @@ pub struct PublisherFlags {
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]
-    pub credentials: Credentials,
-    #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
@@ -216,14 +208,13 @@ pub struct SubscriberFlags {
     #[arg(long)]
     pub numbered: bool,
     #[command(flatten)]
-    pub credentials: Credentials,
-    #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
     pub common: CommonFlags,
 }
 
 #[derive(Args)]
+#[command(mut_arg("keys", |flag| flag.hide(true)), mut_arg("secret_file", |flag| flag.hide(true)))]
 pub struct SessionsFlags {
     /// The name of the listener.
     #[arg(long)]
@@ -278,7 +269,7 @@ pub struct CommonFlags {
     #[arg(long, value_name = "MS", default_value = "0")]
     pub slow: u64,
     #[command(flatten)]
-    pub transport: TransportFlag,
+    pub connection: ConnectionFlags,
 }
 
 impl Role {
@@ -334,6 +325,10 @@ fn topic(text: &str) -> Result<String, String> {
 }
 
 impl Role {
+    pub fn protects_sessions(&self) -> bool {
+        matches!(self, Self::Sessions(_)) && self.common().connection.credentials.are_given()
+    }
+
     pub fn floods_nothing(&self) -> bool {
         match self {
             Role::Server(server) => server.common.flood,

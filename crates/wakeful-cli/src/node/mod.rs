@@ -39,7 +39,7 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     let commands = commands::read();
-    let mut engine = role.common().transport.engine()?;
+    let mut engine = role.common().connection.engine()?;
     let (mut node, common) = roles::begin(&mut engine, role)?;
     let began = node.lines.began;
     let end = common.seconds.map(|seconds| began + Duration::from_secs(seconds));

@@ -51,15 +51,15 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind);
     let generation = flags.generation.unwrap_or_else(random_generation);
     server = server.generation(generation);
-    server = flags.credentials.protect(server, Server::keys, Server::secret);
+    server = flags.common.connection.credentials.protect(server, Server::keys, Server::secret);
     if let Some(allowed) = flags.door.allow {
         server = server.allowed_keys(allowed);
     }
     if let Some(endpoint) = flags.door.advertise.clone() {
         server = server.advertised(endpoint);
     }
-    let (bound, key) = (engine.serve(server)?, flags.credentials.public());
-    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+    let (bound, key) = (engine.serve(server)?, flags.common.connection.credentials.public());
+    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         let own =
             ServerDescriptor { endpoint, rid: rid.clone(), generation, security: SecurityId::default() };
@@ -73,14 +73,15 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
     let mut node = Node::new(CLIENT_SERVER, &flags.common);
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
-    client = flags.credentials.protect(client, Client::keys, Client::secret);
+    client = flags.common.connection.credentials.protect(client, Client::keys, Client::secret);
     if flags.registry.is_given() {
         client = client.described([]);
     }
     let targets = known(flags.connect)?;
     engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
-    node.registry =
-        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Client(flags.channel.clone())))?;
+    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
+        Ok(Part::Client(flags.channel.clone()))
+    })?;
     node.names = Names::follow(Dialler::Client(flags.channel.clone()), targets);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     let timeout = Duration::from_millis(flags.timeout);
@@ -103,7 +104,7 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
     }
-    options = flags.credentials.protect(options, MeshNode::keys, MeshNode::secret);
+    options = flags.common.connection.credentials.protect(options, MeshNode::keys, MeshNode::secret);
     if let Some(allowed) = flags.door.allow {
         options = options.allowed_keys(allowed);
     }
@@ -117,8 +118,8 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     let targets = known(flags.connect)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Names::follow(Dialler::Node(flags.mesh.clone()), targets);
-    let key = flags.credentials.public();
-    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+    let key = flags.common.connection.credentials.public();
+    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         let endpoint =
             bound.as_ref().map(|at| dialable(&at.application, flags.door.advertise, key)).transpose()?;
         let (rid, security) = (flags.rid.clone(), SecurityId::default());
@@ -145,16 +146,16 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let mut node = Node::new(FANOUT, &flags.common);
     let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
-    publisher = flags.credentials.protect(publisher, Publisher::keys, Publisher::secret);
+    publisher = flags.common.connection.credentials.protect(publisher, Publisher::keys, Publisher::secret);
     if flags.numbered {
         publisher = publisher.numbered();
     }
     if let Some(allowed) = flags.door.allow {
         publisher = publisher.allowed_keys(allowed);
     }
-    let (bound, key) = (engine.broadcast(publisher)?, flags.credentials.public());
+    let (bound, key) = (engine.broadcast(publisher)?, flags.common.connection.credentials.public());
     let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
-    node.registry = Registry::start(&flags.registry, &flags.credentials, || {
+    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         Ok(Part::Publisher(
             flags.channel.clone(),
@@ -172,13 +173,15 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     let mut node = Node::new(FANOUT, &flags.common);
     let targets = known(flags.connect)?;
     let mut subscriber = Subscriber::new(flags.channel.clone());
-    subscriber = flags.credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    subscriber =
+        flags.common.connection.credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {
         subscriber = subscriber.numbered();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
-    node.registry =
-        Registry::start(&flags.registry, &flags.credentials, || Ok(Part::Subscriber(flags.channel.clone())))?;
+    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
+        Ok(Part::Subscriber(flags.channel.clone()))
+    })?;
     node.names = Names::follow(Dialler::Subscriber(flags.channel), targets);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;

@@ -1,10 +1,14 @@
-//! The flag that chooses the transport.
+//! The flags that say how a connection is made. Every command that listens or dials takes them.
 
 use clap::{Args, ValueEnum};
-use wakeful::{Config, Engine, StartError, Transport};
+use wakeful::{Config, Engine, EngineBuilder, StartError, Transport};
+
+use crate::credentials::Credentials;
 
 #[derive(Args)]
-pub struct TransportFlag {
+pub struct ConnectionFlags {
+    #[command(flatten)]
+    pub credentials: Credentials,
     /// How bytes move. The wire is the same, so each end chooses for itself.
     #[arg(long, value_enum, default_value = "libzmq")]
     transport: Choice,
@@ -18,12 +22,16 @@ enum Choice {
     Direct,
 }
 
-impl TransportFlag {
-    pub fn engine(&self) -> Result<Engine, StartError> {
+impl ConnectionFlags {
+    pub fn builder(&self) -> EngineBuilder {
         let transport = match self.transport {
             Choice::Libzmq => Transport::Libzmq,
             Choice::Direct => Transport::Direct,
         };
-        Engine::builder(Config::default()).transport(transport).build()
+        Engine::builder(Config::default()).transport(transport)
+    }
+
+    pub fn engine(&self) -> Result<Engine, StartError> {
+        self.builder().build()
     }
 }
