@@ -45,8 +45,8 @@ const ANY_PATH: &str = "ipc://*";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EndpointError {
-    /// The text begins neither with `tcp://` nor with `ipc://`.
-    #[error("an endpoint begins with tcp:// or ipc://")]
+    /// The text begins with no known scheme.
+    #[error("an endpoint begins with tcp:// or ipc://; one of sessions also with ws://, tls:// or wss://")]
     Scheme,
     /// The host is no literal IP address, or no colon follows it.
     #[error(
@@ -82,10 +82,53 @@ pub enum EndpointError {
     /// The `ipc://` path begins with `*` and goes on. ZeroMQ would ignore the rest.
     #[error("an ipc:// path cannot begin with *; write ipc://* for any free path, or put ./ before the name")]
     StarInPath,
+    /// A path follows the port of a `ws://` or `wss://` endpoint.
+    #[error("an endpoint ends with its port: a WebSocket listener takes every path")]
+    UrlPath,
+}
+
+/// What an endpoint with an IP address and a port speaks. All but `Tcp` are for sessions only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scheme {
+    Tcp,
+    Ws,
+    Tls,
+    Wss,
+}
+
+impl Scheme {
+    /// Splits a text behind its scheme.
+    pub(crate) fn split(text: &str) -> Option<(Self, &str)> {
+        [Self::Tcp, Self::Ws, Self::Tls, Self::Wss]
+            .into_iter()
+            .find_map(|scheme| Some((scheme, text.strip_prefix(scheme.prefix())?)))
+    }
+
+    pub(crate) fn prefix(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp://",
+            Self::Ws => "ws://",
+            Self::Tls => "tls://",
+            Self::Wss => "wss://",
+        }
+    }
+
+    pub(crate) fn is_websocket(self) -> bool {
+        matches!(self, Self::Ws | Self::Wss)
+    }
+
+    pub(crate) fn is_tls(self) -> bool {
+        matches!(self, Self::Tls | Self::Wss)
+    }
+
+    /// Returns whether an endpoint's text has a scheme that only sessions speak.
+    pub(crate) fn is_for_sessions(text: &str) -> bool {
+        Self::split(text).is_some_and(|(scheme, _)| scheme != Self::Tcp)
+    }
 }
 
 /// The address of a peer that listens: `tcp://` with a literal IP address and a port, or `ipc://` with a
-/// path.
+/// path. Sessions also have `ws://`, `tls://` and `wss://` in place of `tcp://`.
 ///
 /// An endpoint can always be dialled: it is never a wildcard and never a host name. ZeroMQ would resolve a
 /// host name on the thread that carries the traffic of all peers. Resolve names with
@@ -130,11 +173,16 @@ pub struct BindEndpoint {
 impl Endpoint {
     /// Checks a text as [`Endpoint::exact`] does, and builds no value.
     pub(crate) fn check(text: &str) -> Result<(), EndpointError> {
-        if read(text)?.map_or(text == ANY_PATH, is_wildcard) { Err(EndpointError::Wildcard) } else { Ok(()) }
+        if Scheme::is_for_sessions(text) {
+            return Err(EndpointError::Scheme);
+        }
+        let is_open = read(text)?.map_or(text == ANY_PATH, |(_, address)| is_wildcard(address));
+        if is_open { Err(EndpointError::Wildcard) } else { Ok(()) }
     }
 
     /// Parses a text from a peer, in which every byte counts.
     pub(crate) fn exact(text: &str) -> Result<Self, EndpointError> {
+        Self::check(text)?;
         Self::try_from(&BindEndpoint::exact(text)?)
     }
 
@@ -145,7 +193,7 @@ impl Endpoint {
 
     /// Returns true if the address is IPv6.
     pub fn is_ipv6(&self) -> bool {
-        self.text.starts_with("tcp://[")
+        self.socket_addr().is_some_and(|address| address.is_ipv6())
     }
 
     /// Adds the public key of the peer that must listen at this endpoint, and requires CURVE. Nothing is sent
@@ -193,13 +241,35 @@ impl Endpoint {
     }
 
     pub(crate) fn socket_addr(&self) -> Option<SocketAddr> {
-        self.text.strip_prefix("tcp://").and_then(|address| read_tcp(address).ok())
+        self.port().map(|(_, address)| address)
+    }
+
+    /// Returns the scheme and the address, or `None` for a path.
+    pub(crate) fn port(&self) -> Option<(Scheme, SocketAddr)> {
+        read(&self.text).ok()?
     }
 }
 
 impl BindEndpoint {
     fn exact(text: &str) -> Result<Self, EndpointError> {
-        Ok(read(text)?.map_or_else(|| Self { text: text.into(), wildcard: text == ANY_PATH }, Self::from))
+        Ok(match read(text)? {
+            Some((scheme, address)) => Self::at(scheme, address),
+            None => Self { text: text.into(), wildcard: text == ANY_PATH },
+        })
+    }
+
+    pub(crate) fn at(scheme: Scheme, address: SocketAddr) -> Self {
+        // ZeroMQ does not use IPv6 flow labels.
+        let address = match address {
+            SocketAddr::V6(v6) => SocketAddrV6::new(*v6.ip(), v6.port(), 0, v6.scope_id()).into(),
+            SocketAddr::V4(_) => address,
+        };
+        Self { text: format!("{}{address}", scheme.prefix()).into(), wildcard: is_wildcard(address) }
+    }
+
+    /// Returns the scheme and the address, or `None` for a path.
+    pub(crate) fn port(&self) -> Option<(Scheme, SocketAddr)> {
+        read(&self.text).ok()?
     }
 
     /// Returns the endpoint in the one canonical spelling that ZeroMQ accepts.
@@ -214,12 +284,12 @@ impl BindEndpoint {
 
     /// Returns true if the address is IPv6.
     pub fn is_ipv6(&self) -> bool {
-        self.text.starts_with("tcp://[")
+        self.socket_addr().is_some_and(|address| address.is_ipv6())
     }
 
-    /// Returns the address of a `tcp://` endpoint, mainly for its port.
+    /// Returns the address of any endpoint but an `ipc://` path, mainly for its port.
     pub fn socket_addr(&self) -> Option<SocketAddr> {
-        self.text.strip_prefix("tcp://").and_then(|address| read_tcp(address).ok())
+        self.port().map(|(_, address)| address)
     }
 
     /// Returns true if the host is a wildcard. A bind fills in a wildcard port, but never a wildcard host.
@@ -233,9 +303,9 @@ impl FromStr for BindEndpoint {
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
         let text = tidy(text)?;
-        match text.rsplit_once(':') {
-            Some((host, port)) if host.eq_ignore_ascii_case("tcp://localhost") => {
-                Self::exact(&format!("tcp://{}:{port}", Ipv4Addr::LOCALHOST))
+        match Scheme::split(&text).and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?))) {
+            Some((scheme, (host, port))) if host.eq_ignore_ascii_case("localhost") => {
+                Self::exact(&format!("{}{}:{port}", scheme.prefix(), Ipv4Addr::LOCALHOST))
             }
             _ => Self::exact(&text),
         }
@@ -249,7 +319,7 @@ pub(crate) fn tidy(text: &str) -> Result<String, EndpointError> {
     let text = text.trim_matches(|each: char| each.is_whitespace() || each == '\u{feff}');
     let (scheme, rest) = text.split_once("://").ok_or(EndpointError::Scheme)?;
     let scheme = scheme.to_ascii_lowercase();
-    let rest = rest.strip_suffix('/').filter(|_| scheme == "tcp").unwrap_or(rest);
+    let rest = rest.strip_suffix('/').filter(|_| scheme != "ipc").unwrap_or(rest);
     Ok(format!("{scheme}://{rest}"))
 }
 
@@ -257,11 +327,16 @@ fn refuse_nul(text: &str) -> Result<(), EndpointError> {
     text.find('\0').map_or(Ok(()), |at| Err(EndpointError::Nul { at }))
 }
 
-/// Checks an endpoint. Returns its address, or `None` for a path.
-fn read(text: &str) -> Result<Option<SocketAddr>, EndpointError> {
+/// Checks an endpoint. Returns its scheme and address, or `None` for a path.
+fn read(text: &str) -> Result<Option<(Scheme, SocketAddr)>, EndpointError> {
     refuse_nul(text)?;
     match text.strip_prefix("ipc://").map(str::as_bytes) {
-        None => read_tcp(text.strip_prefix("tcp://").ok_or(EndpointError::Scheme)?).map(Some),
+        None => match Scheme::split(text).ok_or(EndpointError::Scheme)? {
+            (scheme, rest) if scheme.is_websocket() && rest.contains(['/', '?']) => {
+                Err(EndpointError::UrlPath)
+            }
+            (scheme, rest) => Ok(Some((scheme, read_tcp(rest)?))),
+        },
         Some(b"" | b"@") => Err(EndpointError::NoPath),
         Some([b'*', _, ..]) => Err(EndpointError::StarInPath),
         Some(path) if path.len() > IPC_PATH_BYTES_MAX => {
@@ -302,12 +377,7 @@ fn number<T: FromStr>(text: &str) -> Option<T> {
 
 impl From<SocketAddr> for BindEndpoint {
     fn from(address: SocketAddr) -> Self {
-        // ZeroMQ does not use IPv6 flow labels.
-        let address = match address {
-            SocketAddr::V6(v6) => SocketAddrV6::new(*v6.ip(), v6.port(), 0, v6.scope_id()).into(),
-            SocketAddr::V4(_) => address,
-        };
-        Self { text: format!("tcp://{address}").into(), wildcard: is_wildcard(address) }
+        Self::at(Scheme::Tcp, address)
     }
 }
 
@@ -336,7 +406,7 @@ impl FromStr for Endpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
-        Self::exact(&tidy(text)?)
+        Self::try_from(&BindEndpoint::exact(&tidy(text)?)?)
     }
 }
 
@@ -448,6 +518,18 @@ mod tests {
                 hosts.map(|host| Endpoint::exact(&format!("tcp://[{host}]:7")).unwrap());
             assert_eq!(advertised.on_link_of(&dialled), meant);
         }
+    }
+
+    #[test]
+    fn sessions_have_further_schemes_that_no_peer_may_advertise() {
+        for scheme in ["ws", "tls", "wss"] {
+            let clean = format!("{scheme}://127.0.0.1:7");
+            let bind: BindEndpoint = format!("{}://localhost:7/", scheme.to_uppercase()).parse().unwrap();
+            assert_eq!((bind.as_str(), bind.socket_addr()), (&*clean, "127.0.0.1:7".parse().ok()));
+            assert_eq!(clean.parse::<Endpoint>().unwrap().as_str(), clean);
+            assert_eq!(Endpoint::exact(&clean), Err(EndpointError::Scheme));
+        }
+        assert_eq!("ws://127.0.0.1:7/game".parse::<BindEndpoint>(), Err(EndpointError::UrlPath));
     }
 
     #[test]

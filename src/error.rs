@@ -227,9 +227,19 @@ pub enum RegisterError {
     /// A setting of the registration lies outside its bounds.
     #[error(transparent)]
     Setting(#[from] ConfigError),
-    /// Sessions use plain TCP. Their endpoint can have neither an `ipc://` path nor a key.
-    #[error("sessions need a tcp:// endpoint without a key")]
+    /// The endpoint of sessions can have neither an `ipc://` path nor a key.
+    #[error("sessions need an IP address and a port, without a key")]
     NotPlainTcp,
+    /// Only sessions have the schemes `ws://`, `tls://` and `wss://`.
+    #[error("only sessions have ws://, tls:// and wss://; other registrations need tcp:// or ipc://")]
+    SchemeOfSessions,
+    /// The library was built without the Cargo feature that the registration needs.
+    #[error("this build of wakeful lacks the Cargo feature `{feature}`")]
+    #[non_exhaustive]
+    FeatureMissing {
+        /// The name of the feature.
+        feature: &'static str,
+    },
     /// A registration has either keys or a secret.
     #[error("a registration can have keys or a secret, but not both")]
     SecretWithKeys,

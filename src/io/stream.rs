@@ -7,6 +7,7 @@
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::SocketAddr as UnixAddr;
+use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
@@ -25,6 +26,12 @@ const UNIX_BUFFER_BYTES: usize = 2 << 20;
 /// `MSG_NOSIGNAL`. Without it, a write to a closed connection kills a host that does not ignore `SIGPIPE`. On Apple's
 /// systems, mio sets an option of the socket instead.
 const NO_SIGNAL: i32 = if cfg!(any(target_os = "linux", target_os = "android")) { 0x4000 } else { 0 };
+
+/// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
+const EXHAUSTED: [i32; 4] =
+    [12, 23, 24, if cfg!(any(target_os = "linux", target_os = "android")) { 105 } else { 55 }];
+/// After so many other errors of `accept` in a row, the fault is taken to be the listener's.
+const ACCEPT_ERRORS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(crate) enum Listener {
@@ -47,6 +54,8 @@ pub(crate) enum Accept<A = SocketAddr> {
     Gone,
     /// The process or the system lacks file descriptors or memory.
     Exhausted,
+    /// Every attempt fails for another reason. The listener must rest.
+    Failing,
 }
 
 impl Listener {
@@ -71,20 +80,12 @@ impl Listener {
     }
 
     pub(super) fn accept(&self) -> Accept<Option<SocketAddr>> {
-        let accepted = match self {
+        accept_with(|| match self {
             Self::Tcp(listener) => {
                 listener.accept().map(|(stream, remote)| (Stream::Tcp(stream), Some(remote)))
             }
             Self::Unix(listener) => listener.accept().map(|(stream, _)| (Stream::Unix(stream), None)),
-        };
-        match accepted.map_err(|error| error.kind()) {
-            Ok((stream, remote)) => Accept::Stream(stream, remote),
-            Err(ErrorKind::WouldBlock) => Accept::Empty,
-            Err(ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::Interrupted) => {
-                Accept::Gone
-            }
-            Err(_) => Accept::Exhausted,
-        }
+        })
     }
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
@@ -182,10 +183,33 @@ impl Stream {
         transfer(|| self.socket().send_vectored_with_flags(slices, NO_SIGNAL))
     }
 
+    /// Does the same as [`Stream::read`] on a TCP socket, but leaves the bytes there.
+    pub(crate) fn peek(&self, into: &mut [u8]) -> Option<usize> {
+        let Self::Tcp(stream) = self else { return None };
+        transfer(|| stream.peek(into))
+    }
+
     /// Returns whether a read of a TCP socket would bring bytes or the end of the input.
     pub(crate) fn has_input(&self) -> bool {
-        let Self::Tcp(stream) = self else { return true };
-        transfer(|| stream.peek(&mut [0])) != Some(0)
+        self.peek(&mut [0]) != Some(0)
+    }
+
+    /// Lets the kernel take no more while about this many bytes wait unsent. Only Linux has the option.
+    pub(crate) fn limit_unsent(&self, bytes: u32) {
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        let _ = self.socket().set_tcp_notsent_lowat(bytes);
+        let _ = (self, bytes);
+    }
+
+    /// Bounds how long the kernel keeps the output of a closed socket whose other end takes nothing. With zero, the
+    /// close resets the connection. Only Linux has other times.
+    pub(crate) fn limit_leftovers(&self, time: Duration) {
+        if time.is_zero() {
+            let _ = self.socket().set_linger(Some(time));
+        } else {
+            #[cfg(any(target_os = "linux", target_os = "android"))]
+            let _ = self.socket().set_tcp_user_timeout(Some(time));
+        }
     }
 
     pub(crate) fn end_writing(&self) {
@@ -199,6 +223,22 @@ impl Stream {
             Self::Unix(stream) => SockRef::from(stream),
         }
     }
+}
+
+/// Linux reports the network error of a waiting connection as an error of `accept`. The next one may be sound.
+fn accept_with<A>(mut accept: impl FnMut() -> io::Result<(Stream, A)>) -> Accept<A> {
+    for _ in 0..ACCEPT_ERRORS_MAX {
+        match accept() {
+            Ok((stream, remote)) => return Accept::Stream(stream, remote),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Accept::Empty,
+            Err(error) if error.raw_os_error().is_some_and(|it| EXHAUSTED.contains(&it)) => {
+                return Accept::Exhausted;
+            }
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Accept::Gone,
+            Err(_) => {}
+        }
+    }
+    Accept::Failing
 }
 
 fn interest(wants_room: bool) -> Interest {
@@ -223,6 +263,29 @@ fn transfer(mut call: impl FnMut() -> io::Result<usize>) -> Option<usize> {
             Err(ErrorKind::WouldBlock) => return Some(0),
             Ok(0) | Err(_) => return None,
             Ok(bytes) => return Some(bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    fn after(errors: impl IntoIterator<Item = Errno>) -> Accept<()> {
+        let mut errors = errors.into_iter();
+        accept_with(|| Err(errors.next().unwrap_or(Errno::AGAIN).into()))
+    }
+
+    #[test]
+    fn only_a_lack_of_descriptors_or_memory_is_exhaustion() {
+        for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM] {
+            assert!(matches!(after([errno]), Accept::Exhausted), "{errno}");
+        }
+        for errno in [Errno::PROTO, Errno::NETDOWN, Errno::HOSTUNREACH, Errno::PERM, Errno::INTR] {
+            assert!(matches!(after([errno; 3]), Accept::Empty), "{errno}");
+            assert!(matches!(after(std::iter::repeat(errno)), Accept::Failing), "{errno}");
         }
     }
 }

@@ -49,6 +49,7 @@ impl Tcp<'_> {
             Accept::Stream(_, None) | Accept::Gone => Accept::Gone,
             Accept::Empty => Accept::Empty,
             Accept::Exhausted => Accept::Exhausted,
+            Accept::Failing => Accept::Failing,
         }
     }
 

@@ -274,6 +274,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         return Err(RegisterError::SecondServer { channel });
     }
     let topology = core.topologies.client_server(&channel)?;
+    keys::check_schemes(advertised.iter().map(Endpoint::as_str))?;
     let keys = keys::settle_listener(core, node.keys.clone(), std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;

@@ -2,7 +2,7 @@
 //! connections or for none. Once it has keys, it never dials unencrypted.
 
 use super::verify;
-use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::io;
 use crate::keys::{KeyPair, PublicKey};
@@ -25,6 +25,7 @@ pub(super) fn settle<'e>(
     listens: bool,
     endpoints: impl Iterator<Item = &'e Endpoint> + Clone,
 ) -> Result<Option<KeyPair>, RegisterError> {
+    check_schemes(endpoints.clone().map(Endpoint::as_str))?;
     if own.is_none() && endpoints.clone().all(|endpoint| endpoint.key().is_none()) {
         return Ok(None);
     }
@@ -51,8 +52,9 @@ pub(super) fn settle<'e>(
 pub(super) fn settle_listener<'b>(
     core: &Core,
     own: Option<KeyPair>,
-    binds: impl Iterator<Item = &'b BindEndpoint>,
+    binds: impl Iterator<Item = &'b BindEndpoint> + Clone,
 ) -> Result<Option<KeyPair>, RegisterError> {
+    check_schemes(binds.clone().map(BindEndpoint::as_str))?;
     let Some(own) = own else { return Ok(None) };
     check_curve(core)?;
     for bind in binds {
@@ -62,6 +64,11 @@ pub(super) fn settle_listener<'b>(
     }
     check_public(&own, &own.public)?;
     Ok(Some(own))
+}
+
+/// Refuses the endpoints that only sessions can have.
+pub(super) fn check_schemes<'e>(mut endpoints: impl Iterator<Item = &'e str>) -> Result<(), RegisterError> {
+    if endpoints.any(Scheme::is_for_sessions) { Err(RegisterError::SchemeOfSessions) } else { Ok(()) }
 }
 
 /// Refuses the topology's own secret key where a public key is expected.

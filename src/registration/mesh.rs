@@ -253,6 +253,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     check(core, &node)?;
     let name = TopologyName::RouteMesh(node.mesh.clone());
     let wanted = wanted_of(&name, &node.rid, &node.peers)?;
+    keys::check_schemes(node.advertised.iter().flat_map(Lanes::as_array).map(Endpoint::as_str))?;
     let own = keys::settle_listener(core, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
     let keys = keys::settle(core, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;

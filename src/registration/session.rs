@@ -122,7 +122,10 @@ limits!(SessionListener SessionDialler);
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
     let SessionListener { channel, bind, limits } = listener;
     check(core, &channel, &limits, true)?;
-    let address = bind.socket_addr().ok_or(RegisterError::NotPlainTcp)?;
+    let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
+    if scheme.is_tls() || scheme.is_websocket() {
+        return Err(RegisterError::NotPlainTcp);
+    }
     let (socket, bound) = core
         .io
         .tcp()

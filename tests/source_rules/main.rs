@@ -377,11 +377,11 @@ fn every_module_opens_with_a_documentation_paragraph() {
 }
 
 #[test]
-fn the_library_depends_on_seven_crates_and_has_no_features() {
+fn the_library_depends_on_seven_crates_unless_a_feature_is_asked_for() {
     let tokio = "[dependencies]\nmio = \"1\"\n# Why.\ntokio = \"1\"\n\n[dev-dependencies]\nproptest = \"1\"";
     assert_eq!(strangers(tokio).len(), 1);
     assert_eq!(strangers("[target.'cfg(unix)'.dependencies]\nlibc = \"1\"").len(), 1);
-    assert_eq!(strangers("[features]\nfast = []").len(), 1);
+    assert_eq!(strangers("[features]\ndefault = [\"fast\"]").len(), 1);
     assert_eq!(strangers(include_str!("../../Cargo.toml")), [""; 0]);
 }
 
@@ -574,21 +574,22 @@ fn opening(file: &File) -> Vec<String> {
     if opens.is_some() { Vec::new() } else { vec![file.breach(1, what)] }
 }
 
-/// Returns the lines of the manifest that add a dependency beyond the seven crates, or a feature.
+/// Returns the lines of the manifest that add a dependency beyond the seven crates that is not optional, or a default feature.
 fn strangers(manifest: &str) -> Vec<String> {
     let mut section = "";
     let mut strangers = Vec::new();
     for (index, line) in manifest.lines().enumerate() {
         let allowed = if line.starts_with('[') {
             section = line;
-            let takes = line.contains("dependencies") || line.starts_with("[features");
-            !takes || line == "[dependencies]" || line == "[dev-dependencies]"
+            !line.contains("dependencies") || line == "[dependencies]" || line == "[dev-dependencies]"
         } else {
             let name = line.split(['=', '.', ' ']).next().unwrap_or_default();
-            section != "[dependencies]" || name.is_empty() || name == "#" || DEPENDENCIES.contains(&name)
+            let is_known = name.is_empty() || name == "#" || DEPENDENCIES.contains(&name);
+            (section != "[dependencies]" || is_known || line.contains("optional = true"))
+                && (section, name) != ("[features]", "default")
         };
         if !allowed {
-            let what = format!("depend only on {DEPENDENCIES:?}, and declare no features");
+            let what = format!("depend only on {DEPENDENCIES:?}, and turn no feature on by default");
             strangers.push(format!("Cargo.toml:{}: {line}: {what}", index + 1));
         }
     }

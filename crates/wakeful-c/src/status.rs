@@ -127,7 +127,9 @@ impl From<RegisterError> for wakeful_status {
             }
             RegisterError::Io { error: IoError::AddressInUse, .. } => WAKEFUL_ERROR_ADDRESS_IN_USE,
             RegisterError::Io { .. } => WAKEFUL_ERROR_SYSTEM,
-            RegisterError::NoCurve | RegisterError::KeysNeedLibzmq => WAKEFUL_ERROR_UNSUPPORTED,
+            RegisterError::NoCurve | RegisterError::KeysNeedLibzmq | RegisterError::FeatureMissing { .. } => {
+                WAKEFUL_ERROR_UNSUPPORTED
+            }
             RegisterError::ShuttingDown => WAKEFUL_ERROR_STATE,
             _ => WAKEFUL_ERROR_INVALID,
         }

@@ -173,7 +173,7 @@ impl Direct {
                     listener.backlog = Backlog::Empty;
                     break;
                 }
-                Accept::Exhausted => {
+                Accept::Exhausted | Accept::Failing => {
                     (listener.backlog, has_tried) = (Backlog::RestsUntil(now.plus(REST)), true);
                     break;
                 }

@@ -52,6 +52,10 @@ fn accept(core: &mut Core, key: Key) -> bool {
         Accept::Stream(stream, remote) => (stream, remote),
         Accept::Empty => return false,
         Accept::Gone => return true,
+        Accept::Failing => {
+            core.sessions.wake_origin(key, now.plus(REST));
+            return false;
+        }
         Accept::Exhausted => {
             core.file_descriptors.note_missed();
             core.sessions.wake_origin(key, now.plus(REST));

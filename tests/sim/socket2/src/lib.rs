@@ -48,6 +48,21 @@ impl SockRef<'_> {
         Ok(())
     }
 
+    /// Has no effect.
+    pub fn set_tcp_notsent_lowat(&self, _: u32) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has no effect.
+    pub fn set_tcp_user_timeout(&self, _: Option<Duration>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has no effect.
+    pub fn set_linger(&self, _: Option<Duration>) -> Result<()> {
+        Ok(())
+    }
+
     /// Writes what the socket takes.
     pub fn send_with_flags(&self, bytes: &[u8], _: i32) -> Result<usize> {
         self.stream().write(bytes)
