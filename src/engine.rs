@@ -12,7 +12,7 @@ use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, IoError, Limits, ORDERLY};
+use crate::io::{Io, IoError, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
 use crate::name::{ChannelName, Generation, MeshName, Rid};
@@ -230,14 +230,16 @@ impl Engine {
     ///   every connection, and the host gets all events.
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(begun.as_clock(), begun, None, host)
+        let report = self.run(begun.as_clock(), begun, None, host);
+        self.core.io.show_wakeup();
+        report
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
     /// a single turn takes at most 64 records from a peer. The call never sleeps, and runs at least one turn.
     ///
     /// Receiving stops at the budget as it does at [`Config::receiving_time_max`]. The report counts the records of
-    /// all turns, and `work_left` says whether the budget was too small.
+    /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
     ///
     /// ```
     /// # let (mut engine, mut host) = (wakeful::Engine::new(wakeful::Config::default())?, wakeful::Inbox::default());
@@ -255,6 +257,7 @@ impl Engine {
                 (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
             begun = self.core.clock.now();
             if !last.work_left || last.poll_error.is_some() || begun >= end {
+                self.core.io.show_wakeup();
                 return Report { records, bytes, held, ..last };
             }
         }
@@ -273,7 +276,9 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), begun, None, host)
+        let report = self.run(self.core.clock.at(now), begun, None, host);
+        self.core.io.show_wakeup();
+        report
     }
 
     fn run<H: Host + ?Sized>(
@@ -310,8 +315,8 @@ impl Engine {
             && self.process == process::id()
     }
 
-    /// Sleeps until a socket is ready, the next turn is due, a signal arrives, or `timeout` is over. Returns
-    /// at once while work is left.
+    /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
+    /// over. Returns at once while work is left.
     ///
     /// # Errors
     ///
@@ -324,22 +329,44 @@ impl Engine {
         }
         let due = turn::next_due_between_turns(self.core());
         if matches!(due, Some((_, DueReason::WorkLeft))) && !self.is_blind && !self.core.io.is_watched() {
+            self.core.io.deliver_wakeup();
             return Ok(());
         }
         let begun = self.core.clock.now();
         let limit = due.map(|(at, _)| at.since(begun.as_clock())).into_iter().chain(timeout).min();
         let spin_max = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
         let mut spun = Duration::ZERO;
-        while spun < spin_max && !self.core.io.has_work() {
+        while spun < spin_max && !self.core.io.has_work() && !self.core.io.is_woken() {
             self.poll_own(Some(Duration::ZERO))?;
             // ZeroMQ's I/O thread may need this processor to bring the input.
             std::thread::yield_now();
             spun = self.core.clock.now().since(begun);
         }
+        let limit = if self.core.io.is_woken() { Some(Duration::ZERO) } else { limit };
         let polled = self.poll_own(limit.map(|limit| limit.saturating_sub(spun)));
+        self.core.io.deliver_wakeup();
         self.polled = (self.core.clock.now(), true);
         self.core.sending.steps.waited = self.polled.0.since(begun);
         polled
+    }
+
+    /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
+    ///
+    /// ```
+    /// # let (mut engine, mut host) = (wakeful::Engine::new(wakeful::Config::default())?, wakeful::Inbox::default());
+    /// let (waker, (results, finished)) = (engine.waker(), std::sync::mpsc::channel());
+    /// std::thread::spawn(move || {
+    ///     let _ = results.send(6 * 7);
+    ///     waker.wake();
+    /// });
+    /// while finished.try_recv() != Ok(42) {
+    ///     engine.wait(None)?;
+    ///     engine.turn(&mut host).polled()?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn waker(&self) -> Waker {
+        self.core.io.waker()
     }
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a

@@ -193,7 +193,7 @@ pub use error::{NoRoute, RegisterError, SendError, StartError, StateError};
 pub use flow::{Confirmed, Delivery};
 pub use host::{Answerable, Completion, Event, Host, Inbox, Outbox, OwnedEvent, Unclaimed, host_fn};
 pub use host::{OwnedSessionEvent, SessionEvent, SessionOutcome};
-pub use io::{IoError, Parts, PartsIter, Slices};
+pub use io::{IoError, Parts, PartsIter, Slices, Waker};
 pub use keys::{KEY_BYTES, KEY_CHARS, KeyError, KeyPair, PublicKey, SecretKey};
 pub use liveness::{CHECK_INTERVAL, PEER_DEADLINE, SECOND_LOOK, Silence};
 pub use metrics::{Metric, MetricKind, MetricValue, Metrics, Sample, UnknownMetric};

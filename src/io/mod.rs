@@ -48,6 +48,7 @@ pub(crate) use self::lane::{
     Listen, Mechanism, ORDERLY, SubscriberCounts,
 };
 pub(crate) use self::libzmq::{generate_keys, has_curve};
+pub use self::poller::Waker;
 pub use self::parts::{Parts, PartsIter, Slices};
 pub(crate) use self::records::Records;
 
@@ -161,6 +162,29 @@ impl Io {
     #[inline]
     pub(crate) fn wake(&mut self) {
         self.poller.wake();
+    }
+
+    pub(crate) fn waker(&self) -> Waker {
+        self.poller.waker()
+    }
+
+    /// Returns whether a poll has found the use of a [`Waker`], and no wait of the host has ended since.
+    #[inline]
+    pub(crate) fn is_woken(&self) -> bool {
+        self.poller.is_woken()
+    }
+
+    /// Makes the file descriptor readable again, if the poll of a turn has found the use of a [`Waker`]. The host may
+    /// have looked for the other thread's work just before that use.
+    #[inline]
+    pub(crate) fn show_wakeup(&mut self) {
+        self.poller.show_wakeup();
+    }
+
+    /// Notes that a wait of the host ends.
+    #[inline]
+    pub(crate) fn deliver_wakeup(&mut self) {
+        self.poller.deliver_wakeup();
     }
 
     /// Returns whether a poller of the host may watch the file descriptor.

@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -19,11 +20,50 @@ pub(super) const DESCRIPTORS_SPARED: usize = 2;
 const EVENTS_PER_LOOK: usize = 256;
 const WAKER: Token = Token(usize::MAX);
 
+/// Ends an engine's [`wait`](crate::Engine::wait) from any thread. [`Engine::waker`](crate::Engine::waker) makes one.
+///
+/// A waker may outlive its engine, and then wakes nothing. It keeps one file descriptor of the engine open.
+#[derive(Debug, Clone)]
+pub struct Waker(Arc<Signal>);
+
+#[derive(Debug)]
+struct Signal {
+    /// A poller can have only one of these, so the engine's own wake-ups use it too.
+    waker: mio::Waker,
+    /// A [`Waker`] was used, and no poll has found that yet.
+    is_raised: AtomicBool,
+}
+
+impl Waker {
+    /// Ends the present wait of the engine, or else its next one, and makes its file descriptor readable. A turn in
+    /// between does not use the wake-up up. Several calls may end only one wait. The host then sees all that this thread
+    /// did before the call.
+    ///
+    /// The call takes no lock and allocates nothing, so a signal handler may make it.
+    pub fn wake(&self) {
+        if !self.0.is_raised.swap(true, Ordering::AcqRel) && self.0.waker.wake().is_err() {
+            // The next call must try again.
+            self.0.is_raised.store(false, Ordering::Release);
+        }
+    }
+}
+
+/// How far the host has been told of the last use of a [`Waker`] that a poll has found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wakeup {
+    /// The poll has made the file descriptor silent again.
+    Found,
+    /// The file descriptor has shown it once more, but no wait has ended yet.
+    Shown,
+    Delivered,
+}
+
 pub(super) struct Poller {
     poll: mio::Poll,
     wakeups: mio::Events,
-    waker: mio::Waker,
-    /// The waker was used, and the poller has not reported it yet.
+    signal: Arc<Signal>,
+    wakeup: Wakeup,
+    /// The engine has used the waker, and the poller has not reported it yet.
     awake: bool,
     /// Whether the host has asked for the file descriptor. Until then nobody can see a wake-up, so it is only noted.
     /// With a `Cell`, `Engine` would not be `RefUnwindSafe`.
@@ -40,7 +80,8 @@ impl Poller {
         Ok(Self {
             poll,
             wakeups: mio::Events::with_capacity(EVENTS_PER_LOOK),
-            waker,
+            signal: Arc::new(Signal { waker, is_raised: AtomicBool::new(false) }),
+            wakeup: Wakeup::Delivered,
             awake: false,
             is_watched: AtomicBool::new(false),
             is_mute: false,
@@ -73,6 +114,9 @@ impl Poller {
             for wakeup in &self.wakeups {
                 if wakeup.token() == WAKER {
                     self.awake = false;
+                    if self.signal.is_raised.swap(false, Ordering::AcqRel) {
+                        self.wakeup = Wakeup::Found;
+                    }
                 } else {
                     woken(self.poll.registry(), wakeup);
                 }
@@ -94,8 +138,30 @@ impl Poller {
         }
     }
 
+    pub(super) fn waker(&self) -> Waker {
+        Waker(Arc::clone(&self.signal))
+    }
+
+    #[inline]
+    pub(super) fn is_woken(&self) -> bool {
+        self.wakeup != Wakeup::Delivered
+    }
+
+    #[inline]
+    pub(super) fn show_wakeup(&mut self) {
+        if self.wakeup == Wakeup::Found {
+            self.wakeup = Wakeup::Shown;
+            self.wake();
+        }
+    }
+
+    #[inline]
+    pub(super) fn deliver_wakeup(&mut self) {
+        self.wakeup = Wakeup::Delivered;
+    }
+
     fn use_waker(&mut self) {
-        match self.waker.wake() {
+        match self.signal.waker.wake() {
             Ok(()) => (self.awake, self.is_mute) = (true, false),
             Err(error) if !self.is_mute => {
                 self.is_mute = true;
@@ -117,7 +183,7 @@ impl Poller {
     /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.
     pub(super) fn watch(&self) {
         if !self.is_watched.swap(true, Ordering::Relaxed) && self.awake && !self.is_abandoned {
-            let _ = self.waker.wake();
+            let _ = self.signal.waker.wake();
         }
     }
 

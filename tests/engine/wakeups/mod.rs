@@ -8,3 +8,4 @@ mod follower;
 mod interleavings;
 mod readiness;
 mod spin;
+mod waker;
