@@ -6,7 +6,7 @@ use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use thiserror::Error;
 
-use crate::endpoint::{Endpoint, EndpointError, tidy};
+use crate::endpoint::{Endpoint, EndpointError, Scheme, tidy};
 
 /// The most addresses that [`resolve`] returns for one name.
 pub const ADDRESSES_MAX: usize = 64;
@@ -37,14 +37,14 @@ pub enum ResolveError {
 }
 
 /// Resolves `tcp://name:port` into endpoints: 1 to [`ADDRESSES_MAX`], without duplicates, in the resolver's
-/// order.
+/// order. The schemes of sessions work too, and the endpoints keep them.
 ///
 /// A literal address or an `ipc://` path is returned unchanged, without a look-up. A link-local address may
 /// have the name of its interface: `tcp://[fe80::1%eth0]:5555`. Its endpoint has the number of the interface.
 ///
 /// This call blocks while the resolver works, which can take many seconds. Never call it in a turn. While
 /// peers are connected, do not call it on the thread of the host's loop either. Resolve before the loop
-/// begins, or on another thread that passes the result to the loop.
+/// begins, or on another thread that passes the result to the loop. The crate `wakeful-dns` does that.
 ///
 /// # Errors
 ///
@@ -64,11 +64,11 @@ pub fn resolve(text: &str) -> Result<Vec<Endpoint>, ResolveError> {
         Err(error) => return Err(error.into()),
     }
     let text = tidy(text)?;
-    let (host, port) = named(&text)?;
+    let (scheme, host, port) = named(&text)?;
     let answers = (host, port).to_socket_addrs();
     let answers = answers.map_err(|error| ResolveError::Unresolved { kind: error.kind() })?;
     let mut endpoints: Vec<Endpoint> = Vec::new();
-    for endpoint in answers.filter_map(endpoint) {
+    for endpoint in answers.filter_map(|address| endpoint(scheme, address)) {
         if !endpoints.contains(&endpoint) && endpoints.len() < ADDRESSES_MAX {
             endpoints.push(endpoint);
         }
@@ -92,10 +92,10 @@ pub fn check_name(text: &str) -> Result<(), ResolveError> {
     }
 }
 
-/// Splits `tcp://name:port` into host name and port. For `tcp://[address%name]:port`, the host is the address
+/// Splits `tcp://name:port` into scheme, host name and port. For `tcp://[address%name]:port`, the host is the address
 /// with the name of its interface. The system's resolver accepts that form too.
-fn named(text: &str) -> Result<(&str, u16), ResolveError> {
-    let address = text.strip_prefix("tcp://").ok_or(EndpointError::Scheme)?;
+fn named(text: &str) -> Result<(Scheme, &str, u16), ResolveError> {
+    let (scheme, address) = Scheme::split(text).ok_or(EndpointError::Scheme)?;
     let (host, port) = address.rsplit_once(':').ok_or(ResolveError::Port)?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     if let Some(scoped) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
@@ -104,7 +104,7 @@ fn named(text: &str) -> Result<(&str, u16), ResolveError> {
         if ip.parse::<Ipv6Addr>().is_err() || !is_name || scope.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(EndpointError::Scope.into());
         }
-        return Ok((scoped, port_of(port)?));
+        return Ok((scheme, scoped, port_of(port)?));
     }
     if !(1..=HOST_BYTES_MAX).contains(&host.len()) || !host.bytes().all(is_plain) {
         return Err(ResolveError::Host);
@@ -113,7 +113,7 @@ fn named(text: &str) -> Result<(&str, u16), ResolveError> {
     if !host.bytes().any(|byte| byte.is_ascii_alphabetic()) {
         return Err(EndpointError::NotLiteral.into());
     }
-    Ok((host, port_of(port)?))
+    Ok((scheme, host, port_of(port)?))
 }
 
 fn port_of(text: &str) -> Result<u16, ResolveError> {
@@ -122,8 +122,8 @@ fn port_of(text: &str) -> Result<u16, ResolveError> {
     port.ok_or(ResolveError::Port)
 }
 
-fn endpoint(address: SocketAddr) -> Option<Endpoint> {
-    format!("tcp://{address}").parse().ok()
+fn endpoint(scheme: Scheme, address: SocketAddr) -> Option<Endpoint> {
+    format!("{}{address}", scheme.prefix()).parse().ok()
 }
 
 #[cfg(test)]
@@ -185,6 +185,15 @@ mod tests {
             assert!(["tcp://127.0.0.1:5555", "tcp://[::1]:5555"].contains(&endpoint.as_str()), "{endpoint}");
             assert!(!endpoints[..at].contains(endpoint));
         }
+    }
+
+    #[test]
+    fn a_name_keeps_its_scheme() {
+        for scheme in ["ws", "tls", "wss"] {
+            let expected = format!("{scheme}://127.0.0.1:7").parse().unwrap();
+            assert!(resolve(&format!("{scheme}://localhost:7/")).unwrap().contains(&expected));
+        }
+        assert_eq!(check_name("ws://localhost:7/game"), Err(EndpointError::UrlPath.into()));
     }
 
     #[test]

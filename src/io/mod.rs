@@ -48,8 +48,8 @@ pub(crate) use self::lane::{
     Listen, Mechanism, ORDERLY, SubscriberCounts,
 };
 pub(crate) use self::libzmq::{generate_keys, has_curve};
-pub use self::poller::Waker;
 pub use self::parts::{Parts, PartsIter, Slices};
+pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 
 /// All sockets of one engine.

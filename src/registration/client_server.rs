@@ -70,6 +70,7 @@ pub struct Client {
     servers: Vec<Wanted>,
     /// The servers from a service registry. `None` if the client has fixed endpoints.
     descriptors: Option<Vec<ServerDescriptor>>,
+    may_begin_empty: bool,
     policy: Policy,
 }
 
@@ -218,6 +219,7 @@ impl Client {
             node: Node::new(rid),
             servers: Vec::new(),
             descriptors: None,
+            may_begin_empty: false,
             policy: Policy::default(),
         }
     }
@@ -239,6 +241,13 @@ impl Client {
         security: Option<SecurityId>,
     ) -> Self {
         self.servers.push((endpoint, Expected { rid: Some(rid), generation, security }));
+        self
+    }
+
+    /// Lets the client register without a server, for example because its host names have not resolved yet.
+    /// [`Outbox::set_servers`](crate::Outbox::set_servers) gives it the first ones.
+    pub fn servers_later(mut self) -> Self {
+        self.may_begin_empty = true;
         self
     }
 
@@ -308,7 +317,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
 
 /// Registers a client. Its first attempts to connect are due at once.
 pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterError> {
-    let Client { channel, node, servers, descriptors, policy } = client;
+    let Client { channel, node, servers, descriptors, may_begin_empty, policy } = client;
     check(core, &node, &policy)?;
     if core.topologies.client(&channel).is_some() {
         return Err(RegisterError::SecondClient { channel });
@@ -318,7 +327,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     let wanted = match descriptors {
         Some(_) if !servers.is_empty() => return Err(RegisterError::MixedSources { channel }),
         Some(descriptors) => wanted_of(&descriptors)?,
-        None if servers.is_empty() => return Err(RegisterError::NoEndpoint { channel }),
+        None if servers.is_empty() && !may_begin_empty => return Err(RegisterError::NoEndpoint { channel }),
         None => servers,
     };
     intents::check_once(&topology, &wanted)?;

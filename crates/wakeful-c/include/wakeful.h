@@ -134,6 +134,9 @@ enum wakeful_event_kind
     WAKEFUL_EVENT_SESSION_CLOSED = 27,
     // The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
     WAKEFUL_EVENT_SESSION_FAILED = 28,
+    // News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
+    // `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
+    WAKEFUL_EVENT_NAMES = 29,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -192,6 +195,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_REPORT_SUBSCRIBERS = 32,
     // Listener with keys: `allowed` counts even if it is empty, and then allows nobody.
     WAKEFUL_FLAG_ALLOW_LIST = 64,
+    // Client: it may begin without `remotes`, and get them from `wakeful_follow_names` or `wakeful_set_endpoints`.
+    WAKEFUL_FLAG_SERVERS_LATER = 128,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -313,6 +318,9 @@ typedef struct wakeful_engine wakeful_engine;
 
 // Where calls go. Make it once and use it for many calls, with any engine.
 typedef struct wakeful_target wakeful_target;
+
+// Ends the wait of an engine. Any number of threads may use it at once, and it may outlive its engine.
+typedef struct wakeful_waker wakeful_waker;
 
 // Borrowed bytes, without a NUL at the end. `data` may be null if `length` is 0.
 typedef struct wakeful_bytes {
@@ -664,7 +672,7 @@ wakeful_status wakeful_turn_for(struct wakeful_engine *engine,
                                 void *context,
                                 struct wakeful_report *report);
 
-// Sleeps until a turn is due, a signal arrives or `timeout` is over. Not inside a callback.
+// Sleeps until a turn is due, a signal arrives, a waker is used or `timeout` is over. Not inside a callback.
 wakeful_status wakeful_wait(struct wakeful_engine *engine, uint64_t timeout);
 
 // Sends the calls that were deferred, or that wait in a pack for the end of a callback.
@@ -812,6 +820,28 @@ wakeful_status wakeful_generate_keys(struct wakeful_key_pair *keys);
 
 // Returns the text of this thread's last failed call. It is never null, and valid until the next failure.
 const char *wakeful_last_error(void);
+
+// Makes a waker for this engine. Not inside a callback.
+wakeful_status wakeful_waker_new(struct wakeful_engine *engine, struct wakeful_waker **waker);
+
+// Ends the present `wakeful_wait`, or else the next one, and makes the engine's file descriptor readable. Several
+// calls may end only one wait. A signal handler may make this call.
+wakeful_status wakeful_wake(const struct wakeful_waker *waker);
+
+// Frees a waker, which may be null. No thread may use it any more.
+void wakeful_waker_free(struct wakeful_waker *waker);
+
+// Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
+// the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
+// wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
+// registration. Without remotes it only ends the look-ups, as `wakeful_set_endpoints` and `wakeful_unregister` do.
+// Not inside a callback.
+wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
+                                    uint32_t role,
+                                    wakeful_text name,
+                                    const struct wakeful_remote *remotes,
+                                    size_t remote_count,
+                                    uint64_t interval);
 
 #ifdef __cplusplus
 }  // extern "C"

@@ -1,4 +1,4 @@
-// wakeful for C++17: owners for engines, targets and tokens. wakeful.h describes each call.
+// wakeful for C++17: owners for engines, targets, tokens and wakers. wakeful.h describes each call.
 //
 // Calls for a record return a status, because a refusal is ordinary there. All others throw `wakeful::Error`.
 // For a function without a wrapper, write `wakeful::check(wakeful_set_weight(engine.get(), "orders", 50))`.
@@ -160,6 +160,18 @@ private:
     uint64_t id_ = 0;
 };
 
+// Ends the wait of an engine from any thread. It may be copied, and may outlive the engine.
+class Waker {
+public:
+    void wake() const noexcept { wakeful_wake(waker_.get()); }
+
+private:
+    friend class Engine;
+    explicit Waker(wakeful_waker* made) : waker_(made, wakeful_waker_free) {}
+
+    std::shared_ptr<wakeful_waker> waker_;
+};
+
 // Where a registration listens. Only a mesh node has both.
 struct Bound {
     std::string endpoint, completion;
@@ -186,6 +198,10 @@ public:
         return {first ? first : "", second ? second : ""};
     }
     void remove(wakeful_role role, const char* name) { check(wakeful_unregister(get(), role, name)); }
+    void follow_names(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
+                      Time interval = Time::zero()) {
+        check(wakeful_follow_names(get(), role, name, remotes, count, nanos(interval)));
+    }
 
     template <class Handler>
     wakeful_report turn(Handler&& handler) {
@@ -217,6 +233,7 @@ public:
     }
 
     void wait(Time timeout = forever) { check(wakeful_wait(get(), nanos(timeout))); }
+    Waker waker() { return Waker(ask(wakeful_waker_new)); }
     void flush() { check(wakeful_flush(get())); }
     int descriptor() { return ask(wakeful_descriptor); }
     Time next_due() {

@@ -186,7 +186,10 @@ unsafe fn run(
         let mut host = Foreign::new(handle, on_event, context)?;
         // SAFETY: The caller's promise.
         let write = if report.is_null() { None } else { Some(unsafe { abi::writer(report, "report") }?) };
-        let done = handle.engine(|engine| Ok(turn(engine, &mut host)))?;
+        let done = handle.engine(|engine| {
+            handle.apply_names(engine, &host);
+            Ok(turn(engine, &mut host))
+        })?;
         if let Some(write) = write {
             let unfinished = done.unfinished.unwrap_or_default();
             write(wakeful_report {
@@ -203,7 +206,7 @@ unsafe fn run(
     })
 }
 
-/// Sleeps until a turn is due, a signal arrives or `timeout` is over. Not inside a callback.
+/// Sleeps until a turn is due, a signal arrives, a waker is used or `timeout` is over. Not inside a callback.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_wait(engine: Option<&wakeful_engine>, timeout: u64) -> wakeful_status {
     enter(engine, |handle| handle.engine(|engine| Ok(engine.wait(time_limit(timeout))?)))

@@ -72,6 +72,9 @@ pub enum wakeful_event_kind {
     WAKEFUL_EVENT_SESSION_CLOSED = 27,
     /// The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
     WAKEFUL_EVENT_SESSION_FAILED = 28,
+    /// News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
+    /// `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
+    WAKEFUL_EVENT_NAMES = 29,
 }
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name

@@ -5,7 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
 use std::ptr::NonNull;
 
-use wakeful::{Engine, Outbox};
+use wakeful::{Engine, Outbox, Registration};
+use wakeful_dns::Follower;
 
 use crate::ids::Ids;
 use crate::status::{Result, WAKEFUL_ERROR_IN_CALLBACK, WAKEFUL_ERROR_PANIC, guard, null, wakeful_status};
@@ -18,6 +19,8 @@ pub struct wakeful_engine {
     has_panicked: Cell<bool>,
     /// Never borrowed while foreign code runs.
     pub(crate) ids: RefCell<Ids>,
+    /// The host names of registrations. Never borrowed while foreign code runs.
+    pub(crate) followers: RefCell<Vec<(Registration, Follower)>>,
     /// The texts that the last call has returned.
     texts: RefCell<[Option<String>; 2]>,
 }
@@ -52,6 +55,7 @@ impl wakeful_engine {
             lent: Cell::new(None),
             has_panicked: Cell::new(false),
             ids: RefCell::default(),
+            followers: RefCell::default(),
             texts: RefCell::default(),
         }
     }

@@ -76,7 +76,7 @@ impl<'a> Foreign<'a> {
     }
 
     #[inline(always)]
-    fn tell(&self, outbox: &mut Outbox<'_>, event: &wakeful_event) {
+    pub(crate) fn tell(&self, outbox: &mut Outbox<'_>, event: &wakeful_event) {
         self.handle.lend(outbox, || (self.callback)(self.context, self.handle, event));
     }
 

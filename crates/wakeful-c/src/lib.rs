@@ -22,6 +22,7 @@ mod role;
 mod sessions;
 mod state;
 mod status;
+mod threads;
 mod values;
 
 #[cfg(not(panic = "unwind"))]

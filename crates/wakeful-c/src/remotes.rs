@@ -4,9 +4,10 @@ use wakeful::{
     AllowedKey, ChannelName, Client, Descriptors, Endpoint, Generation, NodeDescriptor, NodeEndpoint,
     PublisherDescriptor, Registration, ServerDescriptor, TopologyName, Weight,
 };
+use wakeful_dns::Name;
 
 use crate::abi::{Growing, array, lookup, read_all, wakeful_bytes, wakeful_text};
-use crate::handle::{wakeful_engine, with_outbox};
+use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::role::named;
 use crate::state::read_weight;
 use crate::status::{Result, invalid, wakeful_status};
@@ -76,6 +77,14 @@ impl wakeful_remote {
         Ok(self.node_endpoint()?.endpoint)
     }
 
+    pub(crate) fn name(&self) -> Result<Name> {
+        unchecked(self.rid.is_given(), "rid")?;
+        unchecked(self.generation != 0, "generation")?;
+        unchecked(self.security.is_given(), "security")?;
+        let name = Name::new(self.endpoint.read("endpoint")?).map_err(|error| invalid("endpoint", error))?;
+        Ok(self.key.optional("key")?.into_iter().fold(name, Name::with_key))
+    }
+
     pub(crate) fn node_endpoint(&self) -> Result<NodeEndpoint> {
         unchecked(self.generation != 0, "generation")?;
         unchecked(self.security.is_given(), "security")?;
@@ -132,7 +141,7 @@ impl wakeful_remote {
     }
 }
 
-fn does_not_dial() -> wakeful_status {
+pub(crate) fn does_not_dial() -> wakeful_status {
     invalid("role", "it must be a client, a mesh node or a subscriber")
 }
 
@@ -147,19 +156,24 @@ pub unsafe extern "C" fn wakeful_set_endpoints(
     remote_count: usize,
     configuration: u64,
 ) -> wakeful_status {
-    with_outbox(engine, |outbox| {
+    enter(engine, |handle| {
         // SAFETY: The caller's promise.
         let all = unsafe { read_all(remotes, remote_count, "remotes") }?;
-        Ok(match named(role, name)? {
-            Registration::Client(name) => outbox.set_servers(&name, &each(&all, wakeful_remote::plain)?),
-            Registration::Subscriber(name) => {
-                outbox.set_publisher_endpoints(&name, &each(&all, wakeful_remote::plain)?)
-            }
-            Registration::MeshNode(name) => {
-                outbox.set_endpoints(&name, configuration, &each(&all, wakeful_remote::node_endpoint)?)
-            }
-            _ => return Err(does_not_dial()),
-        }?)
+        let end = named(role, name)?;
+        handle.outbox(|outbox| {
+            Ok(match &end {
+                Registration::Client(name) => outbox.set_servers(name, &each(&all, wakeful_remote::plain)?),
+                Registration::Subscriber(name) => {
+                    outbox.set_publisher_endpoints(name, &each(&all, wakeful_remote::plain)?)
+                }
+                Registration::MeshNode(name) => {
+                    outbox.set_endpoints(name, configuration, &each(&all, wakeful_remote::node_endpoint)?)
+                }
+                _ => return Err(does_not_dial()),
+            }?)
+        })?;
+        handle.unfollow(&end);
+        Ok(())
     })
 }
 

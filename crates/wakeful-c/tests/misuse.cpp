@@ -26,6 +26,7 @@ TEST(every_function_refuses_null_pointers) {
     [](auto... calls) { (call_with_zeros(calls), ...); }(FUNCTIONS);
     OK(wakeful_engine_free(nullptr));
     wakeful_target_free(nullptr);
+    wakeful_waker_free(nullptr);
 }
 
 TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {

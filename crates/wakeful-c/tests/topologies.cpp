@@ -1,4 +1,6 @@
 // Each topology and each kind of call, between two engines.
+#include <thread>
+
 #include "kit.hpp"
 
 TEST(a_request_is_answered_later_or_cancelled) {
@@ -288,4 +290,41 @@ TEST(a_deferred_reply_leaves_with_a_flush) {
         p.near.wait(1s);
         p.near.turn(p.near);
     }
+}
+
+TEST(another_thread_ends_a_wait_and_a_waker_may_outlive_its_engine) {
+    std::optional<Engine> engine(std::in_place);
+    const Waker waker = engine->waker();
+    std::thread other([waker] { waker.wake(); });
+    engine->wait();
+    other.join();
+    waker.wake();
+    pollfd own{engine->descriptor(), POLLIN, 0};
+    assert(poll(&own, 1, 0) == 1);
+    engine.reset();
+    waker.wake();
+}
+
+TEST(a_client_without_servers_follows_a_name_and_keeps_its_peer_when_another_does_not_resolve) {
+    Pair p;
+    p.near.remove(WAKEFUL_CLIENT, "orders");
+    p.next(p.far, WAKEFUL_EVENT_LOST);
+    auto client = Pair::client();
+    client.flags = WAKEFUL_FLAG_SERVERS_LATER;
+    p.near.add(client);
+    const std::string name = "tcp://localhost" + p.bound.endpoint.substr(p.bound.endpoint.rfind(':'));
+    // The unknown name of an interface fails without a query to a name server.
+    const wakeful_remote names[] = {remote(name.c_str()), remote("tcp://[fe80::1%no-such]:1"), remote("tcp://a")};
+    FAILS(wakeful_follow_names(p.near.get(), WAKEFUL_CLIENT, "orders", names, 3, 0), INVALID, "needs a port");
+    FAILS(wakeful_follow_names(p.near.get(), WAKEFUL_SERVER, "orders", names, 1, 0), INVALID, "role");
+    p.near.follow_names(WAKEFUL_CLIENT, "orders", names, 2);
+    const Seen first = p.next(p.near, WAKEFUL_EVENT_NAMES), second = p.next(p.near, WAKEFUL_EVENT_NAMES);
+    const auto& [found, failed] = first.reason == "resolved" ? std::pair(first, second) : std::pair(second, first);
+    assert(found.name == "orders" && found.text.find(p.bound.endpoint) != std::string::npos);
+    assert(failed.reason == "unresolved" && failed.text.find("no-such") != std::string::npos);
+    assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
+    p.ask();
+    p.near.follow_names(WAKEFUL_SUBSCRIBER, "absent", names, 1);
+    assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
+    assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "refused");
 }

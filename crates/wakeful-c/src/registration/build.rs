@@ -18,7 +18,7 @@ use crate::state::{read_keys, read_secret, read_weight};
 use crate::status::{Result, invalid};
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_ALLOW_LIST as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_SERVERS_LATER as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -141,6 +141,7 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS", self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), answers),
             ("WAKEFUL_FLAG_NUMBERED", self.has(WAKEFUL_FLAG_NUMBERED), fanout),
             ("WAKEFUL_FLAG_REPORT_SUBSCRIBERS", self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), publisher),
+            ("WAKEFUL_FLAG_SERVERS_LATER", self.has(WAKEFUL_FLAG_SERVERS_LATER), client),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -196,7 +197,8 @@ impl wakeful_registration {
             .with(self.keys()?, Client::keys)
             .with(self.shared_secret()?, Client::secret)
             .with(given(self.message_bytes_max), Client::message_bytes_max)
-            .with(self.balancing(), Client::balancing);
+            .with(self.balancing(), Client::balancing)
+            .when(self.has(WAKEFUL_FLAG_SERVERS_LATER), Client::servers_later);
         if self.has(WAKEFUL_FLAG_DESCRIBED) {
             return Ok(client.described(each(remotes, wakeful_remote::server)?));
         }

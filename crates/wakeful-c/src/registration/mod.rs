@@ -33,6 +33,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_REPORT_SUBSCRIBERS = 32,
     /// Listener with keys: `allowed` counts even if it is empty, and then allows nobody.
     WAKEFUL_FLAG_ALLOW_LIST = 64,
+    /// Client: it may begin without `remotes`, and get them from `wakeful_follow_names` or `wakeful_set_endpoints`.
+    WAKEFUL_FLAG_SERVERS_LATER = 128,
 }
 
 /// A registration. A field or flag that its role does not take is an error. The methods of the same names in the
@@ -141,6 +143,7 @@ pub extern "C" fn wakeful_unregister(
             }
             let end = named(role, name)?;
             engine.unregister(&end)?;
+            handle.unfollow(&end);
             if let Registration::MeshNode(mesh) = end {
                 handle.ids.borrow_mut().forget_own_node(&TopologyName::RouteMesh(mesh));
             }

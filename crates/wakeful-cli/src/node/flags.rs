@@ -64,7 +64,7 @@ pub struct ClientFlags {
     #[arg(long)]
     pub channel: ChannelName,
     /// The address or host name of a server of the channel. Repeat the flag for more servers. A host name is
-    /// resolved at the start, and again while a server is unreachable.
+    /// resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
     /// The node's routing id [default: client- and the process id].
@@ -109,7 +109,7 @@ pub struct MeshFlags {
     #[arg(long, value_name = "EP", requires = "advertise")]
     pub advertise_completion: Option<Endpoint>,
     /// The address or host name where another node accepts application lanes. Repeat the flag for more nodes.
-    /// A host name is resolved at the start, and again while a node is unreachable.
+    /// A host name is resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name)]
     pub connect: Vec<String>,
     /// A channel to serve. A weight from 0 to 10000 may follow after the first = (default 100). Repeat the
@@ -197,7 +197,7 @@ pub struct SubscriberFlags {
     #[arg(long)]
     pub channel: ChannelName,
     /// The address or host name of a publisher of the channel. Repeat the flag for more publishers. A host
-    /// name is resolved at the start, and again while a publisher is unreachable.
+    /// name is resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
     /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes. Without it

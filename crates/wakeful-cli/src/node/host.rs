@@ -12,7 +12,6 @@ use wakeful::{
 
 use crate::node::flags::{CommonFlags, Publication};
 use crate::node::lines::{Lines, failed, lost, texts, whole_ms};
-use crate::node::names::Names;
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
@@ -30,7 +29,7 @@ pub struct Node {
     slow: Duration,
     pub sends: Vec<Sends>,
     /// The host names that the node dials, if any.
-    pub names: Option<Names>,
+    pub names: Option<wakeful_dns::Follower>,
     /// Whether the loop must end, after a drain or a `stop`.
     pub is_done: bool,
     /// Answers that found a full queue, by caller. The node tries them again at `Event::Writable`.

@@ -59,8 +59,8 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
         if report.as_mut().is_some_and(|pace| pace.is_due(now)) {
             node.lines.snapshot(&engine.snapshot());
         }
-        if let Some(names) = &mut node.names {
-            names.keep_up(&mut engine, now)?;
+        for notice in node.names.as_mut().map(|names| names.apply(&mut engine)).unwrap_or_default() {
+            node.lines.print("names", json!({ "notice": notice.name(), "text": notice.to_string() }));
         }
         for (notice, text) in node.registry.apply(&mut engine) {
             node.lines.print("registry", json!({ "notice": notice, "text": text }));

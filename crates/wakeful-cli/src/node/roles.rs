@@ -9,6 +9,7 @@ use wakeful::{
     PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
     SessionListener, Subscriber,
 };
+use wakeful_dns::Follower;
 
 use crate::node::flags::{
     Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
@@ -16,7 +17,7 @@ use crate::node::flags::{
 };
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::lines::rid_text;
-use crate::node::names::{Dialler, Names, known, with_key};
+use crate::node::names::{known, with_key};
 use crate::node::pace::Pace;
 use crate::node::random_generation;
 use crate::node::registry::{Part, Registry};
@@ -82,7 +83,7 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
     node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         Ok(Part::Client(flags.channel.clone()))
     })?;
-    node.names = Names::follow(Dialler::Client(flags.channel.clone()), targets);
+    node.names = Some(Follower::client(engine, flags.channel.clone(), targets)?);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     let timeout = Duration::from_millis(flags.timeout);
     let send = |text| Sends::new(flags.channel, Sent::Request { text, timeout }, pace);
@@ -117,7 +118,7 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
         serves.iter().fold(options, |options, (channel, weight)| options.serve(channel.clone(), *weight));
     let targets = known(flags.connect)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
-    node.names = Names::follow(Dialler::Node(flags.mesh.clone()), targets);
+    node.names = Some(Follower::mesh(engine, flags.mesh.clone(), targets)?);
     let key = flags.common.connection.credentials.public();
     node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         let endpoint =
@@ -182,7 +183,7 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
         Ok(Part::Subscriber(flags.channel.clone()))
     })?;
-    node.names = Names::follow(Dialler::Subscriber(flags.channel), targets);
+    node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
     Ok((node, flags.common))

@@ -1,0 +1,115 @@
+//! What other threads bring to the host's loop: wake-ups, and the answers for host names.
+
+use std::mem::MaybeUninit;
+use std::time::Duration;
+
+use wakeful::{Engine, Registration, Waker};
+use wakeful_dns::{Follower, Name, Names, Notice};
+
+use crate::abi::{need, read_all, wakeful_text};
+use crate::event::wakeful_event_kind::WAKEFUL_EVENT_NAMES;
+use crate::handle::{enter, wakeful_engine};
+use crate::host::Foreign;
+use crate::remotes::{does_not_dial, each, wakeful_remote};
+use crate::role::named;
+use crate::status::{WAKEFUL_ERROR_SYSTEM, guard, wakeful_status};
+
+/// Ends the wait of an engine. Any number of threads may use it at once, and it may outlive its engine.
+pub struct wakeful_waker(Waker);
+
+/// Makes a waker for this engine. Not inside a callback.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_waker_new(
+    engine: Option<&wakeful_engine>,
+    waker: Option<&mut MaybeUninit<*mut wakeful_waker>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let (place, waker) = (need(waker, "waker")?, handle.engine(|engine| Ok(engine.waker()))?);
+        place.write(Box::into_raw(Box::new(wakeful_waker(waker))));
+        Ok(())
+    })
+}
+
+/// Ends the present `wakeful_wait`, or else the next one, and makes the engine's file descriptor readable. Several
+/// calls may end only one wait. A signal handler may make this call.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_wake(waker: Option<&wakeful_waker>) -> wakeful_status {
+    guard(|| need(waker, "waker").map(|waker| waker.0.wake()))
+}
+
+/// Frees a waker, which may be null. No thread may use it any more.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_waker_free(waker: Option<Box<wakeful_waker>>) {
+    drop(waker);
+}
+
+/// Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
+/// the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
+/// wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
+/// registration. Without remotes it only ends the look-ups, as `wakeful_set_endpoints` and `wakeful_unregister` do.
+/// Not inside a callback.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_follow_names(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    remotes: *const wakeful_remote,
+    remote_count: usize,
+    interval: u64,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let all: Vec<Name> =
+            each(&unsafe { read_all(remotes, remote_count, "remotes") }?, wakeful_remote::name)?;
+        let (end, mut names) = (named(role, name)?, Names::new(all));
+        if interval != 0 {
+            names = names.interval(Duration::from_nanos(interval));
+        }
+        let follower = handle.engine(|engine| {
+            match end.clone() {
+                Registration::Client(name) => Follower::client(engine, name, names),
+                Registration::Subscriber(name) => Follower::subscriber(engine, name, names),
+                Registration::MeshNode(name) => Follower::mesh(engine, name, names),
+                _ => return Err(does_not_dial()),
+            }
+            .map_err(|error| WAKEFUL_ERROR_SYSTEM.because(error))
+        })?;
+        handle.unfollow(&end);
+        handle.followers.borrow_mut().push((end, follower));
+        Ok(())
+    })
+}
+
+impl wakeful_engine {
+    pub(crate) fn unfollow(&self, end: &Registration) {
+        self.followers.borrow_mut().retain(|(known, _)| known != end);
+    }
+
+    /// Passes new answers to the engine, and tells the host.
+    #[inline]
+    pub(crate) fn apply_names(&self, engine: &mut Engine, host: &Foreign<'_>) {
+        let mut news = Vec::new();
+        for (end, follower) in self.followers.borrow_mut().iter_mut() {
+            news.extend(follower.apply(engine).into_iter().map(|notice| (end.clone(), notice)));
+        }
+        for (end, notice) in news {
+            tell(engine, host, &end, &notice);
+        }
+    }
+}
+
+#[cold]
+fn tell(engine: &mut Engine, host: &Foreign<'_>, end: &Registration, notice: &Notice) {
+    let name = match end {
+        Registration::MeshNode(mesh) => mesh.as_str(),
+        Registration::Client(channel)
+        | Registration::Subscriber(channel)
+        | Registration::Server(channel)
+        | Registration::Publisher(channel) => channel.as_str(),
+    };
+    let text = notice.to_string();
+    host.tell(
+        &mut engine.outbox(),
+        &WAKEFUL_EVENT_NAMES.event().name(name).reason(notice.name()).text(&text),
+    );
+}
