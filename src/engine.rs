@@ -23,7 +23,7 @@ use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
 use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Reach, Snapshot, Sockets};
 use crate::state::Core;
 use crate::state::peer::Evidence;
 use crate::state::topology::selection;
@@ -442,6 +442,18 @@ impl Engine {
     /// ```
     pub fn snapshot_into(&self, snapshot: &mut Snapshot) {
         snapshot.take(&self.core, self.core.config.snapshot_entries_max as usize);
+    }
+
+    /// Returns whom a record of this topic would reach now. Returns `None` on libzmq, which does not tell, and
+    /// without a publisher of the channel. This walks all subscribers.
+    pub fn reach(&self, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
+        Reach::of(&self.core, channel, topic)
+    }
+
+    /// Returns how many sockets are left. After a drain with a deadline, turn until none is open: the last published
+    /// records then have until that deadline, and not only the second that dropping the engine waits.
+    pub fn sockets(&self) -> Sockets {
+        Sockets::of(&self.core)
     }
 
     /// Returns everything that the engine has counted and measured, for a collector.

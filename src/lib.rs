@@ -215,7 +215,7 @@ pub use snapshot::{
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
     StallStatus, TopologyState, TopologyStatus, Volume,
 };
-pub use snapshot::{SessionGroupStatus, SessionStatus, SubscriberStatus};
+pub use snapshot::{Reach, SessionGroupStatus, SessionStatus, Sockets, SubscriberStatus};
 pub use state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 pub use state::events::{Counters, Pressure, Unanswered, Unfinished, Whom};
 pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo, Receipt};

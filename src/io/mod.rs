@@ -441,6 +441,16 @@ impl Io {
     pub(crate) fn subscribers(&self, lane: LaneId) -> Option<(u64, impl Iterator<Item = SubscriberCounts>)> {
         self.own()?.subscribers(lane)
     }
+
+    /// Returns how many subscribers want a topic, and the longest of their queues, if the publisher knows them.
+    pub(crate) fn reach(&self, lane: LaneId, topic: &[u8]) -> Option<(usize, usize)> {
+        self.own()?.reach(lane, topic)
+    }
+
+    /// Returns how many connections were reset while they closed in order.
+    pub(crate) fn resets(&self) -> u64 {
+        self.own().map_or(0, |own| own.resets)
+    }
 }
 
 impl fmt::Debug for Io {

@@ -7,7 +7,7 @@ mod subscribers;
 mod take;
 
 pub use sessions::{SessionGroupStatus, SessionStatus};
-pub use subscribers::SubscriberStatus;
+pub use subscribers::{Reach, Sockets, SubscriberStatus};
 
 use std::fmt;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::Snapshot;
 use crate::io::SubscriberCounts;
-use crate::name::TopologyName;
+use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
 use crate::state::topology::TopologyEnd;
 
@@ -23,6 +23,43 @@ pub struct SubscriberStatus {
     pub queued: usize,
     /// The records that the publisher has dropped for it, because its queue was full, too.
     pub dropped: u64,
+}
+
+/// Whom a record of one topic would reach now. A host that publishes at most the length of a queue while `queued`
+/// is 0 loses nothing to a slow subscriber.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reach {
+    /// The subscribers with a filter that matches the topic.
+    pub subscribers: usize,
+    /// The most records that wait for one of them, because its socket is full.
+    pub queued: usize,
+}
+
+impl Reach {
+    pub(crate) fn of(core: &Core, channel: &ChannelName, topic: &[u8]) -> Option<Self> {
+        let topology = core.topologies.get(core.topologies.publisher(channel)?);
+        let TopologyEnd::Publisher { lane, .. } = topology.end else { return None };
+        let (subscribers, queued) = core.io.reach(core.table.lane(lane)?.id, topic)?;
+        Some(Self { subscribers, queued })
+    }
+}
+
+/// The sockets of an engine's transport, without those of sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sockets {
+    /// How many are open, or still send their last records.
+    pub open: usize,
+    /// How many connections were reset while they sent their last records, so that their peers have not read them
+    /// all. Only the direct transport counts this.
+    pub reset: u64,
+}
+
+impl Sockets {
+    pub(crate) fn of(core: &Core) -> Self {
+        Self { open: core.io.lanes(), reset: core.io.resets() }
+    }
 }
 
 impl Snapshot {

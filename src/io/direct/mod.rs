@@ -73,6 +73,8 @@ pub(super) struct Direct {
     closing: BinaryHeap<Reverse<(RealTime, Key)>>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
+    /// How many closing links were reset by their peers.
+    pub(super) resets: u64,
     /// Lanes with output that leaves at the next flush: publishers with a batch, and subscribers with filters.
     unflushed: Vec<LaneId>,
     /// A link has written its rest since the last turn, so it takes messages again.
@@ -95,6 +97,7 @@ impl Direct {
             undecided: VecDeque::new(),
             closing: BinaryHeap::new(),
             refused: 0,
+            resets: 0,
             unflushed: Vec::new(),
             has_new_room: false,
             is_blind: false,
@@ -113,6 +116,7 @@ impl Direct {
             return;
         }
         let Some(link) = self.links.all.at_mut(index) else { return };
+        self.resets += u64::from(event.is_error() && matches!(link.stage, Stage::Closing { .. }));
         let unread = match (event.is_read_closed() || event.is_error(), event.is_readable()) {
             (true, _) => Unread::ToTheEnd,
             (false, true) => Unread::Maybe,
@@ -297,6 +301,10 @@ impl Direct {
     pub(super) fn subscribers(&self, lane: LaneId) -> Option<(u64, impl Iterator<Item = SubscriberCounts>)> {
         let publisher = self.listeners.get(key_of_listener(lane))?.publisher.as_ref()?;
         Some((publisher.dropped, publisher.counts(&self.links)))
+    }
+
+    pub(super) fn reach(&self, lane: LaneId, topic: &[u8]) -> Option<(usize, usize)> {
+        Some(self.listeners.get(key_of_listener(lane))?.publisher.as_ref()?.reach(topic))
     }
 
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.

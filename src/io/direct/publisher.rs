@@ -16,6 +16,7 @@ use super::filters::{Filters, Prefix};
 use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
+use crate::config::FILTER_BYTES_MAX;
 use crate::io::block::Block;
 use crate::io::lane::SubscriberCounts;
 use crate::wire::{RESERVED_TOPIC, zmtp};
@@ -207,6 +208,15 @@ impl Publisher {
                 dropped: *dropped,
             })
         })
+    }
+
+    /// Returns how many subscribers want a topic, and the longest of their queues.
+    pub(super) fn reach(&self, topic: &[u8]) -> (usize, usize) {
+        let wanting = self.subscribers.iter().map(|(_, subscriber)| subscriber).filter(|subscriber| {
+            let mut prefixes = (0..=topic.len().min(FILTER_BYTES_MAX)).map(|length| &topic[..length]);
+            subscriber.link.is_some() && prefixes.any(|prefix| subscriber.filters.contains(prefix))
+        });
+        wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
     }
 
     pub(super) fn has_queue(&self, number: u32) -> bool {
