@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use clap::Args;
 use wakeful::{AllowedKey, KeyPair, PublicKey, Secret};
 
 use crate::input::{self, Fault};
+use crate::output::{self, say};
 
 pub const NOT_FOR_SESSIONS: &str = "sessions take neither --keys nor --secret-file";
 
@@ -47,7 +48,7 @@ impl Credentials {
 pub fn read_allowed(file: impl AsRef<Path>) -> Result<Box<[AllowedKey]>, Fault> {
     let list = input::read(&file, input::allow_list)?;
     for warning in list.warnings {
-        eprintln!("warning: {}", warning.in_file(&file));
+        say!("warning: {}", warning.in_file(&file));
     }
     Ok(list.keys.into())
 }
@@ -56,9 +57,9 @@ pub fn read_allowed(file: impl AsRef<Path>) -> Result<Box<[AllowedKey]>, Fault> 
 pub fn generate(output: Option<&Path>) -> Result<(), Box<dyn Error>> {
     let pair = KeyPair::generate()?;
     let text = format!("public {}\nsecret {}", pair.public, pair.secret.expose_z85());
-    let Some(path) = output else { return Ok(writeln!(io::stdout(), "{text}")?) };
+    let Some(path) = output else { return Ok(output::line(&text)?) };
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     file.and_then(|mut file| writeln!(file, "{text}"))
         .map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(writeln!(io::stdout(), "public {}", pair.public)?)
+    Ok(output::line(&format!("public {}", pair.public))?)
 }

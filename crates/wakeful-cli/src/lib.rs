@@ -8,11 +8,14 @@ mod call;
 mod connection;
 mod credentials;
 pub mod input;
+mod json;
 mod node;
+mod output;
+mod signals;
+mod text;
 mod watch;
 
 use std::error::Error;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -20,6 +23,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use wakeful::RegisterError;
 
+use output::say;
 pub use watch::main as watch_main;
 
 /// Runs, calls, checks and watches nodes of the wakeful ZeroMQ engine.
@@ -34,10 +38,16 @@ pub use watch::main as watch_main;
 enum Task {
     #[command(flatten)]
     Node(Box<node::flags::Role>),
-    /// Send one request, and print only the reply.
-    Request(call::RequestFlags),
+    /// Send a request, or one for each line, and print only the replies.
+    Request(call::request::Flags),
+    /// Send a one-way message, or one for each line, and wait until the receiver has confirmed all.
+    Send(call::send::Flags),
+    /// Wait for subscribers, publish a record or one for each line, and wait until they have read all.
+    Publish(call::publish::Flags),
     /// Print the round trips of probes, or say why the endpoint does not become ready.
-    Ping(call::PingFlags),
+    Ping(call::ping::Flags),
+    /// Measure round trips and throughput against a node that runs with --echo --quiet.
+    Bench(call::bench::Flags),
     /// Show a dashboard of the lines that nodes print with --report.
     Watch(watch::Arguments),
     /// Print a new pair of keys for --keys.
@@ -54,14 +64,13 @@ enum Task {
 pub fn main(name: &'static str) -> ExitCode {
     let Err(error) = run(name) else { return ExitCode::SUCCESS };
     if let Some(error) = error.downcast_ref::<clap::Error>() {
-        if !error.use_stderr() {
-            let _ = error.print();
-            return ExitCode::SUCCESS;
-        }
-        eprintln!("{}", one_line(error));
+        say!("{}", one_line(error));
         return ExitCode::from(2);
     }
-    eprintln!("error: {}", input::printable(&error.to_string()));
+    if let Some(code) = error.downcast_ref().and_then(output::Failed::quiet_code) {
+        return code;
+    }
+    say!("error: {error}");
     match error.downcast_ref() {
         None | Some(RegisterError::Io { .. }) => ExitCode::FAILURE,
         // A refused registration is caused by bad flags, such as the same endpoint twice.
@@ -71,7 +80,11 @@ pub fn main(name: &'static str) -> ExitCode {
 
 fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
     let mut command = Task::command().name(name);
-    match Task::from_arg_matches(&command.clone().try_get_matches()?)? {
+    let matches = match command.clone().try_get_matches() {
+        Err(help) if !help.use_stderr() => return Ok(output::print(help.to_string().as_bytes())?),
+        matches => matches?,
+    };
+    match Task::from_arg_matches(&matches)? {
         Task::Node(role) if role.floods_nothing() => {
             let what = "--flood needs something to send: a client's --request, a mesh node's --send or --request, or a \
                         publisher's --publish";
@@ -81,15 +94,18 @@ fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
             Err(command.error(ErrorKind::ArgumentConflict, credentials::NOT_FOR_SESSIONS).into())
         }
         Task::Node(role) => node::run(*role),
-        Task::Request(flags) => call::request(&flags),
-        Task::Ping(flags) => call::ping(&flags),
+        Task::Request(flags) => signals::pass_on(call::request::run(&flags)),
+        Task::Send(flags) => signals::pass_on(call::send::run(&flags)),
+        Task::Publish(flags) => signals::pass_on(call::publish::run(flags)),
+        Task::Ping(flags) => signals::pass_on(call::ping::run(&flags)),
+        Task::Bench(flags) => signals::pass_on(call::bench::run(&flags)),
         Task::Watch(arguments) => watch::run(&arguments, std::env::current_exe),
         Task::Keys { output } => credentials::generate(output.as_deref()),
         Task::Completions { shell } => {
             // The generator panics if it cannot write.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command, name, &mut script);
-            Ok(io::stdout().write_all(&script)?)
+            Ok(output::print(&script)?)
         }
     }
 }
@@ -99,5 +115,5 @@ fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let what = text.split("\n\nUsage:").next().unwrap_or_default();
     let what = what.split("\n\nFor more information").next().unwrap_or_default();
-    input::printable(&what.split_whitespace().collect::<Vec<_>>().join(" "))
+    what.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -97,7 +97,8 @@ pub fn allow_list(bytes: &[u8]) -> Result<AllowList, Fault> {
         }
         let (first, rest) = first_word(after_label(line, "public").unwrap_or(line));
         let key: PublicKey = key(first).map_err(|cause| Fault::at(number, cause))?;
-        let names: Vec<&str> = rest.split_whitespace().take_while(|word| !begins_comment(word)).collect();
+        let names: Vec<&str> =
+            rest.split_whitespace().take_while(|word| !begins_comment(word)).take(3).collect();
         list.keys.push(bound(key, &names).map_err(|cause| Fault::at(number, cause))?);
         if let Some(first) = seen.insert(key, number) {
             return Err(Fault::at(number, Cause::KeyTwice(first)));

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use wakeful::{EndpointError, KeyError, NameError, SecretError};
 
+use crate::text::printable;
 pub use command::{Command, command};
 pub use keys::{AllowList, allow_list, key_pair, secret};
 pub use log::log_line;
@@ -73,6 +74,10 @@ pub enum Cause {
          keys FILE, secret FILE, snapshot and stop"
     )]
     NoCommand,
+    #[error("`{0}` is given twice")]
+    FieldTwice(&'static str),
+    #[error("the list is too long; the limit is {0} servers")]
+    TooManyServers(usize),
 }
 
 /// A cause and its place.
@@ -123,30 +128,55 @@ pub fn read<T>(file: impl AsRef<Path>, reader: fn(&[u8]) -> Result<T, Fault>) ->
     let read = match File::open(&file).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
     {
         Ok(count) if count as u64 <= FILE_BYTES_MAX => reader(&bytes),
-        Ok(_) => Err(Fault::at(None, io::Error::from(io::ErrorKind::FileTooLarge))),
+        Ok(_) => Err(Fault::at(None, too_large())),
         Err(error) => Err(Fault::at(None, error)),
     };
     read.map_err(|fault| fault.in_file(file))
 }
 
-/// Replaces control characters, which could move the cursor of a terminal.
-pub(crate) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "·")
+fn too_large() -> io::Error {
+    let words = format!("the file is too large; the limit is {} MiB", FILE_BYTES_MAX >> 20);
+    io::Error::new(io::ErrorKind::FileTooLarge, words)
 }
 
 /// Decodes a text. Bad bytes become U+FFFD: they do no harm in a comment, and [`legible`] finds the others.
 fn decode(bytes: &[u8]) -> String {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks(2).map(|two| two.try_into().map_or(0xFFFD, unit));
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
+        plain(
+            char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER)),
+            bytes.len() / 2,
+        )
     };
-    let text = match bytes {
+    match bytes {
         [0xFF, 0xFE, ..] => wide(u16::from_le_bytes),
         [0xFE, 0xFF, ..] => wide(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    // Files that were joined have a BOM in the middle. DOS ends a file with Ctrl-Z.
-    text.trim_end_matches('\u{1a}').replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n")
+        _ => {
+            let chars = bytes.utf8_chunks().flat_map(|chunk| {
+                chunk
+                    .valid()
+                    .chars()
+                    .chain((!chunk.invalid().is_empty()).then_some(char::REPLACEMENT_CHARACTER))
+            });
+            plain(chars, bytes.len())
+        }
+    }
+}
+
+/// Ends all lines with LF. It makes only one copy, because a file can be large.
+fn plain(chars: impl Iterator<Item = char>, bytes: usize) -> String {
+    let (mut text, mut last) = (String::with_capacity(bytes), '\n');
+    // Files that were joined have a BOM in the middle.
+    for char in chars.filter(|char| *char != '\u{feff}') {
+        match (std::mem::replace(&mut last, char), char) {
+            ('\r', '\n') => {}
+            (_, '\r') => text.push('\n'),
+            _ => text.push(char),
+        }
+    }
+    // DOS ends a file with Ctrl-Z.
+    text.truncate(text.trim_end_matches('\u{1a}').len());
+    text
 }
 
 fn legible(text: &str) -> Result<&str, Cause> {

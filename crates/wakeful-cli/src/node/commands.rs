@@ -10,9 +10,10 @@ use rustix::event::{PollFd, PollFlags, poll};
 use wakeful::{Engine, Pressure};
 
 use crate::credentials::read_allowed;
-use crate::input::{self, Command, printable};
+use crate::input::{self, Command};
 use crate::node::host::Node;
 use crate::node::roles::{FANOUT, STREAM};
+use crate::output::say;
 
 const LINE_BYTES_MAX: u64 = 8 << 10;
 /// The most commands that wait, and the most between two turns.
@@ -46,7 +47,7 @@ pub fn read() -> Receiver<Vec<u8>> {
             let mut line = Vec::new();
             let count = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
             if count as u64 == LINE_BYTES_MAX && !line.ends_with(b"\n") {
-                eprintln!("a line of more than {LINE_BYTES_MAX} bytes is no command");
+                say!("a line of more than {LINE_BYTES_MAX} bytes is no command");
                 input.skip_until(b'\n')?;
             } else if count == 0 || sender.send(line).is_err() {
                 return Ok(());
@@ -59,7 +60,7 @@ pub fn read() -> Receiver<Vec<u8>> {
 /// Executes a line, or says on standard error why not.
 pub fn obey(line: &[u8], engine: &mut Engine, node: &mut Node) {
     if let Err(error) = execute(line, engine, node) {
-        eprintln!("{}", printable(&format!("{}: {error}", String::from_utf8_lossy(line).trim())));
+        say!("{}: {error}", String::from_utf8_lossy(line).trim());
     }
 }
 

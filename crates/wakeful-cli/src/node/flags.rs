@@ -200,8 +200,8 @@ pub struct SubscriberFlags {
     /// name is resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
-    /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes. Without it
-    /// the node only reports which publishers are alive.
+    /// Receive the records whose topic begins with this prefix. Repeat the flag for more prefixes. An empty
+    /// prefix takes all. Without this flag the node only reports which publishers are alive.
     #[arg(long, value_name = "PREFIX", value_parser = topic)]
     pub subscribe: Vec<String>,
     /// Print a `gap` line for missed records. The publishers need --numbered, too.
@@ -256,12 +256,16 @@ pub struct CommonFlags {
     /// Print a snapshot each time this number of milliseconds has passed.
     #[arg(long, value_name = "MS", value_parser = millis())]
     pub report: Option<u64>,
-    /// Replace this file once a second by the metrics, in Prometheus's text format.
+    /// Replace this file once a second by the metrics, in Prometheus's text format. Each series has the label
+    /// wakeful_node, with the file's name without its extension.
     #[arg(long, value_name = "FILE")]
     pub metrics_file: Option<PathBuf>,
     /// Write the engine's log to standard error. It names each refused key.
     #[arg(long, short)]
     pub verbose: bool,
+    /// Print no line for a message, request, reply or published record.
+    #[arg(long, short)]
+    pub quiet: bool,
     /// Send without pauses.
     #[arg(long)]
     pub flood: bool,
@@ -317,7 +321,7 @@ fn publication(text: &str) -> Result<Publication, String> {
     Ok(Publication { topic: topic(name)?, text: text.to_owned() })
 }
 
-fn topic(text: &str) -> Result<String, String> {
+pub fn topic(text: &str) -> Result<String, String> {
     if text.as_bytes() == RESERVED_TOPIC {
         return Err(RegisterError::ReservedTopic.to_string());
     }

@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use wakeful::{
-    ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, ReplyError,
-    ReplyToken, SendError, SessionEvent, Target,
+    ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, Parts, Peer,
+    Pressure, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
 };
 
+use crate::json::{with_bytes, with_parts};
 use crate::node::flags::{CommonFlags, Publication};
-use crate::node::lines::{Lines, failed, lost, texts, whole_ms};
+use crate::node::hints::Hints;
+use crate::node::lines::{Lines, failed, lost, whole_ms};
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
+use crate::output::say;
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
 pub const RESPONSE_MAX: Duration = Duration::from_millis(50);
@@ -35,6 +38,7 @@ pub struct Node {
     /// Answers that found a full queue, by caller. The node tries them again at `Event::Writable`.
     unsent: BTreeMap<ConnectionId, VecDeque<Answer>>,
     sessions: Sessions,
+    pub hints: Hints,
 }
 
 /// An answer that was not sent yet.
@@ -56,7 +60,7 @@ impl Answer {
         match sent {
             Err(ReplyError { error: SendError::WouldBlock, token }) => return Err(Self { token, parts }),
             Err(ReplyError { error: SendError::TooLarge { .. }, token }) => {
-                eprintln!("a reply was not sent: it is larger than the caller accepts");
+                say!("a reply was not sent: it is larger than the caller accepts");
                 outbox.forget(token);
             }
             // After any other error the caller is gone and does not wait for the answer.
@@ -123,9 +127,9 @@ impl Sends {
             let refused = self.send(outbox).err();
             if let Some(error) = refused.filter(|error| self.is_news(*error)) {
                 match self.what {
-                    Sent::Message(_) => eprintln!("the message was not sent: {error}"),
-                    Sent::Request { .. } => eprintln!("the request was not sent: {error}"),
-                    Sent::Record(_) => eprintln!("the record was not published: {error}"),
+                    Sent::Message(_) => say!("the message was not sent: {error}"),
+                    Sent::Request { .. } => say!("the request was not sent: {error}"),
+                    Sent::Record(_) => say!("the record was not published: {error}"),
                 }
             }
             self.refused = refused;
@@ -154,7 +158,7 @@ impl Sends {
 impl Node {
     pub fn new(topology: &'static str, common: &CommonFlags) -> Self {
         Self {
-            lines: Lines { topology, began: Instant::now(), closed: false },
+            lines: Lines { topology, began: Instant::now(), is_quiet: common.quiet, failure: None },
             echo: false,
             registry: Registry::default(),
             slow: Duration::from_millis(common.slow),
@@ -163,6 +167,7 @@ impl Node {
             is_done: false,
             unsent: BTreeMap::new(),
             sessions: Sessions::default(),
+            hints: Hints::default(),
         }
     }
 
@@ -179,7 +184,16 @@ impl Node {
     }
 
     /// Sends an answer after all earlier answers to the same caller.
-    fn answer(&mut self, caller: ConnectionId, answer: Answer, outbox: &mut Outbox<'_>) {
+    fn answer(&mut self, caller: &Peer, token: Unclaimed<'_>, parts: Parts<'_>, outbox: &mut Outbox<'_>) {
+        let caller = caller.connection();
+        // Only an echo that has to wait is copied.
+        let token = if self.echo && !self.unsent.contains_key(&caller) {
+            let Err(refused) = outbox.reply(token, &parts.slices()) else { return };
+            refused.token
+        } else {
+            token
+        };
+        let answer = Answer { token: token.claim(), parts: parts.iter().map(<[u8]>::to_vec).collect() };
         let refused =
             if self.unsent.contains_key(&caller) { Err(answer) } else { answer.send(self.echo, outbox) };
         if let Err(answer) = refused {
@@ -208,6 +222,34 @@ impl Node {
 
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        self.hints.look_at(&event);
+        self.handle(event, outbox);
+        // The engine must not confirm messages that no line shows.
+        if self.lines.failure.is_some() {
+            outbox.set_pressure(Pressure::Paused);
+        }
+    }
+}
+
+impl Node {
+    /// Takes the time of `--slow` for a record. Returns whether the record gets a line.
+    fn takes_record(&self) -> bool {
+        thread::sleep(self.slow);
+        !self.lines.is_quiet
+    }
+
+    fn completed(&mut self, outcome: Completion<'_>) {
+        let (outcome, parts) = match outcome {
+            Completion::Reply(_) if !self.takes_record() => return,
+            Completion::Reply(parts) => ("Reply".to_owned(), parts.iter().collect()),
+            Completion::Declined(kind) => (format!("{kind:?}"), Vec::new()),
+            Completion::Unanswered(why) => (format!("{why:?}"), Vec::new()),
+            _ => ("Unknown".to_owned(), Vec::new()),
+        };
+        self.lines.print("completed", with_parts(json!({ "outcome": outcome }), &parts));
+    }
+
+    fn handle(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let lines = &mut self.lines;
         match event {
             Event::Admitted { peer } => lines.peer("admitted", peer, json!({})),
@@ -237,40 +279,37 @@ impl Host for Node {
                 lines.print("refused", line);
             }
             Event::Message { peer, channel, parts } => {
-                thread::sleep(self.slow);
-                lines.peer("message", peer, json!({ "channel": channel, "parts": texts(parts) }));
+                if self.takes_record() {
+                    self.lines.peer(
+                        "message",
+                        peer,
+                        with_parts(json!({ "channel": channel }), &parts.slices()),
+                    );
+                }
             }
             Event::Request { peer, channel, parts, token } => {
-                thread::sleep(self.slow);
-                lines.peer("request", peer, json!({ "channel": channel, "parts": texts(parts) }));
-                let answer =
-                    Answer { token: token.claim(), parts: parts.iter().map(<[u8]>::to_vec).collect() };
-                self.answer(peer.connection(), answer, outbox);
+                if self.takes_record() {
+                    self.lines.peer(
+                        "request",
+                        peer,
+                        with_parts(json!({ "channel": channel }), &parts.slices()),
+                    );
+                }
+                self.answer(peer, token, parts, outbox);
             }
-            Event::Completed { outcome, .. } => {
-                let (outcome, parts) = match outcome {
-                    Completion::Reply(parts) => {
-                        thread::sleep(self.slow);
-                        ("Reply".to_owned(), texts(parts))
-                    }
-                    Completion::Declined(kind) => (format!("{kind:?}"), Vec::new()),
-                    Completion::Unanswered(why) => (format!("{why:?}"), Vec::new()),
-                    _ => ("Unknown".to_owned(), Vec::new()),
-                };
-                lines.print("completed", json!({ "outcome": outcome, "parts": parts }));
-            }
+            Event::Completed { outcome, .. } => self.completed(outcome),
             Event::PublisherReady { publisher } => lines.publisher("publisher_ready", publisher, json!({})),
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher("publisher_lost", publisher, json!({ "reason": lost(reason) }));
             }
             Event::Published { publisher, topic, parts } => {
-                thread::sleep(self.slow);
-                let topic = String::from_utf8_lossy(topic);
-                lines.publisher("published", publisher, json!({ "topic": topic, "parts": texts(parts) }));
+                if self.takes_record() {
+                    let line = with_parts(with_bytes(json!({}), "topic", topic), &parts.slices());
+                    self.lines.publisher("published", publisher, line);
+                }
             }
             Event::Gap { publisher, topic, missed, .. } => {
-                let topic = String::from_utf8_lossy(topic);
-                lines.publisher("gap", publisher, json!({ "topic": topic, "missed": missed }));
+                lines.publisher("gap", publisher, with_bytes(json!({ "missed": missed }), "topic", topic));
             }
             Event::Session(event) => {
                 if matches!(event, SessionEvent::Message { .. } | SessionEvent::Request { .. }) {

@@ -1,36 +1,45 @@
 //! Writes events and snapshots as JSON lines. The form of a line is a contract.
 
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use wakeful::{
-    Failure, FlowStatus, LastFailure, ListenerStatus, LostReason, MeshStatus, NodeStatus, Parts, Peer,
+    Failure, FlowStatus, LastFailure, ListenerStatus, LostReason, MeshStatus, NodeStatus, Peer,
     PublisherInfo, Rid, RoundTrip, SessionGroupStatus, Snapshot, Volume,
 };
 
-/// Writes to standard output: one JSON object per line, flushed at once.
+use crate::json::{self, with_bytes};
+use crate::output;
+
+/// The events that `--quiet` leaves out.
+const RECORDS: [&str; 6] =
+    ["message", "request", "completed", "published", "session_message", "session_request"];
+
+/// Writes to standard output: one JSON object per line, at once.
 pub struct Lines {
     /// The kind of topology that the node belongs to.
     pub topology: &'static str,
     pub began: Instant,
-    /// Whether the reader has closed standard output.
-    pub closed: bool,
+    /// Whether records get no lines.
+    pub is_quiet: bool,
+    /// Why standard output takes no more lines.
+    pub failure: Option<output::Failed>,
 }
 
 impl Lines {
     pub fn print(&mut self, event: &str, mut line: Value) {
+        if self.failure.is_some() || self.is_quiet && RECORDS.contains(&event) {
+            return;
+        }
         line["at_ms"] = whole_ms(self.began.elapsed());
         line["event"] = event.into();
-        let mut out = io::stdout().lock();
-        self.closed |= writeln!(out, "{line}").and_then(|()| out.flush()).is_err();
+        self.failure = output::print(json::line(&line).as_bytes()).err();
     }
 
     pub fn peer(&mut self, event: &str, peer: &Peer, mut line: Value) {
         line["topology"] = self.topology.into();
         line["name"] = peer.topology().as_str().into();
-        line["rid"] = rid_text(peer.rid());
-        self.print(event, line);
+        self.print(event, with_rid(line, Some(peer.rid())));
     }
 
     /// Writes a line about a publisher. It always has an endpoint. It has a RID only if a descriptor named
@@ -38,9 +47,8 @@ impl Lines {
     pub fn publisher(&mut self, event: &str, source: &PublisherInfo, mut line: Value) {
         line["topology"] = self.topology.into();
         line["name"] = source.channel().as_str().into();
-        line["rid"] = source.rid().map(rid_text).into();
         line["endpoint"] = source.endpoint().as_str().into();
-        self.print(event, line);
+        self.print(event, with_rid(line, source.rid()));
     }
 
     pub fn snapshot(&mut self, seen: &Snapshot) {
@@ -56,8 +64,8 @@ impl Lines {
             all.iter().map(line).collect()
         };
         let connections = seen.connections.iter().map(|each| {
-            json!({
-                "topology": self.topology, "name": each.peer.topology().as_str(), "rid": rid_text(each.peer.rid()),
+            let line = json!({
+                "topology": self.topology, "name": each.peer.topology().as_str(),
                 "key": each.peer.key().map(ToString::to_string),
                 "state": format!("{:?}", each.state), "last_received_ms": each.last_received.map(whole_ms),
                 "served": each.received.records, "held": each.held, "capped": [each.capped.by_records, each.capped.by_bytes, each.capped.by_time],
@@ -65,17 +73,19 @@ impl Lines {
                 "asks": each.asks, "asked_ms": each.asked_ago.map(whole_ms), "round_trip": each.round_trip.map(round_trip),
                 "received": volume(each.received), "sent": volume(each.sent), "queue_full": each.queue_full,
                 "flow": flow(each.flow), "blocked_ms": whole_ms(each.blocked),
-            })
+            });
+            with_rid(line, Some(each.peer.rid()))
         });
         let sources = seen.sources.iter().map(|each| {
-            json!({
+            let line = json!({
                 "topology": self.topology, "name": each.source.channel().as_str(),
-                "rid": each.source.rid().map(rid_text), "endpoint": each.source.endpoint().as_str(),
+                "endpoint": each.source.endpoint().as_str(),
                 "state": format!("{:?}", each.state), "last_received_ms": each.last_received.map(whole_ms),
                 "capped": [each.capped.by_records, each.capped.by_bytes, each.capped.by_time],
                 "ready_ms": each.ready_for.map(whole_ms), "left_ms": each.deadline_left.map(whole_ms),
                 "received": volume(each.received),
-            })
+            });
+            with_rid(line, each.source.rid())
         });
         let topologies = seen.topologies.iter().map(|each| {
             json!({
@@ -145,10 +155,8 @@ fn volume(volume: Volume) -> Value {
 /// Describes a mesh and its known nodes.
 fn mesh(seen: &MeshStatus) -> Value {
     let node = |each: &NodeStatus| {
-        json!({
-            "rid": rid_text(&each.rid), "ready": each.is_ready,
-            "dialler": each.dialler.map(|dialler| format!("{dialler:?}")),
-        })
+        let dialler = each.dialler.map(|dialler| format!("{dialler:?}"));
+        with_rid(json!({ "ready": each.is_ready, "dialler": dialler }), Some(&each.rid))
     };
     let bound = seen.bound.as_ref();
     json!({
@@ -189,8 +197,9 @@ pub fn rid_text(rid: &Rid) -> Value {
     String::from_utf8_lossy(rid.as_bytes()).into()
 }
 
-pub fn texts(parts: Parts<'_>) -> Vec<String> {
-    parts.iter().map(|part| String::from_utf8_lossy(part).into_owned()).collect()
+fn with_rid(mut line: Value, rid: Option<&Rid>) -> Value {
+    line["rid"] = Value::Null;
+    rid.into_iter().fold(line, |line, rid| with_bytes(line, "rid", rid.as_bytes()))
 }
 
 pub fn whole_ms(span: Duration) -> Value {

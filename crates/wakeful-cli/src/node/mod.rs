@@ -3,28 +3,27 @@
 
 mod commands;
 pub mod flags;
+mod hints;
 mod host;
 mod lines;
 mod monitor;
 pub mod names;
 mod pace;
 pub mod registry;
-mod roles;
+pub mod roles;
 mod sessions;
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use wakeful::Generation;
+use wakeful::{Engine, Generation};
 
-use flags::Role;
+use crate::signals;
+use flags::{CommonFlags, Role};
 pub use host::RESPONSE_MAX;
-use host::Sends;
+use host::{Node, Sends};
 use monitor::Monitor;
 use pace::Pace;
 
@@ -34,22 +33,32 @@ pub fn random_generation() -> Generation {
 }
 
 pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
-    let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&stop))?;
-    }
-    let commands = commands::read();
+    signals::catch()?;
     let mut engine = role.common().connection.engine()?;
     let (mut node, common) = roles::begin(&mut engine, role)?;
-    let began = node.lines.began;
+    let mut monitor = Monitor::new(&common, &engine, node.lines.began)?;
+    let served = serve(&mut engine, &mut node, &mut monitor, &common);
+    engine.stop(&mut node);
+    monitor.report(&engine);
+    // The last records leave before the entry in the registry goes, at which peers hang up.
+    drop(engine);
+    served?;
+    node.lines.failure.map_or(Ok(()), |failure| Err(failure.into()))
+}
+
+fn serve(
+    engine: &mut Engine,
+    node: &mut Node,
+    monitor: &mut Monitor,
+    common: &CommonFlags,
+) -> Result<(), Box<dyn Error>> {
+    let (commands, began) = (commands::read(), node.lines.began);
     let end = common.seconds.map(|seconds| began + Duration::from_secs(seconds));
     let mut report = common.report.map(|every| Pace::new(began, every));
-    let mut monitor = Monitor::new(&common, &engine, began)?;
-
-    while !stop.load(Ordering::Relaxed) && !node.lines.closed && !node.is_done {
+    while signals::caught().is_none() && node.lines.failure.is_none() && !node.is_done {
         for line in commands.try_iter().take(commands::WAITING_MAX) {
             for line in line.split(|byte| *byte == b'\r') {
-                commands::obey(line, &mut engine, &mut node);
+                commands::obey(line, engine, node);
             }
         }
         let now = Instant::now();
@@ -59,13 +68,13 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
         if report.as_mut().is_some_and(|pace| pace.is_due(now)) {
             node.lines.snapshot(&engine.snapshot());
         }
-        for notice in node.names.as_mut().map(|names| names.apply(&mut engine)).unwrap_or_default() {
+        for notice in node.names.as_mut().map(|names| names.apply(engine)).unwrap_or_default() {
             node.lines.print("names", json!({ "notice": notice.name(), "text": notice.to_string() }));
         }
-        for (notice, text) in node.registry.apply(&mut engine) {
+        for (notice, text) in node.registry.apply(engine) {
             node.lines.print("registry", json!({ "notice": notice, "text": text }));
         }
-        monitor.keep_up(&engine, &mut node.lines, now);
+        monitor.keep_up(engine, &mut node.lines, now);
         node.send(&mut engine.outbox(), now);
 
         let timers = [end, report.as_ref().map(|pace| pace.next)].into_iter().flatten();
@@ -74,10 +83,7 @@ pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
             .min()
             .map_or(RESPONSE_MAX, |at| at.duration_since(now));
         engine.wait(Some(next.min(node.sleep_max())))?;
-        let _ = engine.turn(&mut node);
+        let _ = engine.turn(node);
     }
-    engine.stop(&mut node);
-    // The last records leave before the entry in the registry goes, at which peers hang up.
-    drop(engine);
     Ok(())
 }

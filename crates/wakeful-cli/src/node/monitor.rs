@@ -2,17 +2,16 @@
 
 use std::error::Error;
 use std::fs;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Instant;
 
 use serde_json::json;
 use wakeful::Engine;
 
-use crate::input::printable;
 use crate::node::flags::CommonFlags;
 use crate::node::lines::Lines;
 use crate::node::pace::Pace;
+use crate::output::say;
 
 pub struct Monitor {
     pace: Pace,
@@ -48,9 +47,14 @@ impl Monitor {
         if std::mem::replace(&mut self.denied, denied) != denied {
             lines.print("denied", json!({ "keys_refused": denied.0, "secrets_refused": denied.1 }));
         }
+        self.report(engine);
+    }
+
+    /// Writes the metrics. A failure is reported once.
+    pub fn report(&mut self, engine: &Engine) {
         let written = self.write_metrics(engine);
         if let (false, Err(error)) = (std::mem::replace(&mut self.has_failed, written.is_err()), written) {
-            eprintln!("{error}");
+            say!("{error}");
         }
     }
 
@@ -59,10 +63,24 @@ impl Monitor {
         let Some(file) = &self.metrics else { return Ok(()) };
         let mut next = file.clone().into_os_string();
         next.push(".next");
-        fs::write(&next, engine.metrics().prometheus().to_string())
+        let node = file.file_stem().unwrap_or_default().to_string_lossy();
+        fs::write(&next, labelled(&engine.metrics().prometheus().to_string(), &node))
             .and_then(|()| fs::rename(next, file))
             .map_err(|error| format!("{}: {error}", file.display()))
     }
+}
+
+/// Gives every series the name of its node. A collector that joins several files refuses a series that it has twice.
+fn labelled(metrics: &str, node: &str) -> String {
+    let node = node.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    let line = |line: &str| match line.find(['{', ' ']).map(|at| line.split_at(at)) {
+        None | Some(("#", _)) => format!("{line}\n"),
+        Some((name, rest)) => match rest.strip_prefix('{') {
+            Some(labels) => format!("{name}{{wakeful_node=\"{node}\",{labels}\n"),
+            None => format!("{name}{{wakeful_node=\"{node}\"}}{rest}\n"),
+        },
+    };
+    metrics.lines().map(line).collect()
 }
 
 struct StandardError;
@@ -74,7 +92,7 @@ impl log::Log for StandardError {
 
     fn log(&self, record: &log::Record<'_>) {
         if self.enabled(record.metadata()) {
-            let _ = writeln!(io::stderr(), "{} {}", record.level(), printable(&record.args().to_string()));
+            say!("{} {}", record.level(), record.args());
         }
     }
 

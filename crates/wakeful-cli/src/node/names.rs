@@ -24,7 +24,7 @@ pub fn known(texts: Vec<String>) -> Result<Names, Box<dyn Error>> {
         if names.endpoints().is_empty() {
             return Err(failures.into());
         }
-        eprintln!("{failures}");
+        crate::output::say!("{failures}");
     }
     Ok(names)
 }

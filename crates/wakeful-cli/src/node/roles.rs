@@ -15,6 +15,7 @@ use crate::node::flags::{
     Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
     SessionsFlags, SubscriberFlags,
 };
+use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::lines::rid_text;
 use crate::node::names::{known, with_key};
@@ -186,6 +187,7 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
+    node.hints = Hints::for_subscriber(&flags.subscribe, flags.numbered);
     Ok((node, flags.common))
 }
 
@@ -220,12 +222,12 @@ fn own_rid(role: &str) -> Result<Rid, NameError> {
 }
 
 /// Makes a RID for a registry. Process ids would not do, because they repeat among containers.
-fn unique_rid(role: &str) -> Result<Rid, NameError> {
+pub fn unique_rid(role: &str) -> Result<Rid, NameError> {
     Rid::new(format!("{role}-{:x}", random_generation().get()))
 }
 
 /// Returns the endpoint to register.
-fn dialable(
+pub fn dialable(
     bound: &BindEndpoint,
     advertised: Option<Endpoint>,
     key: Option<PublicKey>,

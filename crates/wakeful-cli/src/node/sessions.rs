@@ -7,6 +7,7 @@ use wakeful::{
     Outbox, OwnedPacket, OwnedSessionEvent as Event, ReplyError, ReplyToken, SendError, Session, SessionId,
 };
 
+use crate::json::with_bytes;
 use crate::node::lines::Lines;
 
 /// The requests whose answers wait for room, by session.
@@ -69,5 +70,5 @@ impl Sessions {
 
 fn content(packet: &OwnedPacket) -> Value {
     let packet = packet.as_packet();
-    json!({ "packet": packet.name(), "payload": String::from_utf8_lossy(packet.payload()) })
+    with_bytes(json!({ "packet": packet.name() }), "payload", packet.payload())
 }

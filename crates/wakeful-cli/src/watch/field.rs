@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::input::printable;
+use crate::text::printable;
 
 pub fn text(value: &Value) -> String {
     value.as_str().map(printable).unwrap_or_default()

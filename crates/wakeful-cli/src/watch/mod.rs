@@ -14,11 +14,12 @@ mod field;
 mod model;
 mod picture;
 mod remarks;
+mod shorten;
 mod view;
 
 use std::error::Error;
 use std::fs;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, Ke
 use ratatui::{DefaultTerminal, Terminal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
+use crate::output::{self, say};
 use demo::Demo;
 use feed::Feed;
 use model::Model;
@@ -73,7 +75,7 @@ pub fn main() -> ExitCode {
     match run(&Arguments::parse(), || Ok(std::env::current_exe()?.with_file_name("node"))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("watch: {error}");
+            say!("watch: {error}");
             ExitCode::from(2)
         }
     }
@@ -93,7 +95,8 @@ pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(
     for (number, source) in arguments.sources.iter().enumerate() {
         let (name, path) = named(source);
         feed.open(number, path).map_err(|error| format!("{path}: {error}"))?;
-        names.push(name.to_owned());
+        let is_shared = arguments.sources.iter().filter(|other| named(other).0 == name).count() > 1;
+        names.push(if is_shared { source.clone() } else { name.to_owned() });
     }
     let mut demo = arguments.demo.then(|| Demo::start(&node()?, &feed, &mut names)).transpose()?;
     let mut watch = Watch {
@@ -121,7 +124,7 @@ pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(
     terminal.draw(|frame| draw(frame, &watch.model, &mut watch.view))?;
     fs::write(picture, picture::svg(terminal.backend().buffer()))
         .map_err(|error| format!("{picture}: {error}"))?;
-    writeln!(io::stdout(), "{picture} shows {} nodes", watch.model.nodes.len())?;
+    output::line(&format!("{picture} shows {} nodes", watch.model.nodes.len()))?;
     Ok(())
 }
 
@@ -193,7 +196,9 @@ impl View {
                 self.filter.clear();
             }
             KeyCode::Backspace if self.is_typing => drop(self.filter.pop()),
-            KeyCode::Char(char) if self.is_typing && !is_control => self.filter.push(char),
+            KeyCode::Char(char) if self.is_typing && !is_control && !crate::text::is_unsafe(char) => {
+                self.filter.push(char)
+            }
             _ if self.is_typing => {}
             KeyCode::Char('q') | KeyCode::Esc => return true,
             KeyCode::Char('s') => self.order = self.order.next(),

@@ -6,6 +6,7 @@ use std::time::Instant;
 use serde_json::Value;
 
 use crate::input::log_line;
+use crate::text::printable;
 use crate::watch::feed::News;
 use crate::watch::field::{number, text};
 use crate::watch::remarks::Remarks;
@@ -86,7 +87,8 @@ pub struct Loss {
 
 impl Model {
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
-        let nodes = names.into_iter().map(|name| Node { name, ..Node::default() }).collect();
+        let nodes =
+            names.into_iter().map(|name| Node { name: printable(&name), ..Node::default() }).collect();
         Self { nodes, now: None }
     }
 
@@ -151,11 +153,16 @@ impl Node {
                 ago_ms: number(&loss["ago_ms"]),
             })
             .collect();
-        let mut before = std::mem::take(&mut self.peers);
+        let (mut before, mut alike) = (std::mem::take(&mut self.peers), BTreeMap::new());
         for list in ["connections", "sources"] {
             for seen in line[list].as_array().into_iter().flatten() {
                 let who = [&seen["rid"], &seen["endpoint"]].into_iter().find(|who| who.is_string());
-                let key = format!("{} of {}", who.map_or("?".to_owned(), text), text(&seen["name"]));
+                let mut key = format!("{} of {}", who.map_or("?".to_owned(), text), text(&seen["name"]));
+                // Names that differ only in what cannot be shown must not hide each other.
+                let count = alike.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
+                if *count > 1 {
+                    key = format!("{key} ({count})");
+                }
                 let peer = before.remove(&key).unwrap_or_default();
                 self.peers.insert(key, peer.after(seen, passed_ms));
             }

@@ -10,6 +10,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use crate::watch::model::{Model, Node, Peer};
+use crate::watch::shorten::Shortened;
 
 /// The smallest size of a terminal in which the dashboard is readable.
 const WIDTH_MIN: u16 = 60;
@@ -18,6 +19,7 @@ const HEIGHT_MIN: u16 = 12;
 const DEADLINE_S: u64 = 15;
 const LOSSES_MAX: u16 = 6;
 const NODES_MAX: u16 = 8;
+const NODE_WIDTH: u16 = 14;
 
 /// The order of the peers.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -66,12 +68,12 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model, view: &mut View) {
         let words = format!("watch needs {WIDTH_MIN}x{HEIGHT_MIN}, this is {}x{}", area.width, area.height);
         return frame.render_widget(Paragraph::new(words), area);
     }
-    let losses = losses(model);
+    let losses = losses(model, area.width);
     let node_rows = u16::try_from(model.nodes.len()).unwrap_or(NODES_MAX).min(NODES_MAX);
     let loss_rows =
         u16::try_from(losses.len()).unwrap_or(LOSSES_MAX).clamp(1, LOSSES_MAX.min(area.height / 5));
     let spare_rows = area.height.saturating_sub(node_rows + loss_rows + 7);
-    let remarks = remarks(model, view, usize::from(spare_rows.min(area.height / 3)));
+    let remarks = remarks(model, view, area.width, usize::from(spare_rows.min(area.height / 3)));
     let [title, nodes, remarked, peers, lost, keys] = Layout::vertical([
         Constraint::Length(1),
         Constraint::Length(node_rows + 1),
@@ -91,6 +93,10 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model, view: &mut View) {
 
 fn heading() -> Style {
     Style::new().fg(Color::DarkGray).add_modifier(Modifier::BOLD)
+}
+
+fn node_names(model: &Model, width: u16) -> Shortened<'_> {
+    Shortened::new(model.nodes.iter().map(|node| node.name.as_str()), width)
 }
 
 fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, view: &View) {
@@ -122,6 +128,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
     if hidden > 0 {
         nodes.sort_by_key(|node| !is_in_trouble(node, model.now));
     }
+    let names = node_names(model, NODE_WIDTH);
     let rows = nodes.into_iter().take(usize::from(NODES_MAX)).map(|node| {
         let (ready, late) = node.counts(model.now);
         let host = match (&node.ended, &node.host) {
@@ -152,7 +159,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
             trouble.push(format!("  broken lines: {}", node.broken_lines).red());
         }
         Row::new([
-            Cell::from(node.name.clone().bold()),
+            Cell::from(names.of(&node.name).bold()),
             Cell::from(host),
             Cell::from(format!("{ready:>5}")),
             Cell::from(if late > 0 { format!("{late:>4}").yellow() } else { "   0".dark_gray() }),
@@ -160,7 +167,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
         ])
     });
     let widths = [
-        Constraint::Length(14),
+        Constraint::Length(NODE_WIDTH),
         Constraint::Length(16),
         Constraint::Length(5),
         Constraint::Length(4),
@@ -182,19 +189,26 @@ fn is_in_trouble(node: &Node, now: Option<Instant>) -> bool {
 }
 
 /// Returns the remarks on all nodes under their heading, the troubles first.
-fn remarks(model: &Model, view: &View, rows_max: usize) -> Vec<Line<'static>> {
-    let (mut lines, mut calm) = (Vec::new(), Vec::new());
+fn remarks(model: &Model, view: &View, width: u16, rows_max: usize) -> Vec<Line<'static>> {
+    let (mut all, mut calm) = (Vec::new(), Vec::new());
     for node in &model.nodes {
-        let line = |words: Span<'static>| Line::from(vec![format!("{:<14} ", node.name).bold(), words]);
+        let name = node.name.as_str();
         if node.lacks_report() {
-            lines.push(line("has printed no snapshot: start it with --report MS".yellow()));
+            all.push((name, "has printed no snapshot: start it with --report MS", Color::Yellow));
         } else if node.is_current(model.now) {
-            lines.extend(node.remarks.troubles.iter().map(|words| line(words.clone().red())));
-            calm.extend(node.remarks.sessions.iter().map(|words| line(words.clone().into())));
+            all.extend(node.remarks.troubles.iter().map(|words| (name, words.as_str(), Color::Red)));
+            calm.extend(node.remarks.sessions.iter().map(|words| (name, words.as_str(), Color::Reset)));
         }
     }
-    lines.append(&mut calm);
-    lines.retain(|line| line.to_string().contains(&view.filter));
+    all.append(&mut calm);
+    all.retain(|(name, words, _)| format!("{name} {words}").contains(&view.filter));
+    let names = node_names(model, NODE_WIDTH);
+    let texts = Shortened::new(all.iter().map(|(_, words, _)| *words), width - NODE_WIDTH - 1);
+    let line = |&(name, words, color): &(&str, &str, Color)| {
+        let name = format!("{:<1$} ", names.of(name), usize::from(NODE_WIDTH));
+        Line::from(vec![name.bold(), texts.of(words).fg(color)])
+    };
+    let mut lines: Vec<Line<'static>> = all.iter().map(line).collect();
     if !lines.is_empty() {
         let hidden = (lines.len() + 1).saturating_sub(rows_max);
         let words = if hidden > 0 { format!("REMARKS  ({hidden} more)") } else { "REMARKS".to_owned() };
@@ -225,21 +239,6 @@ fn draw_peers(frame: &mut Frame<'_>, area: Rect, model: &Model, view: &mut View)
         100..=139 => 12,
         _ => 24,
     };
-    let rows = peers.iter().skip(view.scroll).take(rows_shown).map(|(node, key, peer)| {
-        let mut cells = vec![
-            Cell::from((*key).to_owned()),
-            Cell::from(node.dark_gray()),
-            Cell::from(bar(peer)),
-            Cell::from(asks(peer)),
-            Cell::from(trips(peer, trips_shown)),
-            Cell::from(share(peer)),
-        ];
-        if is_wide {
-            cells.push(Cell::from(format!("{:>8}", peer.in_rate)));
-            cells.push(Cell::from(format!("{:>8}", peer.out_rate)));
-        }
-        Row::new(cells)
-    });
     let mut widths = vec![
         Constraint::Min(16),
         Constraint::Length(if is_wide { 12 } else { 8 }),
@@ -256,6 +255,24 @@ fn draw_peers(frame: &mut Frame<'_>, area: Rect, model: &Model, view: &mut View)
         widths.extend([Constraint::Length(8), Constraint::Length(8)]);
         names.extend(["    IN/s", "   OUT/s"]);
     }
+    let columns = Layout::horizontal(&widths).spacing(1).split(area);
+    let keys = Shortened::new(peers.iter().map(|(_, key, _)| *key), columns[0].width);
+    let nodes = node_names(model, columns[1].width);
+    let rows = peers.iter().skip(view.scroll).take(rows_shown).map(|(node, key, peer)| {
+        let mut cells = vec![
+            Cell::from(keys.of(key)),
+            Cell::from(nodes.of(node).dark_gray()),
+            Cell::from(bar(peer)),
+            Cell::from(asks(peer)),
+            Cell::from(trips(peer, trips_shown)),
+            Cell::from(share(peer)),
+        ];
+        if is_wide {
+            cells.push(Cell::from(format!("{:>8}", peer.in_rate)));
+            cells.push(Cell::from(format!("{:>8}", peer.out_rate)));
+        }
+        Row::new(cells)
+    });
     frame.render_widget(Table::new(rows, widths).header(Row::new(names).style(heading())), area);
 }
 
@@ -301,7 +318,14 @@ fn share(peer: &Peer) -> Span<'static> {
 }
 
 /// Returns the losses, the newest first: when, at which node, which peer, and why.
-fn losses(model: &Model) -> Vec<(u64, Line<'static>)> {
+fn losses(model: &Model, width: u16) -> Vec<(u64, Line<'static>)> {
+    let (names, each) = (node_names(model, NODE_WIDTH), || model.nodes.iter().flat_map(|node| &node.losses));
+    let name_width = model.nodes.iter().map(|node| node.name.len().min(NODE_WIDTH.into())).max();
+    let taken = "  1.0 s ago   lost : ".len()
+        + name_width.unwrap_or(0)
+        + each().map(|loss| loss.reason.len()).max().unwrap_or(0);
+    let left = usize::from(width).saturating_sub(taken).max(16) as u16;
+    let peers = Shortened::new(each().map(|loss| loss.who.as_str()), left);
     let mut all: Vec<(u64, Line<'static>)> = model
         .nodes
         .iter()
@@ -309,9 +333,9 @@ fn losses(model: &Model) -> Vec<(u64, Line<'static>)> {
         .map(|(node, loss)| {
             let words = vec![
                 format!("{:>7} ago  ", seconds(loss.ago_ms)).dark_gray(),
-                node.name.clone().bold(),
+                names.of(&node.name).bold(),
                 " lost ".into(),
-                loss.who.clone().into(),
+                peers.of(&loss.who).into(),
                 ": ".into(),
                 loss.reason.clone().red(),
             ];

@@ -1,0 +1,294 @@
+//! Dials the peers of a command, and keeps the reason why each of them is of no use so far.
+
+use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use serde_json::Value;
+use wakeful::{
+    ChannelName, Client, Codec, Completion, Endpoint, Engine, Event, Failure, MeshName, MeshNode, NoRoute,
+    NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid, SecurityId, SendError,
+    SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target, host_fn,
+};
+
+use crate::call::flags::DialFlags;
+use crate::call::records::Record;
+use crate::call::{Outcome, wait};
+use crate::node::names::known;
+use crate::node::random_generation;
+use crate::node::registry::{Part, Registry};
+use crate::node::roles::unique_rid;
+use crate::signals;
+
+/// The most peers that one error names.
+const TROUBLES_MAX: usize = 8;
+/// The time from the beginning of a session to its first ping, whose answer shows that the listener is there.
+const SESSION_PING: Duration = Duration::from_millis(100);
+const SILENT: &str = "no answer in time; the host there may hang, or a firewall may drop the packets";
+
+#[derive(Clone, Copy)]
+pub enum Remote<'a> {
+    Server(&'a ChannelName),
+    /// A mesh, and the channel to call in it.
+    Node(&'a MeshName, Option<&'a ChannelName>),
+    Publisher(&'a ChannelName),
+    /// A listener of sessions, with the name and the codec of the packets.
+    Sessions(&'a str, Codec),
+}
+
+/// Where calls go.
+pub struct Route<'a> {
+    remote: Remote<'a>,
+    session: Option<SessionId>,
+}
+
+impl Route<'_> {
+    pub fn target(&self) -> Result<Target<'_>, SendError> {
+        match self.remote {
+            Remote::Server(channel) => Ok(Target::Channel(channel)),
+            Remote::Node(mesh, Some(channel)) => Ok(Target::MeshChannel(mesh, channel)),
+            _ => Err(SendError::Unsupported),
+        }
+    }
+
+    pub fn request(
+        &self,
+        outbox: &mut Outbox<'_>,
+        parts: &[&[u8]],
+        time: Duration,
+    ) -> Result<RequestId, SendError> {
+        match (self.remote, self.session, parts) {
+            (Remote::Sessions(name, codec), Some(session), [payload]) => {
+                outbox.session_request(session, Packet::new(name, payload).with_codec(codec), time)
+            }
+            (Remote::Sessions(..), None, _) => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
+            _ => outbox.request(self.target()?, parts, time),
+        }
+    }
+}
+
+pub struct Caller<'a> {
+    pub engine: Engine,
+    pub route: Route<'a>,
+    registry: Registry,
+    /// Why each endpoint, or the registry, is of no use so far.
+    pub troubles: BTreeMap<String, String>,
+}
+
+impl<'a> Caller<'a> {
+    pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
+        let mut endpoints = known(flags.connect.clone())?.endpoints();
+        signals::catch()?;
+        let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
+        // Process ids repeat among containers, and a peer takes one connection for each RID.
+        let (rid, generation) =
+            (flags.rid.clone().map_or_else(|| unique_rid("cli"), Ok)?, random_generation());
+        let part = match remote {
+            Remote::Server(channel) => {
+                let client = own.protect(Client::new(channel.clone(), rid), Client::keys, Client::secret);
+                let listed = flags.registry_file.iter().flatten();
+                if endpoints.is_empty() {
+                    engine.connect(client.described(listed.clone().cloned()))?;
+                    endpoints.extend(listed.map(|server| server.endpoint.clone()));
+                } else {
+                    engine.connect(endpoints.iter().cloned().fold(client, Client::server))?;
+                }
+                Some(Part::Client(channel.clone()))
+            }
+            Remote::Node(mesh, _) => {
+                let node = MeshNode::new(mesh.clone(), rid.clone()).generation(generation);
+                let node = own.protect(node, MeshNode::keys, MeshNode::secret);
+                engine.join(endpoints.iter().cloned().fold(node, MeshNode::peer))?;
+                Some(Part::Node(mesh.clone(), dialling_node(rid, generation)))
+            }
+            Remote::Publisher(channel) => {
+                // Only a numbered subscriber learns the publisher's channel.
+                let subscriber = Subscriber::new(channel.clone()).numbered();
+                let subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
+                engine.subscribe(endpoints.iter().cloned().fold(subscriber, Subscriber::publisher))?;
+                Some(Part::Subscriber(channel.clone()))
+            }
+            Remote::Sessions(..) => {
+                for endpoint in &endpoints {
+                    engine.dial_session(session_dialler(endpoint, flags)?)?;
+                }
+                None
+            }
+        };
+        let registry = part.map(|part| Registry::start(&flags.registry, own, || Ok(part))).transpose()?;
+        let troubles = endpoints.iter().map(|at| (at.as_str().to_owned(), SILENT.to_owned())).collect();
+        Ok(Self {
+            engine,
+            route: Route { remote, session: None },
+            registry: registry.unwrap_or_default(),
+            troubles,
+        })
+    }
+
+    /// Waits for the engine or for `input`, and runs one turn. Fails after a signal.
+    pub fn step(&mut self, input: Option<BorrowedFd<'_>>, handler: impl FnMut(&Event<'_>)) -> Outcome {
+        signals::check()?;
+        wait(&mut self.engine, input)?;
+        self.turn(handler)
+    }
+
+    pub fn turn(&mut self, mut handler: impl FnMut(&Event<'_>)) -> Outcome {
+        let Self { engine, route, registry, troubles } = self;
+        troubles.extend(registry.apply(engine).into_iter().map(|(_, text)| ("registry".to_owned(), text)));
+        let mut host = host_fn(|event, _| {
+            match event {
+                Event::Session(SessionEvent::Opened { session, .. }) => {
+                    route.session.get_or_insert(session.id());
+                }
+                Event::Session(SessionEvent::Closed { session, .. }) => {
+                    route.session.take_if(|own| *own == session.id());
+                }
+                _ => {}
+            }
+            troubles.extend(trouble(&event).map(|(at, words)| (at.to_owned(), words)));
+            handler(&event);
+        });
+        engine.turn(&mut host).polled()?;
+        Ok(())
+    }
+
+    /// Adds all that is known of the peers to the words of a failure.
+    pub fn explain(&self, what: &str) -> String {
+        let mut troubles = self.troubles.clone();
+        for intent in self.engine.snapshot().intents {
+            troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| SILENT.to_owned());
+        }
+        let mut words = vec![what.to_owned()];
+        words.extend(troubles.iter().take(TROUBLES_MAX).map(|(at, trouble)| format!("{at}: {trouble}")));
+        if troubles.len() > TROUBLES_MAX {
+            words.push(format!("and {} more", troubles.len() - TROUBLES_MAX));
+        } else if troubles.keys().all(|at| at == "registry") {
+            words.push("the registry has named no peer".to_owned());
+        }
+        words.join("; ")
+    }
+
+    /// Says why a call was refused until its time was over.
+    pub fn explain_refusal(&self, what: &str, error: SendError) -> String {
+        self.explain(&match (error, self.route.remote) {
+            (SendError::RouteNotConnected(_), Remote::Sessions(..)) => format!("{what}: no session is open"),
+            (SendError::RouteNotConnected(why @ NoRoute::NotFound), _) => {
+                format!("{what}: {why} with a weight above 0")
+            }
+            (SendError::RouteNotConnected(why), _) => format!("{what}: {why}"),
+            _ => format!("{what}: the peer takes nothing"),
+        })
+    }
+}
+
+impl Drop for Caller<'_> {
+    /// Leaves in order, so that the peer counts no failure.
+    fn drop(&mut self) {
+        self.engine.stop(&mut host_fn(|_, _| {}));
+    }
+}
+
+fn dialling_node(rid: Rid, generation: wakeful::Generation) -> NodeDescriptor {
+    let (security, role) = (SecurityId::default(), ObjectRole::None);
+    NodeDescriptor { rid, generation, security, role, serves: Vec::new(), endpoint: None }
+}
+
+/// The dialler has the name of its endpoint, because its events have only the name.
+fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDialler> {
+    let silence = flags.timeout().clamp(Duration::from_secs(5), Duration::from_secs(86_400));
+    let dialler = SessionDialler::new(endpoint.as_str().parse()?, endpoint.clone());
+    Ok(dialler
+        .payload_bytes_max(16 << 20)
+        .heartbeat(SESSION_PING, silence)
+        .frame_time_max(silence)
+        .write_time_max(silence))
+}
+
+/// Returns true if a later turn can make the same call succeed.
+pub fn is_temporary(error: SendError) -> bool {
+    matches!(error, SendError::RouteNotConnected(_) | SendError::WouldBlock | SendError::TooManyRequests)
+}
+
+/// Why a request has no reply.
+pub enum NoReply {
+    /// The peer has said so.
+    Refused(String),
+    Unanswered(String),
+}
+
+impl NoReply {
+    pub fn explain(&self, caller: &Caller<'_>) -> String {
+        match self {
+            Self::Refused(words) => words.clone(),
+            Self::Unanswered(why) => caller.explain(&format!("the request got no reply: {why}")),
+        }
+    }
+}
+
+/// Returns the request that an event ends, and its reply.
+pub fn ended<'a>(event: &Event<'a>) -> Option<(RequestId, Result<Record<'a>, NoReply>)> {
+    Some(match *event {
+        Event::Completed { request, outcome } => match outcome {
+            Completion::Reply(parts) => (request, Ok(parts.iter().collect())),
+            Completion::Declined(why) => {
+                (request, Err(NoReply::Refused(format!("the request was declined: {why}"))))
+            }
+            Completion::Unanswered(why) => (request, Err(NoReply::Unanswered(why.to_string()))),
+            other => (request, Err(NoReply::Unanswered(format!("{other:?}")))),
+        },
+        Event::Session(SessionEvent::Completed { request, outcome, .. }) => match outcome {
+            SessionOutcome::Response(packet) => (request, Ok([packet.payload()].into_iter().collect())),
+            SessionOutcome::Error(packet) => {
+                (request, Err(NoReply::Refused(format!("the request failed: {}", error_text(packet)))))
+            }
+            SessionOutcome::Unanswered(why) => (request, Err(NoReply::Unanswered(why.to_string()))),
+            other => (request, Err(NoReply::Unanswered(format!("{other:?}")))),
+        },
+        _ => return None,
+    })
+}
+
+fn error_text(packet: Packet<'_>) -> String {
+    let payload = &packet.payload()[..packet.payload().len().min(8 << 10)];
+    let error: Value = serde_json::from_slice(payload).unwrap_or_default();
+    match (error["code"].as_str(), error["message"].as_str()) {
+        (Some(code), Some(message)) => format!("{code}: {message}"),
+        _ => String::from_utf8_lossy(payload).into_owned(),
+    }
+}
+
+/// Returns the endpoint that an event is about, and its state in words.
+fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
+    Some(match *event {
+        Event::Failed { endpoint, failure, .. } => (endpoint.as_str(), in_words(failure)),
+        Event::Ready { peer } => (peer.endpoint()?.as_str(), "it is connected".to_owned()),
+        Event::StateChanged { peer, state } => (peer.endpoint()?.as_str(), format!("its host is {state}")),
+        Event::Lost { peer, reason } => {
+            (peer.endpoint()?.as_str(), format!("the connection was lost: {reason}"))
+        }
+        Event::Session(SessionEvent::Failed { channel, failure, .. }) => {
+            (channel.as_str(), in_words(failure))
+        }
+        Event::Session(SessionEvent::Closed { session, end, text, .. }) => {
+            let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
+            (session.channel().as_str(), format!("the session ended: {end}{text}"))
+        }
+        _ => return None,
+    })
+}
+
+fn in_words(failure: Failure) -> String {
+    let hint = match failure {
+        Failure::Unreachable => "nothing listens there, or another kind of node does",
+        Failure::NotZeroMq => "it is another kind of node, or the ends differ in --keys or --secret-file",
+        Failure::Refused(RejectReason::ChannelMismatch)
+        | Failure::Unexpected(RejectReason::ChannelMismatch) => "it serves another channel",
+        Failure::Refused(RejectReason::TopologyMismatch) => "it is another kind of node, or in another mesh",
+        Failure::Refused(RejectReason::RuntimeNotServing) => "its host is draining, relocating or in error",
+        Failure::Refused(RejectReason::IdentityMismatch | RejectReason::DuplicateConnection) => {
+            "it wants another --rid"
+        }
+        _ => return failure.to_string(),
+    };
+    format!("{failure} ({hint})")
+}

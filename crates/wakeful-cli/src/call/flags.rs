@@ -1,0 +1,92 @@
+//! The flags that say whom a command calls.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, ValueEnum};
+use wakeful::{ChannelName, Codec, MeshName, Rid, ServerDescriptor};
+
+use crate::call::caller::Remote;
+use crate::connection::ConnectionFlags;
+use crate::input;
+use crate::node::flags::millis;
+use crate::node::names::name;
+use crate::node::registry::RegistryFlags;
+
+/// Where the peers are, and how to meet them.
+#[derive(Args)]
+#[command(group = ArgGroup::new("peers").args(["connect", "registry", "registry_file"]).required(true))]
+pub struct DialFlags {
+    /// The address or host name of a peer. Repeat the flag for more.
+    #[arg(long, value_name = "EP", value_parser = name)]
+    pub connect: Vec<String>,
+    #[command(flatten)]
+    pub registry: RegistryFlags,
+    /// A JSON file with the servers of the channel.
+    #[arg(long, value_name = "FILE", conflicts_with = "mesh", value_parser = servers)]
+    pub registry_file: Option<Box<[ServerDescriptor]>>,
+    /// The caller's routing id [default: cli- and a random number].
+    #[arg(long)]
+    pub rid: Option<Rid>,
+    /// The longest wait for the connection and the answer together, in milliseconds.
+    #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
+    timeout: u64,
+    #[command(flatten)]
+    pub connection: ConnectionFlags,
+}
+
+impl DialFlags {
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout)
+    }
+}
+
+fn servers(file: &str) -> Result<Box<[ServerDescriptor]>, input::Fault> {
+    Ok(input::read(file, input::registry)?.servers.into())
+}
+
+/// The flags that a listener of sessions has no use for.
+pub const NOT_WITH_SESSION: [&str; 6] = ["mesh", "registry", "registry_file", "rid", "keys", "secret_file"];
+
+/// Who answers a request.
+#[derive(Args)]
+pub struct ResponderFlags {
+    /// The name of the channel.
+    #[arg(long, required_unless_present = "session")]
+    channel: Option<ChannelName>,
+    /// Call the channel in this mesh.
+    #[arg(long)]
+    mesh: Option<MeshName>,
+    /// Call a listener of sessions. A request has one part then, the payload.
+    #[arg(long, conflicts_with_all = NOT_WITH_SESSION)]
+    pub session: bool,
+    /// The name of a session's packet.
+    #[arg(long, value_name = "NAME", default_value = "request", requires = "session")]
+    packet: String,
+    /// The codec that a session's packet states. The payload is sent as it is.
+    #[arg(long, value_enum, default_value = "raw", requires = "session")]
+    codec: CodecName,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum CodecName {
+    Raw,
+    Json,
+    Messagepack,
+    Protobuf,
+}
+
+impl ResponderFlags {
+    pub fn remote(&self) -> Remote<'_> {
+        let codec = match self.codec {
+            CodecName::Raw => Codec::Raw,
+            CodecName::Json => Codec::Json,
+            CodecName::Messagepack => Codec::MessagePack,
+            CodecName::Protobuf => Codec::Protobuf,
+        };
+        match (self.channel.as_ref().filter(|_| !self.session), &self.mesh) {
+            (None, _) => Remote::Sessions(&self.packet, codec),
+            (Some(channel), None) => Remote::Server(channel),
+            (Some(channel), Some(mesh)) => Remote::Node(mesh, Some(channel)),
+        }
+    }
+}

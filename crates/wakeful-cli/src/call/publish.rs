@@ -1,0 +1,225 @@
+//! `publish`: waits for subscribers, publishes at the pace of the slowest, and stays until they have read all.
+//!
+//! Fanout has no flow control. The direct transport shows the queue of each subscriber, so the command can wait for
+//! it. libzmq shows nothing, so there the whole input must fit the queue.
+
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use clap::builder::ArgPredicate;
+use wakeful::{
+    BindEndpoint, ChannelName, Engine, Event, Publisher, PublisherDescriptor, Registration, Transport,
+    host_fn,
+};
+
+use crate::call::records::{Next, PayloadFlags, Records, usage};
+use crate::call::{Outcome, wait};
+use crate::connection::ConnectionFlags;
+use crate::node::flags::{AccessFlags, millis, topic};
+use crate::node::random_generation;
+use crate::node::registry::{Part, Registry, RegistryFlags};
+use crate::node::roles::{dialable, unique_rid};
+use crate::output::say;
+use crate::signals;
+
+const QUEUE_RECORDS_MAX: u32 = 1_000_000;
+/// The most records and bytes between two looks at the queues.
+const BURST: (usize, usize) = (4_096, 256 << 10);
+/// The time that the last records may take. It stands for no limit.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(20 * 86_400);
+/// The time after which the user learns why the command stands still.
+const SLOW: Duration = Duration::from_secs(10);
+
+#[derive(Args)]
+#[command(mut_arg("transport", |flag| {
+    flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
+}))]
+pub struct Flags {
+    /// The name of the channel.
+    #[arg(long)]
+    channel: ChannelName,
+    /// The address to publish at, which the subscribers dial.
+    #[arg(long, value_name = "EP")]
+    bind: BindEndpoint,
+    /// The topic of the records.
+    #[arg(long, value_parser = topic)]
+    topic: String,
+    #[command(flatten)]
+    payload: PayloadFlags,
+    /// Number the records. The subscribers need --numbered, too.
+    #[arg(long)]
+    numbered: bool,
+    /// How many subscribers of the topic must be there before the first record.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
+    subscribers: u16,
+    /// The longest wait for them, in milliseconds. A subscriber that has waited long dials only every 5 s.
+    #[arg(long, value_name = "MS", default_value = "10000", value_parser = millis())]
+    timeout: u64,
+    #[command(flatten)]
+    door: AccessFlags,
+    #[command(flatten)]
+    registry: RegistryFlags,
+    #[command(flatten)]
+    connection: ConnectionFlags,
+}
+
+struct Broadcast {
+    engine: Engine,
+    registry: Registry,
+    /// The last notice of the registry.
+    notice: Option<String>,
+    channel: ChannelName,
+    topic: String,
+    /// How many subscribers are connected, with any filters.
+    connected: usize,
+    /// Since when the command waits for a subscriber to read, until it has said so.
+    slow_since: Option<Instant>,
+}
+
+pub fn run(flags: Flags) -> Outcome {
+    let mut engine = flags.connection.engine()?;
+    if engine.transport() == Transport::Libzmq && flags.bind.as_str().starts_with("ipc:") {
+        return Err(usage("over ipc:// libzmq can lose the last records; use --transport direct"));
+    }
+    let mut records = Records::open(&flags.payload)?;
+    signals::catch()?;
+    let Flags { channel, topic, door, .. } = flags;
+    let own = &flags.connection.credentials;
+    let publisher = Publisher::new(channel.clone(), flags.bind).report_subscribers();
+    let mut publisher =
+        own.protect(publisher.queue_records_max(QUEUE_RECORDS_MAX), Publisher::keys, Publisher::secret);
+    if flags.numbered {
+        publisher = publisher.numbered();
+    }
+    let bound = engine.broadcast(door.allow.into_iter().fold(publisher, Publisher::allowed_keys))?;
+    let registry = Registry::start(&flags.registry, own, || {
+        let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, unique_rid("publisher")?);
+        Ok(Part::Publisher(
+            channel.clone(),
+            PublisherDescriptor { endpoint, rid, generation: random_generation() },
+        ))
+    })?;
+    let mut broadcast =
+        Broadcast { engine, registry, notice: None, channel, topic, connected: 0, slow_since: None };
+    broadcast.gather(flags.subscribers.into(), Duration::from_millis(flags.timeout), &bound)?;
+    // What was published before a failure is still delivered.
+    let published = broadcast.publish(&mut records);
+    let outcome = published.and(broadcast.close());
+    outcome.map_err(|error| format!("{error}; records published: {}", records.taken()).into())
+}
+
+impl Broadcast {
+    fn step(&mut self, input: Option<BorrowedFd<'_>>) -> Outcome {
+        wait(&mut self.engine, input)?;
+        self.turn()
+    }
+
+    fn turn(&mut self) -> Outcome {
+        signals::check()?;
+        self.notice =
+            self.registry.apply(&mut self.engine).pop().map(|(_, text)| text).or(self.notice.take());
+        let mut host = host_fn(|event, _| {
+            if let Event::Subscribers { count, .. } = event {
+                self.connected = count;
+            }
+        });
+        self.engine.turn(&mut host).polled()?;
+        if self.slow_since.take_if(|since| since.elapsed() >= SLOW).is_some() {
+            say!("waiting for a subscriber that reads slowly or not at all");
+        }
+        Ok(())
+    }
+
+    /// Returns how many subscribers want the topic, and whether records wait for one of them.
+    fn reach(&self) -> (usize, bool) {
+        let reach = self.engine.reach(&self.channel, self.topic.as_bytes());
+        reach.map_or((self.connected, false), |reach| (reach.subscribers, reach.queued > 0))
+    }
+
+    fn gather(&mut self, wanted: usize, time: Duration, bound: &BindEndpoint) -> Outcome {
+        let end = Instant::now() + time;
+        while self.reach().0 < wanted {
+            if Instant::now() >= end {
+                let found = self.reach().0;
+                let others = match self.connected.saturating_sub(found) {
+                    0 => String::new(),
+                    others => format!("; subscribers that want other topics: {others}"),
+                };
+                let notice =
+                    self.notice.as_ref().map(|text| format!("; registry: {text}")).unwrap_or_default();
+                let came = format!("{found} of {wanted} subscribers came to {}", bound.as_str());
+                return Err(format!("nothing was published: {came}{others}{notice}").into());
+            }
+            self.step(None)?;
+        }
+        Ok(())
+    }
+
+    /// Publishes all records, and waits until the sockets have taken them.
+    fn publish(&mut self, records: &mut Records) -> Outcome {
+        let (mut before, mut has_left, mut was_queued, mut has_ended) = (0, false, false, false);
+        loop {
+            let (subscribers, is_queued) = self.reach();
+            has_left |= subscribers < std::mem::replace(&mut before, subscribers);
+            if std::mem::replace(&mut was_queued, is_queued) != is_queued {
+                self.slow_since = is_queued.then(Instant::now);
+            }
+            if subscribers == 0 || has_ended && !is_queued {
+                return if has_left { Err("a subscriber left before the end".into()) } else { Ok(()) };
+            }
+            if is_queued {
+                self.step(None)?;
+                continue;
+            }
+            has_ended = self.burst(records)?;
+            match records.awaited() {
+                Some(input) => self.step(Some(input))?,
+                // A subscriber may leave as soon as it has the last record.
+                None if has_ended => {}
+                None => self.turn()?,
+            }
+        }
+    }
+
+    /// Publishes some records. Returns true at the end of the input.
+    fn burst(&mut self, records: &mut Records) -> Outcome<bool> {
+        let is_blind = self.engine.transport() == Transport::Libzmq;
+        let (mut outbox, mut bytes) = (self.engine.outbox(), 0);
+        for _ in 0..BURST.0 {
+            let is_full = is_blind && records.taken() == u64::from(QUEUE_RECORDS_MAX);
+            let published = match records.peek()? {
+                Next::End => return Ok(true),
+                Next::Later => break,
+                Next::Record(_) if bytes >= BURST.1 => break,
+                Next::Record(_) if is_full => {
+                    Err(format!("libzmq's queue takes only {QUEUE_RECORDS_MAX} records"))
+                }
+                Next::Record(parts) => {
+                    bytes += parts.iter().map(|part| part.len()).sum::<usize>();
+                    outbox
+                        .publish(&self.channel, self.topic.as_bytes(), &parts)
+                        .map_err(|error| error.to_string())
+                }
+            };
+            published.map_err(|why| records.at_next(&format!("the record was not published: {why}")))?;
+            records.take();
+        }
+        Ok(false)
+    }
+
+    /// Ends the publisher, and waits until each subscriber has read to the end and has closed its connection.
+    fn close(&mut self) -> Outcome {
+        // The deadline of a drain is the time that closing sockets get.
+        self.engine.drain(Instant::now() + CLOSING_TIME_MAX)?;
+        self.engine.unregister(&Registration::Publisher(self.channel.clone()))?;
+        self.slow_since = Some(Instant::now());
+        while self.engine.sockets().open > 0 {
+            self.step(None)?;
+        }
+        match self.engine.sockets().reset {
+            0 => Ok(()),
+            _ => Err("a subscriber left before it had read all".into()),
+        }
+    }
+}

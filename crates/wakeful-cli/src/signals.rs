@@ -1,0 +1,54 @@
+//! SIGINT and SIGTERM, for commands that end in order.
+
+use std::error::Error;
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::Duration;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::{flag, low_level};
+
+use crate::output::say;
+
+/// The time from a signal to the end of a process that is stuck in a call of the system.
+const END_TIME_MAX: Duration = Duration::from_secs(20);
+
+static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+
+/// From now on a signal only shows in [`caught`].
+pub fn catch() -> io::Result<()> {
+    let (mut woken, waker) = UnixStream::pair()?;
+    for signal in [SIGINT, SIGTERM] {
+        flag::register_usize(signal, Arc::clone(&CAUGHT), signal.unsigned_abs() as usize)?;
+        low_level::pipe::register(signal, waker.try_clone()?)?;
+    }
+    // A write can block although a poll has found room, if another process writes to the same pipe.
+    thread::Builder::new().spawn(move || {
+        if woken.read_exact(&mut [0]).is_ok() {
+            thread::sleep(END_TIME_MAX);
+            low_level::exit(1);
+        }
+    })?;
+    Ok(())
+}
+
+pub fn caught() -> Option<i32> {
+    i32::try_from(CAUGHT.load(Ordering::Relaxed)).ok().filter(|signal| *signal != 0)
+}
+
+/// Fails after a signal.
+pub fn check() -> Result<(), &'static str> {
+    caught().map_or(Ok(()), |_| Err("interrupted"))
+}
+
+/// Ends the process by the signal that has made a command fail. Only then does Ctrl-C end a shell's loop.
+pub fn pass_on(outcome: Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
+    if let (Err(error), Some(signal)) = (&outcome, caught()) {
+        say!("error: {error}");
+        low_level::emulate_default_handler(signal)?;
+    }
+    outcome
+}
