@@ -153,7 +153,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `SecondServer`, `Setting`, `NotPlainTcp`, `Io` and `ShuttingDown` of [`RegisterError`].
+    /// `SecondServer`, `Setting`, `NotPlainTcp`, `FeatureMissing`, `Io` and `ShuttingDown` of [`RegisterError`].
     pub fn listen_sessions(&mut self, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
         self.register(|core| session::listen(core, listener))
     }
@@ -162,7 +162,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `SecondClient`, `Setting`, `NotPlainTcp` and `ShuttingDown` of [`RegisterError`].
+    /// `SecondClient`, `Setting`, `NotPlainTcp`, `UrlPath`, `FeatureMissing` and `ShuttingDown` of [`RegisterError`].
     pub fn dial_session(&mut self, dialler: SessionDialler) -> Result<(), RegisterError> {
         self.register(|core| session::dial(core, dialler))
     }

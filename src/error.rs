@@ -233,6 +233,11 @@ pub enum RegisterError {
     /// Only sessions have the schemes `ws://`, `tls://` and `wss://`.
     #[error("only sessions have ws://, tls:// and wss://; other registrations need tcp:// or ipc://")]
     SchemeOfSessions,
+    /// The path of a session dialler is not valid, or its endpoint is none of WebSocket.
+    #[error(
+        "a path needs a WebSocket endpoint, begins with /, and has at most 8 KiB of ASCII without spaces or #"
+    )]
+    UrlPath,
     /// The library was built without the Cargo feature that the registration needs.
     #[error("this build of wakeful lacks the Cargo feature `{feature}`")]
     #[non_exhaustive]

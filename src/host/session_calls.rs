@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::Answerable;
 use super::outbox::Outbox;
 use crate::error::SendError;
-use crate::protocol::session::{calls, closing};
+use crate::protocol::session::calls::{self, Earlier};
+use crate::protocol::session::closing;
 use crate::requests::{ReplyError, RequestId};
 use crate::state::session_view::{SessionEnd, SessionId};
 use crate::wire::session::{CloseReason, Packet};
@@ -33,7 +34,39 @@ impl Outbox<'_> {
         sessions: impl IntoIterator<Item = SessionId>,
         packet: Packet<'_>,
     ) -> Result<usize, SendError> {
-        calls::push_many(self.core, sessions.into_iter(), &packet)
+        calls::push_many(self.core, sessions.into_iter(), &packet, Earlier::Stays)
+    }
+
+    /// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
+    /// [`push_latest_many`](Self::push_latest_many) still waits whole, the new one takes its place in the queue. So a
+    /// slow client gets fewer states, and no old ones. The packet can overtake pushes that were made in between.
+    ///
+    /// The first call limits the unsent bytes in the kernel to 16 KiB, unless `unsent_bytes_max` is set.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::push`]. A packet that replaces one of at least its size never meets a full queue.
+    pub fn push_latest(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
+        calls::push_latest(self.core, session, &packet)
+    }
+
+    /// Does the same as [`push_latest`](Self::push_latest) for many sessions, as [`push_many`](Self::push_many) does.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Outbox::push_many`].
+    pub fn push_latest_many(
+        &mut self,
+        sessions: impl IntoIterator<Item = SessionId>,
+        packet: Packet<'_>,
+    ) -> Result<usize, SendError> {
+        calls::push_many(self.core, sessions.into_iter(), &packet, Earlier::IsReplaced)
+    }
+
+    /// Frees a session of its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns whether
+    /// the session is open.
+    pub fn mark_logged_in(&mut self, session: SessionId) -> bool {
+        calls::mark_logged_in(self.core, session)
     }
 
     /// Sends a request on a dialled session. It ends exactly once, with
@@ -66,7 +99,8 @@ impl Outbox<'_> {
             .map_err(|error| ReplyError { error, token })
     }
 
-    /// Fails the request of a session. The client gets the first 512 bytes of the code and of the message.
+    /// Fails the request of a session. The client gets the first 512 bytes of the code and of the message. The code
+    /// stands in for a blank message.
     ///
     /// # Errors
     ///
@@ -84,6 +118,9 @@ impl Outbox<'_> {
 
     /// Closes a session. The other end gets the earlier packets, and then the reason and the first 512 bytes of the
     /// text. Returns whether the session was open.
+    ///
+    /// Within the handler of [`Opened`](crate::SessionEvent::Opened), and before any push, this refuses the upgrade of a
+    /// WebSocket client: with the HTTP status 503 for [`CloseReason::Drain`], and otherwise 403.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         closing::close(
             self.core,

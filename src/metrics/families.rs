@@ -491,4 +491,14 @@ pub(super) static FAMILIES: &[Family] = &[
     sessions(counter("wakeful_session_queue_full", "Packets that met a full queue"), |group, emit| {
         count(emit, group.queue_full);
     }),
+    sessions(
+        counter("wakeful_session_replaced", "Waiting pushes that a newer one replaced"),
+        |group, emit| {
+            count(emit, group.replaced);
+        },
+    ),
+    sessions(
+        in_unit(gauge("wakeful_session_queue_bytes", "Memory of the queues whose sockets are full"), "bytes"),
+        |group, emit| count(emit, group.queue_memory),
+    ),
 ];

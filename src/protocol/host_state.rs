@@ -1,6 +1,6 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
-use super::session::closing;
+use super::session::{accepting, closing, draining};
 use super::{
     deadlines, drain, flushing, half_close, lifecycle, mesh, notice, parting, publishing, teardown, writable,
 };
@@ -186,8 +186,9 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
             drain::show_state(core, index);
         }
+        accepting::wake_listeners(core);
         if state.is_leaving() {
-            closing::begin_drain(core);
+            draining::begin(core);
         }
         if !state.admits() {
             writable::emit_all(core);
@@ -240,6 +241,7 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
     let Leaving { until, quiet_since } = core.leaving.filter(|_| core.host_state != HostState::Stopped)?;
     let is_finished = core.unfinished() == Unfinished::default()
         && core.events.is_empty()
+        && !core.sessions.has_accepted()
         && !core.loopback.has_work()
         && !core.topologies.iter().any(|(index, _)| notice::awaits_any(core, index))
         && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));

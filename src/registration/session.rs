@@ -1,31 +1,42 @@
 //! The builders of a listener and a dialler of STREAM sessions, and their registration.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::config::{ConfigError, bound};
-use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::logs::{About, Level};
 use crate::name::ChannelName;
-use crate::protocol::session::closing;
+use crate::protocol::session::{accepting, closing, draining};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
-use crate::state::sessions::{Limits, Origin, Role, SessionTotals};
+use crate::state::sessions::{Limits, Origin, Port, Role, SessionTotals};
 use crate::wire::HostState;
+use crate::wire::session::http;
 
 const DEFAULTS: Limits = Limits {
     payload_bytes_max: 64 << 10,
     queue_bytes_max: 256 << 10,
+    queue_budget_bytes: None,
+    unsent_bytes_max: None,
+    bytes_per_second_min: 32 << 10,
     sessions_max: 16_384,
+    sessions_per_address_max: None,
     ping_interval: Duration::from_secs(1),
     silence_time_max: Duration::from_secs(5),
     frame_time_max: Duration::from_secs(10),
     write_time_max: Duration::from_secs(10),
+    handshake_time_max: Duration::from_secs(5),
+    login_time_max: None,
+    idle_time_max: None,
+    has_proxy_protocol: false,
+    has_tcp_checks: false,
 };
 
-/// Accepts the clients of end users over plain TCP.
+/// Accepts the clients of end users: at a `tcp://` endpoint, or with the feature `websocket` at a `ws://` one.
 ///
 /// ```
 /// use wakeful::{Config, Engine, Event, SessionEvent, SessionListener, host_fn};
@@ -53,6 +64,7 @@ pub struct SessionListener {
 pub struct SessionDialler {
     channel: ChannelName,
     endpoint: Endpoint,
+    target: Box<str>,
     limits: Limits,
 }
 
@@ -62,9 +74,55 @@ impl SessionListener {
         Self { channel, bind, limits: DEFAULTS }
     }
 
-    /// Sets the most open sessions. A further client gets a closing notice. Default 16,384, 1 to 1,000,000.
+    /// Sets the most open sessions. A further client is refused. Default 16,384, 1 to 1,000,000.
     pub fn sessions_max(mut self, sessions: u32) -> Self {
         self.limits.sessions_max = sessions;
+        self
+    }
+
+    /// Sets the most sessions of one IPv4 address, or of one IPv6 /64, including those that are still opening.
+    /// Default none, 1 to 1,000,000. A school or a mobile network has many players behind one address. Behind a load
+    /// balancer this needs [`proxy_protocol`](Self::proxy_protocol).
+    pub fn sessions_per_address_max(mut self, sessions: u32) -> Self {
+        self.limits.sessions_per_address_max = Some(sessions);
+        self
+    }
+
+    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet only if its queue
+    /// is empty, so clients that read lose nothing. Default 256 MiB, or four times `queue_bytes_max` if that is more;
+    /// 64 KiB to 1 TiB.
+    pub fn queue_budget_bytes(mut self, bytes: u64) -> Self {
+        self.limits.queue_budget_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets the watched time after [`Opened`](crate::SessionEvent::Opened) within which the host must call
+    /// [`mark_logged_in`](crate::Outbox::mark_logged_in). Default none, 10 ms to a day.
+    pub fn login_time_max(mut self, time: Duration) -> Self {
+        self.limits.login_time_max = Some(time);
+        self
+    }
+
+    /// Sets the watched time for which a client may send no packet and have no open request. Heartbeats and pushes do
+    /// not count as use. Default none, 10 ms to a day.
+    pub fn idle_time_max(mut self, time: Duration) -> Self {
+        self.limits.idle_time_max = Some(time);
+        self
+    }
+
+    /// Sets whether every connection must begin with a header of the PROXY protocol, version 1 or 2. The client that it
+    /// names is the session's [address](crate::Session::remote_address). Anyone who reaches the port can name any
+    /// address, so let only the load balancer reach it. Default false.
+    pub fn proxy_protocol(mut self, is_required: bool) -> Self {
+        self.limits.has_proxy_protocol = is_required;
+        self
+    }
+
+    /// Sets whether a load balancer checks this listener by connecting. The port is then closed while the host does not
+    /// serve or the listener drains. And a `tcp://` connection is a session only from its first byte on, or after
+    /// 250 ms. Default false.
+    pub fn tcp_health_checks(mut self, is_checked: bool) -> Self {
+        self.limits.has_tcp_checks = is_checked;
         self
     }
 }
@@ -72,7 +130,13 @@ impl SessionListener {
 impl SessionDialler {
     /// Describes a dialler. The name appears in events and metrics, and not on the wire.
     pub fn new(channel: ChannelName, endpoint: Endpoint) -> Self {
-        Self { channel, endpoint, limits: DEFAULTS }
+        Self { channel, endpoint, target: "/".into(), limits: DEFAULTS }
+    }
+
+    /// Sets the path and the query of a `ws://` endpoint, percent-encoded: `/game?room=7`. Default `/`.
+    pub fn path(mut self, path_and_query: &str) -> Self {
+        self.target = path_and_query.into();
+        self
     }
 }
 
@@ -90,6 +154,29 @@ macro_rules! limits {
             /// the limit is accepted, and the next call gets `WouldBlock`. Default 256 KiB, 1 KiB to 1 GiB.
             pub fn queue_bytes_max(mut self, bytes: u32) -> Self {
                 self.limits.queue_bytes_max = bytes;
+                self
+            }
+
+            /// Sets about how many bytes may wait unsent in the kernel (`TCP_NOTSENT_LOWAT`, on Linux). Without it,
+            /// the kernel takes megabytes before a call gets `WouldBlock`, and a slow client gets old packets. 16 KiB
+            /// suit a game. Default none, 1 KiB to 1 GiB.
+            pub fn unsent_bytes_max(mut self, bytes: u32) -> Self {
+                self.limits.unsent_bytes_max = Some(bytes);
+                self
+            }
+
+            /// Sets the slowest link that is waited for. A ping counts against the other end only once the bytes
+            /// ahead of it could have arrived at this rate, and a closed session keeps its socket that much longer.
+            /// Default 32 KiB a second, from 1 KiB.
+            pub fn bytes_per_second_min(mut self, bytes: u32) -> Self {
+                self.limits.bytes_per_second_min = bytes;
+                self
+            }
+
+            /// Sets the watched time for all that comes before a session: the PROXY header and the HTTP upgrade.
+            /// Default 5 s, 10 ms to a day.
+            pub fn handshake_time_max(mut self, time: Duration) -> Self {
+                self.limits.handshake_time_max = time;
                 self
             }
 
@@ -123,25 +210,27 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
     let SessionListener { channel, bind, limits } = listener;
     check(core, &channel, &limits, true)?;
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
-    if scheme.is_tls() || scheme.is_websocket() {
-        return Err(RegisterError::NotPlainTcp);
-    }
+    check_scheme(scheme)?;
     let (socket, bound) = core
         .io
         .tcp()
         .listen(address, core.sessions.origins.next_key().index())
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
-    add(core, channel, bound, Role::Listener(socket), limits);
-    Ok(bound.into())
+    add(core, channel, (scheme, bound), Role::Listener(Port::new(socket)), &limits);
+    Ok(BindEndpoint::at(scheme, bound))
 }
 
 pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), RegisterError> {
-    let SessionDialler { channel, endpoint, limits } = dialler;
+    let SessionDialler { channel, endpoint, target, limits } = dialler;
     check(core, &channel, &limits, false)?;
-    let address =
-        endpoint.socket_addr().filter(|_| endpoint.key().is_none()).ok_or(RegisterError::NotPlainTcp)?;
+    let (scheme, address) =
+        endpoint.port().filter(|_| endpoint.key().is_none()).ok_or(RegisterError::NotPlainTcp)?;
+    check_scheme(scheme)?;
+    if !http::is_target(&target) || !scheme.is_websocket() && *target != *"/" {
+        return Err(RegisterError::UrlPath);
+    }
     let backoff = Backoff::new(core.config.retry_wait_max, core.draw());
-    add(core, channel, address, Role::Dialler { backoff, has_failed: false }, limits);
+    add(core, channel, (scheme, address), Role::Dialler { backoff, has_failed: false, target }, &limits);
     Ok(())
 }
 
@@ -165,25 +254,34 @@ pub(crate) fn drain(
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    let is_chosen = |it: &Origin| it.channel == *channel && matches!(it.role, Role::Listener(_));
+    let is_chosen = |it: &Origin| it.channel == *channel && it.is_listener();
     let found = core.sessions.origins.iter().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
     let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     core.sessions.origins[key.index()].is_draining = true;
     core.sessions.drains.retain(|(each, _)| *each != key);
     core.sessions.drains.push((key, until));
-    closing::begin_drain(core);
+    accepting::wake_listeners(core);
+    draining::begin(core);
     core.log(About::Topology, Level::Info, format_args!("sessions {channel}: the listener drains"));
     Ok(())
 }
 
-fn add(core: &mut Core, channel: ChannelName, address: SocketAddr, role: Role, limits: Limits) {
+fn add(
+    core: &mut Core,
+    channel: ChannelName,
+    (scheme, address): (Scheme, SocketAddr),
+    role: Role,
+    limits: &Limits,
+) {
     core.log(About::Topology, Level::Info, format_args!("sessions {channel}: registered"));
     let key = core.sessions.origins.insert(Origin {
         channel,
+        scheme,
         address,
         role,
-        limits,
+        limits: Arc::new(*limits),
         open: 0,
+        queue_memory: 0,
         is_due: false,
         totals: SessionTotals::default(),
         is_draining: false,
@@ -191,16 +289,21 @@ fn add(core: &mut Core, channel: ChannelName, address: SocketAddr, role: Role, l
     core.sessions.wake_origin(key, core.watch.moment().now);
 }
 
+fn check_scheme(scheme: Scheme) -> Result<(), RegisterError> {
+    if scheme.is_tls() {
+        return Err(RegisterError::FeatureMissing { feature: "tls" });
+    }
+    if scheme.is_websocket() && !cfg!(feature = "websocket") {
+        return Err(RegisterError::FeatureMissing { feature: "websocket" });
+    }
+    Ok(())
+}
+
 fn check(core: &Core, channel: &ChannelName, limits: &Limits, listens: bool) -> Result<(), RegisterError> {
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    if core
-        .sessions
-        .origins
-        .iter()
-        .any(|(_, it)| it.channel == *channel && matches!(it.role, Role::Listener(_)) == listens)
-    {
+    if core.sessions.origins.iter().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
         let channel = channel.clone();
         return Err(if listens {
             RegisterError::SecondServer { channel }
@@ -220,5 +323,16 @@ fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
     bound("ping_time_apart", nanos(limits.ping_interval), least..=day / 2)?;
     bound("silence_time_max", nanos(limits.silence_time_max), 2 * nanos(limits.ping_interval)..=day)?;
     bound("frame_time_max", nanos(limits.frame_time_max), least..=day)?;
-    bound("write_time_max", nanos(limits.write_time_max), least..=day)
+    bound("write_time_max", nanos(limits.write_time_max), least..=day)?;
+    bound("handshake_time_max", nanos(limits.handshake_time_max), least..=day)?;
+    bound("bytes_per_second_min", limits.bytes_per_second_min.into(), 1 << 10..=u32::MAX.into())?;
+    [
+        ("queue_budget_bytes", limits.queue_budget_bytes, 64 << 10..=1 << 40),
+        ("unsent_bytes_max", limits.unsent_bytes_max.map(u64::from), 1 << 10..=1 << 30),
+        ("sessions_per_address_max", limits.sessions_per_address_max.map(u64::from), 1..=1_000_000),
+        ("login_time_max", limits.login_time_max.map(nanos), least..=day),
+        ("idle_time_max", limits.idle_time_max.map(nanos), least..=day),
+    ]
+    .into_iter()
+    .try_for_each(|(setting, value, range)| value.map_or(Ok(()), |value| bound(setting, value, range)))
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{Snapshot, Volume};
 use crate::name::ChannelName;
 use crate::state::Core;
-use crate::state::session_view::Session;
-use crate::state::sessions::{Role, Stage};
+use crate::state::session_view::{Session, SessionEnd};
+use crate::state::sessions::Stage;
 use crate::state::stats::totals::Tally;
 
 /// A listener or a dialler of sessions, with its counts since it was registered.
@@ -34,7 +34,11 @@ pub struct SessionGroupStatus {
     pub sent: Volume,
     /// Packets that met a full queue.
     pub queue_full: u64,
-    pub(crate) closed: Tally<9>,
+    /// Pushes that a newer one of their name replaced before they left.
+    pub replaced: u64,
+    /// The memory of the queues that wait for a full socket, in bytes. `queue_budget_bytes` bounds it.
+    pub queue_memory: u64,
+    pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
 }
 
 /// An open session.
@@ -63,7 +67,7 @@ impl Snapshot {
                 [totals.received, totals.sent].map(|it| Volume { records: it.records, bytes: it.bytes });
             SessionGroupStatus {
                 channel: origin.channel.clone(),
-                is_listener: matches!(origin.role, Role::Listener(_)),
+                is_listener: origin.is_listener(),
                 address: origin.address,
                 open: origin.open as usize,
                 opened: totals.opened,
@@ -71,20 +75,22 @@ impl Snapshot {
                 received,
                 sent,
                 queue_full: totals.sent.queue_full,
+                replaced: totals.replaced,
+                queue_memory: origin.queue_memory,
                 closed: totals.closed.clone(),
             }
         }));
         self.sessions.clear();
         let open = core.sessions.links.iter().filter(|(_, link)| link.stage == Stage::Open);
-        self.sessions.extend(open.take(limit).map(|(_, link)| {
+        self.sessions.extend(open.take(limit).filter_map(|(_, link)| {
             let counted = core.rotation.counters(link.account).unwrap_or_default();
-            SessionStatus {
-                session: link.session.clone(),
+            Some(SessionStatus {
+                session: link.session.clone()?,
                 open_for: moment.now.since(link.opened_at),
                 silent_for: moment.watched.since(link.heard_at),
                 queued_bytes: link.output.bytes().len(),
                 received: Volume { records: counted.served, bytes: counted.bytes },
-            }
+            })
         }));
         self.left_out.sessions =
             self.session_groups.iter().map(|group| group.open).sum::<usize>() - self.sessions.len();

@@ -195,7 +195,7 @@ pub struct Counters {
     /// Connections to a listener with a secret that showed a wrong one, or none.
     pub secrets_refused: u64,
     /// Messages, requests and replies that the host never got, because their connection ended first: the sum of
-    /// [`Peer::unhandled`], and the calls of mesh nodes to themselves.
+    /// [`Peer::unhandled`], the calls of mesh nodes to themselves, and what sessions sent after their close.
     pub unhandled: u64,
 }
 

@@ -232,6 +232,8 @@ pub enum Failure {
     SecretRefused,
     /// This side has a secret, and the other side takes none. If that side closes first, the failure is `NotZeroMq`.
     NoSecret,
+    /// A WebSocket server answered a session dialler with this HTTP status.
+    HttpStatus(u16),
 }
 
 impl LostReason {
@@ -368,6 +370,7 @@ impl Failure {
             Self::Protocol => "protocol",
             Self::NoSocket => "noSocket",
             Self::NoSecret => "noSecret",
+            Self::HttpStatus(_) => "httpStatus",
             Self::SecretRefused => "secretRefused",
             Self::NotNumbered => "notNumbered",
         }
@@ -392,6 +395,7 @@ impl fmt::Display for Failure {
             Self::NotNumbered => "the publisher does not number its records",
             Self::SecretRefused => "the other side does not accept this side's secret",
             Self::NoSecret => "this side has a secret, and the other side takes none",
+            Self::HttpStatus(status) => return write!(f, "the other side answered with HTTP status {status}"),
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::collections::slots::{EngineNumber, Key};
 use crate::name::ChannelName;
@@ -14,13 +15,36 @@ pub struct SessionId {
     pub(crate) engine: EngineNumber,
 }
 
-/// A STREAM session: one plain TCP connection to or from an end user's client.
+/// A STREAM session: one TCP or WebSocket connection to or from an end user's client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub(crate) id: SessionId,
     pub(crate) channel: ChannelName,
     pub(crate) remote: SocketAddr,
     pub(crate) is_dialled: bool,
+    pub(crate) request: Option<Arc<HttpRequest>>,
+}
+
+/// What a WebSocket client has asked for.
+#[derive(PartialEq, Eq)]
+pub(crate) struct HttpRequest {
+    /// The path and the query.
+    pub(crate) target: Box<str>,
+    pub(crate) origin: Option<Box<str>>,
+}
+
+impl HttpRequest {
+    fn split(&self) -> (&str, Option<&str>) {
+        self.target.split_once('?').map_or((&self.target, None), |(path, query)| (path, Some(query)))
+    }
+}
+
+/// A query often carries a login's token, so it is left out.
+impl fmt::Debug for HttpRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("HttpRequest");
+        text.field("path", &self.split().0).field("origin", &self.origin).finish_non_exhaustive()
+    }
 }
 
 impl Session {
@@ -34,7 +58,8 @@ impl Session {
         &self.channel
     }
 
-    /// Returns the address of the other end.
+    /// Returns the address of the other end, or that of the client whom a PROXY header names. An IPv4 client has an
+    /// IPv4 address on every listener.
     pub fn remote_address(&self) -> SocketAddr {
         self.remote
     }
@@ -42,6 +67,22 @@ impl Session {
     /// Returns whether this engine has dialled.
     pub fn is_dialled(&self) -> bool {
         self.is_dialled
+    }
+
+    /// Returns the path of a WebSocket session's URL, as the client wrote it: `/game`. Other sessions have none.
+    pub fn path(&self) -> Option<&str> {
+        Some(self.request.as_ref()?.split().0)
+    }
+
+    /// Returns what follows the `?` of a WebSocket session's URL. Nothing in it is decoded.
+    pub fn query(&self) -> Option<&str> {
+        self.request.as_ref()?.split().1
+    }
+
+    /// Returns the `Origin` field of a WebSocket client: in a browser, the site whose page has connected. Other
+    /// programs send none, or what they like.
+    pub fn origin(&self) -> Option<&str> {
+        self.request.as_ref()?.origin.as_deref()
     }
 }
 
@@ -73,10 +114,14 @@ pub enum SessionEnd {
     Drained,
     /// This host stopped, or removed the listener or dialler.
     Stopped,
+    /// The host did not mark it as logged in within `login_time_max`.
+    NotLoggedIn,
+    /// It sent no packet for `idle_time_max`.
+    Idle,
 }
 
 impl SessionEnd {
-    pub(crate) const NAMES: [&'static str; 9] = [
+    pub(crate) const NAMES: [&'static str; 11] = [
         "closed",
         "peerClosed",
         "disconnected",
@@ -86,6 +131,8 @@ impl SessionEnd {
         "notReading",
         "drained",
         "stopped",
+        "notLoggedIn",
+        "idle",
     ];
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
@@ -100,6 +147,8 @@ impl SessionEnd {
             Self::NotReading => 6,
             Self::Drained => 7,
             Self::Stopped => 8,
+            Self::NotLoggedIn => 9,
+            Self::Idle => 10,
         }]
     }
 }
@@ -116,6 +165,8 @@ impl fmt::Display for SessionEnd {
             Self::NotReading => "the other end does not read",
             Self::Drained => "this host leaves",
             Self::Stopped => "this host stopped",
+            Self::NotLoggedIn => "it did not log in",
+            Self::Idle => "it was not used",
         })
     }
 }

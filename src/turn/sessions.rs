@@ -1,35 +1,56 @@
 //! A session's share of the rotation. Frames are handled where they were read. Only what is left at the end of the
 //! share is copied.
 
+use std::ops::Range;
+
 use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::intake::step_done;
 use crate::protocol::session::frames::{self, Step};
-use crate::protocol::session::{calls, closing};
+use crate::protocol::session::{calls, closing, handshake, output};
 use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::{InputEnd, Stage};
+use crate::wire::session::websocket::End;
 use crate::wire::session::{self, Frame};
 
 /// The most bytes of one read.
 const READ_BYTES: usize = 16 << 10;
 
-/// Serves the session with this index.
+/// Serves the connection with this index.
 pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H) {
-    let Some(link) = core.sessions.links.at_mut(index) else { return };
-    let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
+    let Some(key) = core.sessions.links.key_at(index) else { return };
     let mut scratch = std::mem::take(&mut core.sessions.scratch);
     scratch.resize(READ_BYTES, 0);
-    let (key, mut is_emptied, mut bytes_read) = (session.id.key, false, 0);
+    while core.rotation.may_read()
+        && core.sessions.links.get(key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)))
+    {
+        if !handshake::advance(core, key, &mut scratch) {
+            core.rotation.emptied();
+        }
+        // The host may refuse an upgrade, so it comes before the flush of the answer.
+        super::events::deliver(core, host);
+        core.rotation.note_unknown_sender();
+        step_done(core);
+    }
+    serve_frames(core, key, &mut scratch, host);
+    core.sessions.scratch = scratch;
+    step_done(core);
+}
+
+fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
+    let (session, mut is_emptied, mut bytes_read) = (session.as_deref(), false, 0);
     while core.rotation.may_read() {
-        let used = handle_frames(core, &session, input.bytes(), host);
+        let used = handle_frames(core, key, session, input.bytes(), host);
         input.consume(used, &mut core.sessions.buffers);
         // The rotation is charged only for whole frames, and one frame can be larger than a share.
         if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
             break;
         }
-        let bytes = if is_emptied { 0 } else { read(core, key, &mut scratch, &mut is_emptied) };
+        let (bytes, place) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
         if bytes == 0 {
             if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
                 link.unfinished_since.get_or_insert(core.watch.moment().watched);
@@ -41,50 +62,70 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
             break;
         }
         bytes_read += bytes as u64;
-        let used = if input.is_empty() { handle_frames(core, &session, &scratch[..bytes], host) } else { 0 };
-        if used < bytes {
-            input.tail(&mut core.sessions.buffers).extend_from_slice(&scratch[used..bytes]);
+        let new = &scratch[place];
+        let used = if input.is_empty() { handle_frames(core, key, session, new, host) } else { 0 };
+        if used < new.len() {
+            input.tail(&mut core.sessions.buffers).extend_from_slice(&new[used..]);
         }
         if used == 0 {
             core.rotation.note_unknown_sender();
             step_done(core);
         }
     }
-    core.sessions.scratch = scratch;
     if let Some(link) = core.sessions.links.get_mut(key) {
         link.input = input;
     }
-    step_done(core);
 }
 
-/// Reads once. A short read has emptied the socket, unless the end of the input follows.
-fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> usize {
-    let Some(link) = core.sessions.links.get_mut(key) else { return 0 };
-    let Some(bytes) = link.stream.read(into) else {
+/// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
+/// the socket, unless the end of the input follows.
+fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
+    // All that came before the end of a WebSocket is handled by now.
+    let end = core.sessions.links.get(key).and_then(|link| link.websocket.as_ref()?.end());
+    if let Some(End::Broken(text)) = end {
+        frames::broken(core, key, text);
+    }
+    let Some(link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
+    let Some(bytes) = (end != Some(End::Closed)).then(|| link.stream.read(into)).flatten() else {
         closing::input_ended(core, key);
-        return 0;
+        return (0, 0..0);
     };
-    if bytes > 0 {
+    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown;
+    let (mut place, mut owes_pong) = (0..bytes, false);
+    if let Some(websocket) = &mut link.websocket {
+        place = websocket.decode(&mut into[..bytes]);
+        *is_emptied &= websocket.end().is_none();
+        owes_pong = websocket.owes_pong();
+    }
+    // A proxy may send pings of WebSocket for a client that is dead.
+    if !place.is_empty() {
         (link.heard_at, link.pings) = (core.watch.moment().watched, 0);
     }
-    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown;
-    bytes
+    if owes_pong {
+        output::websocket_pong(core, key);
+    }
+    (bytes, place)
 }
 
 /// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up.
-fn handle_frames<H: Host + ?Sized>(core: &mut Core, session: &Session, input: &[u8], host: &mut H) -> usize {
-    let (key, mut used) = (session.id.key, 0);
+fn handle_frames<H: Host + ?Sized>(
+    core: &mut Core,
+    key: Key,
+    session: Option<&Session>,
+    input: &[u8],
+    host: &mut H,
+) -> usize {
+    let mut used = 0;
     while used < input.len() && core.rotation.may_read() {
         // The host may close this session during the waiting events.
         super::events::deliver(core, host);
         let Some(link) = core.sessions.links.get(key) else { return input.len() };
-        let Some(origin) = core.sessions.origins.get(link.origin).filter(|_| link.stage == Stage::Open)
-        else {
+        let Some(session) = session.filter(|_| link.session.is_some()) else {
             let _ = core.rotation.offer(link.account, (input.len() - used) as u64, true);
             step_done(core);
             return input.len();
         };
-        match session::parse(&input[used..], origin.limits.payload_bytes_max) {
+        match session::parse(&input[used..], link.limits.payload_bytes_max) {
             Ok(None) => break,
             Ok(Some(frame)) => {
                 let _ = core.rotation.offer(link.account, frame.bytes as u64, true);

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use super::output;
+use super::output::{self, Shared};
 use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
@@ -19,30 +19,57 @@ pub(crate) fn push(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Resul
     send(core, core.sessions.key(id), Kind::Send, packet)
 }
 
+/// What becomes of the last replaceable push of the same name, if it still waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    Stays,
+    IsReplaced,
+}
+
+pub(crate) fn push_latest(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Result<(), SendError> {
+    packet.check_name().and(packet.check_metadata())?;
+    let mut shared = Shared::new(packet);
+    let pushed = push_shared(core, core.sessions.key(id), &mut shared, Earlier::IsReplaced);
+    shared.release(core);
+    pushed
+}
+
 /// Encodes a packet once, and writes it to each session. Returns how many have accepted it.
 pub(crate) fn push_many(
     core: &mut Core,
     ids: impl Iterator<Item = SessionId>,
     packet: &Packet<'_>,
+    earlier: Earlier,
 ) -> Result<usize, SendError> {
     packet.check_name().and(packet.check_metadata())?;
-    let (mut frame, mut accepted, mut too_large) = (core.sessions.buffers.take(), 0, None);
+    let (mut shared, mut accepted, mut too_large) = (Shared::new(packet), 0, None);
     for id in ids {
-        let key = core.sessions.key(id);
-        match admit(core, key, packet.payload().len()) {
-            Ok(()) => {
-                if frame.is_empty() {
-                    session::emit(Kind::Send, packet, &mut frame);
-                }
-                output::write_through(core, key, &frame);
-                accepted += 1;
-            }
+        match push_shared(core, core.sessions.key(id), &mut shared, earlier) {
+            Ok(()) => accepted += 1,
             Err(error @ SendError::TooLarge { .. }) => too_large = Some(error),
             Err(_) => {}
         }
     }
-    core.sessions.buffers.give_back(frame);
+    shared.release(core);
     too_large.filter(|_| accepted == 0).map_or(Ok(accepted), Err)
+}
+
+fn push_shared(
+    core: &mut Core,
+    key: Key,
+    shared: &mut Shared<'_>,
+    earlier: Earlier,
+) -> Result<(), SendError> {
+    let is_latest = earlier == Earlier::IsReplaced;
+    let has_room =
+        output::has_room(core, key) || is_latest && output::fits_in_place(core, key, shared.packet);
+    admit(core, key, shared.packet.payload().len(), has_room)?;
+    output::write_through(core, key, shared, is_latest);
+    Ok(())
+}
+
+pub(crate) fn mark_logged_in(core: &mut Core, id: SessionId) -> bool {
+    core.sessions.open(core.sessions.key(id)).map(|(link, _)| link.anonymous_since = None).is_some()
 }
 
 pub(crate) fn request(
@@ -56,7 +83,7 @@ pub(crate) fn request(
         return Err(SendError::ShuttingDown);
     }
     let (key, deadline) = (core.sessions.key(id), core.clock_now().plus(timeout));
-    if !core.sessions.open(key).ok_or(LOST)?.0.session.is_dialled {
+    if core.sessions.open(key).ok_or(LOST)?.1.is_listener() {
         return Err(SendError::Unsupported);
     }
     let request =
@@ -155,14 +182,14 @@ fn send_error(
 
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_metadata()?;
-    admit(core, key, packet.payload().len())?;
+    let has_room = output::has_room(core, key);
+    admit(core, key, packet.payload().len(), has_room)?;
     output::queue(core, key, kind, packet);
     Ok(())
 }
 
 /// Counts a payload of `bytes`, or refuses it.
-fn admit(core: &mut Core, key: Key, bytes: usize) -> Result<(), SendError> {
-    let has_room = output::has_room(core, key);
+fn admit(core: &mut Core, key: Key, bytes: usize, has_room: bool) -> Result<(), SendError> {
     let (link, origin) = core.sessions.open(key).ok_or(LOST)?;
     let bytes_max = origin.limits.payload_bytes_max;
     if bytes > bytes_max as usize {

@@ -5,37 +5,44 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::output;
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, WATCH_STEP};
 use crate::collections::slots::Key;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Origin, Role, Stage, Timer};
+use crate::state::sessions::{InputEnd, Link, Origin, Port, Role, Stage, Timer};
 use crate::wire::HostState;
+use crate::wire::session::http::{self, Status};
 use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
 
-/// How long a closed session waits for the other end's close.
+/// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
+/// The time that a WebSocket client has to act on the notice of a drain before it gets the close of WebSocket.
+const FIRST_LOOK: Duration = Duration::from_millis(250);
 /// The most sessions that wait in this way while the host serves. Clients that are refused again and again must
 /// not use up the file descriptors.
 const LINGERING_MAX: usize = 1_024;
-/// The most sessions that one turn closes for a drain.
-const DRAINED_PER_TURN_MAX: usize = 256;
+/// No kernel holds more of one connection. The bytes for a client that never answers a ping count only up to this.
+const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
+/// So few bytes may stay in the kernel after a close.
+const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
 
 /// Ends an open session. Returns whether it was open.
 pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'static, str>) -> bool {
     let now = core.clock_now();
     let Some((link, origin)) = core.sessions.open(key) else { return false };
-    let (session, origin_key) = (link.session.clone(), link.origin);
-    let time = if end == SessionEnd::NotReading {
-        Duration::ZERO
-    } else if link.output.is_empty() {
-        LINGER
-    } else {
-        LINGER.max(origin.limits.write_time_max)
+    let (Some(session), origin_key, has_notice) = (link.session.clone(), link.origin, link.is_ending())
+    else {
+        return false;
     };
+    let (end, text) = match end {
+        SessionEnd::Closed(_) => (end, text),
+        _ if has_notice => (SessionEnd::Drained, "".into()),
+        _ => (end, text),
+    };
+    let time = if end == SessionEnd::Silent { LINGER } else { patience(link) };
     link.wants_room = false;
     origin.open -= 1;
     origin.totals.closed.count(end.name());
@@ -55,41 +62,113 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         core.tell(HostEvent::Session(SessionNews::Ended(request, why)));
     }
     core.sessions.replies.forget(key.index());
-    let reason = match end {
-        SessionEnd::Closed(reason) => Some(reason),
-        SessionEnd::PeerClosed(_) | SessionEnd::Disconnected | SessionEnd::NotReading => None,
-        SessionEnd::Silent => Some(CloseReason::Heartbeat),
-        SessionEnd::Protocol | SessionEnd::UnfinishedFrame => Some(CloseReason::ProtocolError),
-        SessionEnd::Stopped if session.is_dialled => Some(CloseReason::ClientClose),
-        SessionEnd::Drained | SessionEnd::Stopped => Some(CloseReason::Drain),
-    };
-    linger(core, key, reason.map(|reason| (reason, &*text)), now.plus(time));
+    if end == SessionEnd::NotReading {
+        give_up(core, key);
+    } else {
+        if let Some(reason) = reason_of(end, session.is_dialled).filter(|_| !has_notice) {
+            send_notice(core, key, reason, &text);
+        }
+        linger(core, key, time);
+    }
     core.tell(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
 }
 
-/// Sends the closing notice behind all other output, and keeps the socket until the other end closes it.
-pub(super) fn linger(core: &mut Core, key: Key, notice: Option<(CloseReason, &str)>, until: ClockTime) {
-    if let Some((reason, text)) = notice {
-        let mut payload = core.sessions.buffers.take();
-        session::emit_closing(reason, text, &mut payload);
-        output::queue(core, key, Kind::Control, &Packet::new(CLOSING, &payload));
-        core.sessions.buffers.give_back(payload);
+/// Returns the reason that the other end gets.
+fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
+    match end {
+        SessionEnd::Closed(reason) => Some(reason),
+        SessionEnd::PeerClosed(_) | SessionEnd::Disconnected | SessionEnd::NotReading => None,
+        SessionEnd::Silent => Some(CloseReason::Heartbeat),
+        SessionEnd::Protocol | SessionEnd::UnfinishedFrame => Some(CloseReason::ProtocolError),
+        SessionEnd::NotLoggedIn | SessionEnd::Idle => Some(CloseReason::Idle),
+        SessionEnd::Stopped if is_dialled => Some(CloseReason::ClientClose),
+        SessionEnd::Drained | SessionEnd::Stopped => Some(CloseReason::Drain),
     }
+}
+
+/// Returns how long a link waits for the other end's close. That end's pings would reset a closed socket, and
+/// destroy what it has not read yet.
+pub(super) fn patience(link: &Link) -> Duration {
+    let unread = link.output.unconfirmed().min(link.output.bytes().len() as u64 + IN_FLIGHT_BYTES_MAX);
+    let time = LINGER + link.limits.transit(unread);
+    if link.stuck_since.is_some() { time.max(link.limits.write_time_max) } else { time }
+}
+
+/// Sends the closing notice behind all other output. A WebSocket client that has got nothing yet is refused in
+/// HTTP instead: only after a failed dial does it wait before the next one.
+pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: &str) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let is_crowded = core.sessions.closing >= LINGERING_MAX
-        && (link.stage == Stage::Connecting || core.host_state.admits());
-    let is_over = link.output.is_empty() && link.input_end == InputEnd::Read;
-    if link.output.is_empty() {
-        link.stream.end_writing();
+    let is_unanswered = link.output.is_only(http::ACCEPTANCE_BYTES);
+    if link.websocket.take_if(|websocket| is_unanswered && !websocket.is_client()).is_some() {
+        link.output.consume(http::ACCEPTANCE_BYTES, &mut core.sessions.buffers);
+        link.session = None;
+        let status = if reason == CloseReason::Drain { Status::Unavailable } else { Status::Forbidden };
+        return output::append(core, key, |_, out| http::emit_response(status, text, true, out));
     }
-    link.stage = Stage::Closing;
-    core.sessions.closing += 1;
+    let mut payload = core.sessions.buffers.take();
+    session::emit_closing(reason, text, &mut payload);
+    output::queue(core, key, Kind::Control, &Packet::new(CLOSING, &payload));
+    core.sessions.buffers.give_back(payload);
+}
+
+/// Begins the wait for the other end's close, unless it has begun.
+pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
+    let (now, moment) = (core.clock_now(), core.watch.moment());
+    let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.lingers_until.is_none()) else {
+        return;
+    };
+    // Between turns, the time since the last one will count as watched.
+    link.lingers_until = Some(moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP)));
+    let first = if link.is_ending() && link.websocket.is_some() { FIRST_LOOK } else { LINGER };
+    core.sessions.set_timer(now.plus(first), Timer::Linger(key));
+}
+
+fn close_websocket(core: &mut Core, key: Key) {
+    let websocket = core.sessions.links.get(key).and_then(|link| link.websocket.as_ref());
+    if websocket.is_some_and(|websocket| !websocket.has_sent_close()) {
+        output::append(core, key, |websocket, out| {
+            websocket.map_or((), |websocket| websocket.emit_close(out))
+        });
+    }
+}
+
+/// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
+pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
+    let Some(link) = core.sessions.links.get(key) else { return };
+    let is_crowded =
+        core.sessions.closing >= LINGERING_MAX && (link.stage != Stage::Open || core.host_state.admits());
+    close_websocket(core, key);
+    core.sessions.set_stage(key, Stage::Closing);
     output::flush(core, key);
-    if is_crowded || is_over {
+    await_close(core, key, time);
+    let link = &mut core.sessions.links[key.index()];
+    if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
         remove(core, key);
+    }
+}
+
+/// Gives up a link that has waited long enough for the other end's close. In a drain, unread input comes first.
+pub(super) fn check_linger(core: &mut Core, key: Key) {
+    close_websocket(core, key);
+    output::flush(core, key);
+    let moment = core.watch.moment();
+    let Some((link, until)) = core.sessions.links.get(key).and_then(|link| Some((link, link.lingers_until?)))
+    else {
+        return;
+    };
+    let write_time = link.limits.write_time_max.max(LINGER);
+    let is_stuck = link.stuck_since.is_some_and(|since| moment.watched.since(since) >= write_time);
+    let is_unread = link.is_ending()
+        && core.rotation.look(link.account, None) != Some(Looked::Empty)
+        && (link.input_end == InputEnd::Reported || moment.watched < until.plus(write_time));
+    if is_unread {
+        core.sessions.set_timer(moment.now.plus(FIRST_LOOK), Timer::Linger(key));
+    } else if moment.watched < until && !is_stuck {
+        core.sessions.set_timer(moment.watches(until), Timer::Linger(key));
     } else {
-        core.sessions.set_timer(until, Timer::Close(key));
+        close(core, key, SessionEnd::Drained, "".into());
+        give_up(core, key);
     }
 }
 
@@ -103,64 +182,23 @@ pub(crate) fn input_ended(core: &mut Core, key: Key) {
     }
 }
 
+/// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.
+fn give_up(core: &mut Core, key: Key) {
+    let holds_much = |link: &&Link| !link.output.is_empty() || link.output.unconfirmed() > LEFTOVER_BYTES_MAX;
+    if let Some(link) = core.sessions.links.get(key).filter(holds_much) {
+        link.stream.limit_leftovers(Duration::ZERO);
+    }
+    remove(core, key);
+}
+
 /// Closes the socket of a session that is not open.
 pub(super) fn remove(core: &mut Core, key: Key) {
-    let Some(link) = core.sessions.links.remove(key) else { return };
-    debug_assert!(link.stage != Stage::Open);
-    core.sessions.closing -= usize::from(link.stage != Stage::Connecting);
+    let Some(link) = core.sessions.remove(key) else { return };
+    if link.output.unconfirmed() > LEFTOVER_BYTES_MAX {
+        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    }
     core.rotation.remove_lane(link.lane);
     core.io.tcp().close(link.stream);
-}
-
-/// Lists every session for a drain.
-pub(crate) fn begin_drain(core: &mut Core) {
-    core.sessions.draining = core.sessions.links.iter().map(|(key, _)| key).collect();
-}
-
-/// Closes the listed sessions whose input is read. The others are listed again then, and get at most until their
-/// next ping.
-pub(super) fn drain_listed(core: &mut Core) {
-    for _ in 0..DRAINED_PER_TURN_MAX {
-        let Some(key) = core.sessions.draining.pop_last() else { return };
-        if core
-            .sessions
-            .links
-            .get(key)
-            .is_some_and(|link| core.rotation.look(link.account, None) == Some(Looked::Empty))
-        {
-            drain(core, key);
-        }
-    }
-}
-
-/// Tells the host of each drain of a listener that is done, or whose deadline has come.
-pub(super) fn report_drains(core: &mut Core) {
-    let now = core.watch.moment().now;
-    let first_due = |core: &Core| drain_ends(core).position(|at| at.is_some_and(|at| at <= now));
-    while let Some(at) = first_due(core) {
-        let (key, _) = core.sessions.drains.remove(at);
-        if let Some(Origin { channel, open, .. }) = core.sessions.origins.get(key) {
-            core.tell(HostEvent::Session(SessionNews::Drained {
-                channel: channel.clone(),
-                is_complete: *open == 0,
-            }));
-        }
-    }
-}
-
-/// Returns when each drain of a listener is reported, as things stand now.
-pub(super) fn drain_ends(core: &Core) -> impl Iterator<Item = Option<ClockTime>> {
-    core.sessions.drains.iter().map(|&(key, until)| {
-        let has_sessions = core.sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
-        if has_sessions { until } else { Some(core.watch.moment().now) }
-    })
-}
-
-/// Closes an accepted session of a leaving host or listener, unless it has an open request.
-pub(super) fn drain(core: &mut Core, key: Key) {
-    if core.sessions.is_leaving(key, core.host_state) && !core.sessions.replies.has_any(key.index()) {
-        close(core, key, SessionEnd::Drained, "".into());
-    }
 }
 
 /// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.
@@ -171,15 +209,17 @@ pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -
     let links =
         core.sessions.links.iter().filter(|(_, link)| origins.get(link.origin).is_some_and(&is_chosen));
     for (key, stage) in links.map(|(key, link)| (key, link.stage)).collect::<Vec<_>>() {
-        if stage == Stage::Connecting {
+        if matches!(stage, Stage::Connecting | Stage::Opening(_)) {
             remove(core, key);
         } else {
             close(core, key, SessionEnd::Stopped, "".into());
         }
     }
     for key in &chosen {
-        if let Some(Origin { role: Role::Listener(listener), .. }) = core.sessions.origins.remove(*key) {
-            core.io.tcp().close_listener(listener);
+        if let Some(Role::Listener(Port { socket: Some(socket), .. })) =
+            core.sessions.origins.remove(*key).map(|origin| origin.role)
+        {
+            core.io.tcp().close_listener(socket);
         }
     }
     !chosen.is_empty()

@@ -5,8 +5,8 @@ use crate::collections::slots::Key;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionEnd;
-use crate::wire::DeclineReason;
 use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG, Packet};
+use crate::wire::{DeclineReason, HostState};
 
 /// What the host gets for a frame.
 pub(crate) enum Step {
@@ -17,16 +17,21 @@ pub(crate) enum Step {
 }
 
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
-    let (link, origin) = core.sessions.open(key)?;
-    let state = origin.state(core.host_state);
-    (link.heard_at, link.pings, link.unfinished_since) = (core.watch.moment().watched, 0, None);
+    let Some((link, origin)) = core.sessions.open(key) else {
+        core.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
+        return None;
+    };
+    let state = if link.is_ending() { HostState::Draining } else { origin.state(core.host_state) };
+    let (now, is_dialled) = (core.watch.moment().watched, !origin.is_listener());
+    (link.heard_at, link.pings, link.unfinished_since) = (now, 0, None);
     if frame.kind != Kind::Control {
+        link.used_at = now;
         origin.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
         Kind::Control => control(core, key, &frame.packet),
         // A client learns of a drain only by the closing notice.
-        Kind::Send if state.takes_work() || state.is_leaving() || link.session.is_dialled => {
+        Kind::Send if state.takes_work() || state.is_leaving() || is_dialled => {
             return Some(Step::Message);
         }
         Kind::Send => core.counters.work_refused += 1,
@@ -45,7 +50,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
                 if state.is_leaving() { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable },
             );
         }
-        Kind::Error(None) => return link.session.is_dialled.then_some(Step::Error(None)),
+        Kind::Error(None) => return is_dialled.then_some(Step::Error(None)),
         Kind::Response(sequence) | Kind::Error(Some(sequence)) => {
             match core.sessions.requests.complete(sequence.get(), key.index()) {
                 Some(request) if frame.kind == Kind::Response(sequence) => {
@@ -62,7 +67,8 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
 fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
     match packet.name() {
         PING | PONG if !packet.payload().is_empty() => broken(core, key, "a heartbeat has a payload"),
-        PING => output::control(core, key, PONG),
+        PING => output::pong(core, key),
+        PONG => core.sessions.links[key.index()].output.note_pong(),
         CLOSING => match session::parse_closing(packet.payload()) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
@@ -73,8 +79,10 @@ fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
     }
 }
 
-/// Closes a session whose other end has broken the protocol.
+/// Closes a session whose other end has broken the protocol. Its further input is not read as frames.
 pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
-    core.counters.protocol_errors += 1;
-    closing::close(core, key, SessionEnd::Protocol, text.into());
+    core.counters.protocol_errors += u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
+    if let Some(link) = core.sessions.links.get_mut(key) {
+        link.session = None;
+    }
 }

@@ -1,9 +1,13 @@
-//! STREAM sessions: requests, replies and pushes over plain TCP, with a heartbeat of their own. They share the
+//! STREAM sessions: requests, replies and pushes over TCP or WebSocket, with a heartbeat of their own. They share the
 //! poller, the rotation and the host's state with the other connections, and nothing else.
 
+pub(crate) mod accepting;
 pub(crate) mod calls;
 pub(crate) mod closing;
+mod dialling;
+pub(crate) mod draining;
 pub(crate) mod frames;
+pub(crate) mod handshake;
 mod opening;
 pub(crate) mod output;
 pub(crate) mod timers;

@@ -1,16 +1,21 @@
 //! The bytes on their way to a session's socket.
 
 use crate::collections::slots::Key;
+use crate::flow::Buffers;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::{InputEnd, Sessions, Stage, Timer};
-use crate::wire::session::{self, Kind, Packet};
+use crate::state::sessions::{InputEnd, Link, Origin, Sessions, Stage, Timer};
+use crate::wire::session::websocket::{self, WebSocket};
+use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
 /// At most this many sessions wait for the next flush, so that the spare buffers suffice.
 const UNFLUSHED_MAX: usize = 256;
+/// What the kernel may hold unsent of a session with replaceable pushes. Nothing there can be replaced.
+const LATEST_UNSENT_BYTES: u32 = 16 << 10;
 
-/// Appends a frame, whatever the size of the queue. It leaves with the next flush.
-pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
+/// Appends bytes, whatever the size of the queue. They leave with the next flush.
+#[inline]
+pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut WebSocket>, &mut Vec<u8>)) {
     if core.sessions.unflushed.len() >= UNFLUSHED_MAX {
         flush_all(core);
     }
@@ -19,28 +24,105 @@ pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) 
     if link.output.is_empty() {
         unflushed.push(key);
     }
-    session::emit(kind, packet, link.output.tail(buffers));
+    fill(link.websocket.as_deref_mut(), link.output.tail(buffers));
+    if link.stuck_since.is_some() {
+        charge(&mut core.sessions, key);
+    }
 }
 
-/// Writes a frame that is encoded already, and queues only what the socket does not take.
-pub(super) fn write_through(core: &mut Core, key: Key, frame: &[u8]) {
-    let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let is_next = link.output.is_empty();
-    let written = if is_next { link.stream.write(frame).unwrap_or(0) } else { 0 };
-    if written < frame.len() {
-        link.output.tail(&mut core.sessions.buffers).extend_from_slice(&frame[written..]);
-        if is_next {
-            flush(core, key);
+/// Appends a frame. Over WebSocket it is one message, which is what existing clients need.
+pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
+    append(core, key, |websocket, out| match websocket {
+        None => session::emit(kind, packet, out),
+        Some(websocket) => {
+            websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
+        }
+    });
+}
+
+/// A push that is encoded once, when the first session takes it.
+pub(super) struct Shared<'a> {
+    pub(super) packet: &'a Packet<'a>,
+    /// A WebSocket server's header, and from `frame_at` on the frame.
+    bytes: Vec<u8>,
+    frame_at: usize,
+    /// A WebSocket client masks each message anew.
+    masked: Vec<u8>,
+}
+
+impl<'a> Shared<'a> {
+    pub(super) fn new(packet: &'a Packet<'a>) -> Self {
+        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new() }
+    }
+
+    fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, buffers: &mut Buffers) -> &[u8] {
+        if self.bytes.is_empty() {
+            self.bytes = buffers.take();
+            websocket::emit_server_header(session::frame_bytes(Kind::Send, self.packet), &mut self.bytes);
+            self.frame_at = self.bytes.len();
+            session::emit(Kind::Send, self.packet, &mut self.bytes);
+        }
+        let frame = &self.bytes[self.frame_at..];
+        match websocket {
+            None => frame,
+            Some(websocket) if websocket.is_client() => {
+                if self.masked.capacity() == 0 {
+                    self.masked = buffers.take();
+                }
+                self.masked.clear();
+                websocket.emit(frame.len(), &mut self.masked, |out| out.extend_from_slice(frame));
+                &self.masked
+            }
+            Some(_) => &self.bytes,
         }
     }
+
+    pub(super) fn release(self, core: &mut Core) {
+        for buffer in [self.bytes, self.masked].into_iter().filter(|buffer| buffer.capacity() > 0) {
+            core.sessions.buffers.give_back(buffer);
+        }
+    }
+}
+
+/// Writes a push, and queues only what the socket does not take.
+pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, is_latest: bool) {
+    let Sessions { links, origins, buffers, .. } = &mut core.sessions;
+    let Some(link) = links.get_mut(key) else { return };
+    let name = shared.packet.name();
+    let frame = shared.bytes_for(link.websocket.as_deref_mut(), buffers);
+    if is_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
+        link.stream.limit_unsent(LATEST_UNSENT_BYTES);
+    }
+    let is_next = link.output.is_empty();
+    let written = if is_next { link.stream.write(frame).unwrap_or(0) } else { 0 };
+    link.output.bypass(written);
+    if written == frame.len() {
+        return;
+    }
+    if !is_latest || written > 0 {
+        link.output.tail(buffers).extend_from_slice(&frame[written..]);
+    } else if let Some((index, _)) = link.output.find_latest(name) {
+        link.output.replace_latest(index, frame);
+        origins[link.origin.index()].totals.replaced += 1;
+    } else {
+        link.output.append_latest(name, frame, buffers);
+    }
+    if is_next { flush(core, key) } else { charge(&mut core.sessions, key) }
+}
+
+/// Returns whether a queue of this length takes another frame. An empty one always does, so the budget that others
+/// have used up costs a client that reads nothing.
+#[inline]
+fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
+    let is_within =
+        || queued < link.limits.queue_bytes_max as usize && origin.queue_memory < link.limits.queue_budget();
+    link.lingers_until.is_none() && (queued == 0 || is_within())
 }
 
 /// Returns whether an open session's queue takes another frame.
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
     let fits = |core: &mut Core| {
-        core.sessions
-            .open(key)
-            .is_some_and(|(link, origin)| link.output.bytes().len() < origin.limits.queue_bytes_max as usize)
+        core.sessions.open(key).is_some_and(|(link, origin)| fits(link, origin, link.output.bytes().len()))
     };
     fits(core) || {
         flush(core, key);
@@ -48,10 +130,48 @@ pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
     }
 }
 
-/// Sends a ping or a pong. Frames that fill the queue tell the other end as much.
-pub(super) fn control(core: &mut Core, key: Key, name: &str) {
+/// Returns whether a full queue takes a push in the place of the one that it replaces.
+pub(super) fn fits_in_place(core: &mut Core, key: Key, packet: &Packet<'_>) -> bool {
+    let Some((link, origin)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
+        return false;
+    };
+    link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
+        session::frame_bytes(Kind::Send, packet) <= old || fits(link, origin, link.output.bytes().len() - old)
+    })
+}
+
+/// Sends a ping. A queue that is always full still gets one, or a client that only answers would seem silent.
+pub(super) fn ping(core: &mut Core, key: Key) {
+    let has_room = has_room(core, key);
+    if let Some((link, _)) =
+        core.sessions.open(key).filter(|(link, _)| has_room || !link.output.awaits_pong())
+    {
+        link.output.note_ping();
+        queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+    }
+}
+
+/// Answers a ping. Frames that fill the queue tell the other end as much.
+pub(super) fn pong(core: &mut Core, key: Key) {
     if has_room(core, key) {
-        queue(core, key, Kind::Control, &Packet::new(name, &[]));
+        queue(core, key, Kind::Control, &Packet::new(PONG, &[]));
+    }
+}
+
+/// Answers the newest ping of WebSocket itself.
+pub(crate) fn websocket_pong(core: &mut Core, key: Key) {
+    if has_room(core, key) {
+        append(core, key, |websocket, out| websocket.map_or((), |websocket| websocket.emit_pong(out)));
+    }
+}
+
+/// Counts the memory of a queue against its listener's budget while the socket is full.
+fn charge(sessions: &mut Sessions, key: Key) {
+    let Some(link) = sessions.links.get_mut(key) else { return };
+    let memory = link.stuck_since.map_or(0, |_| link.output.memory() as u64);
+    let before = std::mem::replace(&mut link.queue_memory, memory);
+    if let Some(origin) = sessions.origins.get_mut(link.origin).filter(|_| before != memory) {
+        origin.queue_memory = origin.queue_memory - before + memory;
     }
 }
 
@@ -80,16 +200,32 @@ pub(super) fn flush(core: &mut Core, key: Key) {
         link.stuck_since = None;
         link.output.consume(written, &mut core.sessions.buffers);
     }
-    if link.stage == Stage::Closing && link.output.is_empty() {
-        link.stream.end_writing();
-        if link.input_end == InputEnd::Read {
-            core.sessions.set_timer(moment.now, Timer::Close(key));
-        }
-    } else if let Some((link, origin)) = core.sessions.open(key) {
-        if link.wants_room && link.output.bytes().len() <= origin.limits.queue_bytes_max as usize / 2 {
+    let is_over = is_written_out(link) && link.stage == Stage::Closing && link.input_end == InputEnd::Read;
+    if link.stuck_since.is_some() || link.queue_memory > 0 {
+        charge(&mut core.sessions, key);
+    }
+    if is_over {
+        core.sessions.set_timer(moment.now, Timer::Close(key));
+    } else if let Some((link, origin)) = core.sessions.open(key).filter(|(link, _)| link.wants_room) {
+        let queued = link.output.bytes().len();
+        if queued <= link.limits.queue_bytes_max as usize / 2 && fits(link, origin, queued) {
             link.wants_room = false;
-            let news = SessionNews::Writable(link.session.clone());
-            core.tell(HostEvent::Session(news));
+            if let Some(session) = link.session.clone() {
+                core.tell(HostEvent::Session(SessionNews::Writable(session)));
+            }
         }
     }
+}
+
+/// Ends the writing of a link whose last frame has left, and returns whether it has. A browser drops the messages that
+/// it has not sent yet when its connection ends, so the WebSocket of a drain stays open.
+#[inline]
+pub(super) fn is_written_out(link: &mut Link) -> bool {
+    let is_done = link.lingers_until.is_some()
+        && link.output.is_empty()
+        && (link.stage == Stage::Closing || link.websocket.is_none());
+    if is_done {
+        link.stream.end_writing();
+    }
+    is_done
 }

@@ -1,10 +1,11 @@
 //! What a turn does for sessions besides reading: wake-ups, accepts, dials, the heartbeat and time limits.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{closing, opening, output};
+use super::{accepting, closing, dialling, draining, handshake, output};
 use crate::clock::{ClockTime, WATCH_AGAIN, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Wakeup;
@@ -12,8 +13,7 @@ use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Role, Stage, Timer};
-use crate::wire::session::PING;
+use crate::state::sessions::{InputEnd, Stage, Timer};
 
 /// The most timers, and the most time-outs of requests, that one turn handles.
 const PER_TURN_MAX: usize = 256;
@@ -25,14 +25,13 @@ pub(crate) fn take_wakeups(core: &mut Core) {
         match wakeup {
             Wakeup::Listener(number) => {
                 let origins = &core.sessions.origins;
-                let key =
-                    origins.key_at(number).filter(|_| matches!(origins[number].role, Role::Listener(_)));
+                let key = origins.key_at(number).filter(|_| origins[number].is_listener());
                 core.sessions.wake_origin(key.unwrap_or(Key::NOTHING), ClockTime::START);
             }
             Wakeup::Stream { number, is_readable, has_ended } => {
                 let Some(key) = core.sessions.links.key_at(number) else { continue };
                 if core.sessions.links[number].stage == Stage::Connecting {
-                    opening::check_dial(core, key, false);
+                    dialling::check(core, key, false);
                 }
                 let Some(link) =
                     core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
@@ -65,11 +64,13 @@ pub(crate) fn run(core: &mut Core) {
             Timer::Dial(key)
                 if core.sessions.links.get(key).is_some_and(|link| link.stage == Stage::Connecting) =>
             {
-                opening::check_dial(core, key, true);
+                dialling::check(core, key, true);
             }
             Timer::Dial(_) => {}
+            Timer::Opening(key) => handshake::check_time(core, key),
+            Timer::Linger(key) => closing::check_linger(core, key),
             Timer::Close(key) => closing::remove(core, key),
-            Timer::Origin(key) => busy.extend(opening::act(core, key).then_some(key)),
+            Timer::Origin(key) => busy.extend(act(core, key).then_some(key)),
         }
     }
     for key in busy {
@@ -79,38 +80,60 @@ pub(crate) fn run(core: &mut Core) {
         let Some((request, _)) = core.sessions.requests.next_expired(now) else { break };
         core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
     }
-    closing::drain_listed(core);
-    closing::report_drains(core);
+    draining::end_listed(core);
+    draining::report(core);
 }
 
-/// Sends a session its next ping, or closes it. Only watched time and pings that were sent count against it, and
-/// unread input is never silence.
+/// Lets a listener accept, or a dialler dial. Returns whether more connections may wait.
+fn act(core: &mut Core, key: Key) -> bool {
+    let Some(origin) = core.sessions.origins.get_mut(key) else { return false };
+    origin.is_due = false;
+    if origin.is_listener() {
+        return accepting::run(core, key);
+    }
+    dialling::dial(core, key);
+    false
+}
+
+/// Sends a session its next ping, or closes it. Only watched time counts against it, and a ping only once the bytes
+/// ahead of it could have arrived. Unread input is never silence.
 fn beat(core: &mut Core, key: Key) {
-    closing::drain(core, key);
+    draining::end(core, key);
     output::flush(core, key);
-    let moment = core.watch.moment();
-    let Some((link, origin)) = core.sessions.open(key) else { return };
-    let limits = origin.limits;
-    let lasts =
-        |since: Option<WatchTime>, time| since.is_some_and(|since| moment.watched.since(since) >= time);
-    let is_silent = lasts(Some(link.heard_at), limits.silence_time_max)
+    let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
+    let Some((link, _)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else { return };
+    if is_asking {
+        link.used_at = moment.watched;
+    }
+    let limits = &link.limits;
+    let lasts = |since: Option<WatchTime>, time: Option<Duration>| {
+        since.zip(time).is_some_and(|(since, time)| moment.watched.since(since) >= time)
+    };
+    let patience = limits.silence_time_max + limits.transit(link.output.ahead_of_ping());
+    let is_silent = lasts(Some(link.heard_at), Some(patience))
         && limits.ping_interval * (link.pings + 1) >= limits.silence_time_max;
-    let is_unfinished = lasts(link.unfinished_since, limits.frame_time_max);
+    let is_unfinished = lasts(link.unfinished_since, Some(limits.frame_time_max));
+    let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
     // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
-    if (is_silent || is_unfinished) && link.stream.has_input() {
+    if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
         core.rotation.mark(link.lane);
     }
     let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
-    let (end, text) = if lasts(link.stuck_since, limits.write_time_max) {
+    let (end, text) = if lasts(link.stuck_since, Some(limits.write_time_max)) {
         (SessionEnd::NotReading, "")
     } else if is_read && is_unfinished {
         (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")
     } else if is_read && is_silent {
         (SessionEnd::Silent, "")
+    } else if lasts(link.anonymous_since, limits.login_time_max) {
+        (SessionEnd::NotLoggedIn, "no login in time")
+    } else if is_read && is_idle {
+        (SessionEnd::Idle, "")
     } else {
         link.pings += 1;
-        core.sessions.set_timer(moment.now.plus(limits.ping_interval), Timer::Beat(key));
-        return output::control(core, key, PING);
+        let next = moment.now.plus(limits.ping_interval);
+        core.sessions.set_timer(next, Timer::Beat(key));
+        return output::ping(core, key);
     };
     closing::close(core, key, end, text.into());
 }
@@ -124,7 +147,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
     let watch = (!sessions.links.is_empty()).then(|| now.plus(WATCH_AGAIN));
     [sessions.timers.peek().map(|next| next.0.0.max(now)), sessions.requests.earliest(), watch]
         .into_iter()
-        .chain(closing::drain_ends(core))
+        .chain(draining::ends(core))
         .flatten()
         .min()
 }

@@ -1,8 +1,12 @@
 //! The frames of STREAM sessions (WIRE.md). Parsing borrows from the input and allocates nothing.
 
+pub(crate) mod http;
+mod library;
 mod packet;
+pub(crate) mod proxy;
 #[cfg(test)]
 mod tests;
+pub(crate) mod websocket;
 
 use std::fmt::{self, Write};
 use std::num::NonZeroU64;
@@ -120,15 +124,27 @@ fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
     (rest.is_empty() && flags < FLOW << 1).then_some((kind, packet))
 }
 
-/// Appends a frame. The packet is checked, and its payload fits the length field.
-pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
-    let (number, sequence, name) = match kind {
+/// Returns the length of what [`emit`] appends.
+pub(crate) fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
+    let (_, sequence, name) = fields(kind, packet);
+    let metadata = packet.metadata().next().map_or(0, |_| 2 + packet.metadata.bytes());
+    PREFIX + 4 + sequence.map_or(0, |_| 8) + 1 + name.len() + metadata + packet.payload.len()
+}
+
+/// Returns the number of a kind, its sequence, and the name that it carries.
+fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a str) {
+    match kind {
         Kind::Send => (1, None, packet.name),
         Kind::Request(sequence) => (2, Some(sequence), packet.name),
         Kind::Response(sequence) => (3, Some(sequence), ""),
         Kind::Error(sequence) => (4, sequence, ""),
         Kind::Control => (5, None, packet.name),
-    };
+    }
+}
+
+/// Appends a frame. The packet is checked, and its payload fits the length field.
+pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
+    let (number, sequence, name) = fields(kind, packet);
     let has_metadata = packet.metadata().next().is_some();
     let flags = u8::from(sequence.is_some()) * SEQUENCE
         + u8::from(has_metadata) * METADATA
@@ -168,8 +184,11 @@ pub(crate) fn parse_closing(payload: &[u8]) -> Option<(CloseReason, &str)> {
     (rest.is_empty() && text.len() <= TEXT_BYTES_MAX).then_some((reason, text))
 }
 
-/// Appends the payload of an error.
+/// Appends the payload of an error. Some clients refuse a blank text, so the code stands in for it.
 pub(crate) fn emit_error(code: &str, message: &str, out: &mut Vec<u8>) {
+    let or = |text, other| if cut(text).trim().is_empty() { other } else { text };
+    let code = or(code, "Error");
+    let message = or(message, code);
     // Writing to a `Vec` cannot fail.
     let _ = std::io::Write::write_fmt(
         out,

@@ -21,8 +21,9 @@ fn a_drain_refuses_new_sessions_closes_idle_ones_and_finishes_accepted_requests(
     let ((idle, idle_id), (busy, busy_id)) = (rig.open(), rig.open());
     let token = rig.asked(&busy, 1);
     rig.node.engine.drain(rig.node.now + s(60)).unwrap();
-    assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
     rig.ends_with(&idle, &closing(4, ""));
+    drop(idle);
+    assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
     rig.ends_with(&rig.connect(), &closing(4, REFUSED));
 
     rig.pass(s(2));
@@ -32,8 +33,8 @@ fn a_drain_refuses_new_sessions_closes_idle_ones_and_finishes_accepted_requests(
 
     rig.outbox().session_reply(token, HI).unwrap();
     rig.ends_with(&busy, &[response(1, b"hi"), closing(4, "")].concat());
+    drop(busy);
     assert_eq!(rig.closed(), (busy_id, SessionEnd::Drained));
-    drop((idle, busy));
     rig.until("the stop", |rig| stopped(rig) == Some(0));
     assert_eq!(rig.node.engine.next_due(), None);
 }
@@ -50,12 +51,14 @@ fn the_deadline_ends_a_session_with_an_open_request() {
 }
 
 #[test]
-fn a_drain_hands_over_the_messages_that_wait_and_then_closes_at_once() {
+fn a_drain_hands_over_the_messages_that_wait_and_then_sends_its_notice_at_once() {
     let mut rig = Rig::new();
     let (client, id) = rig.open();
     rig.write(&client, &message(b"x").repeat(500));
     rig.node.engine.drain(None).unwrap();
     assert!((0..500).all(|_| rig.payload() == b"x"));
+    rig.ends_with(&client, &closing(4, ""));
+    drop(client);
     assert_eq!(rig.closed(), (id, SessionEnd::Drained));
 }
 
@@ -65,7 +68,8 @@ fn a_flood_does_not_hold_up_a_drain() {
     let (client, id) = rig.open();
     rig.write(&client, &PONG.repeat(1_000));
     rig.node.engine.relocate(None).unwrap();
-    rig.pass(s(1));
+    // The notice leaves with the next ping, and the client has 2 s to close.
+    rig.pass(ms(3_100));
     assert!(rig.node.engine.snapshot().sessions.is_empty());
     assert_eq!(rig.closed(), (id, SessionEnd::Drained));
 }
@@ -113,15 +117,16 @@ fn one_listener_drains_while_its_host_serves_on() {
         let ((idle, idle_id), (busy, busy_id)) = (rig.open(), rig.open());
         let token = rig.asked(&busy, 1);
         rig.node.engine.drain_sessions(&channel(), rig.node.now + ms(500)).unwrap();
-        assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
         rig.ends_with(&idle, &closing(4, ""));
+        drop(idle);
+        assert_eq!(rig.closed(), (idle_id, SessionEnd::Drained));
         rig.ends_with(&rig.connect(), &closing(4, REFUSED));
         assert_eq!(rig.node.events(), []);
         if is_complete {
             rig.outbox().session_reply(token, HI).unwrap();
             rig.ends_with(&busy, &[response(1, b"hi"), closing(4, "")].concat());
+            drop(busy);
             assert_eq!(rig.closed(), (busy_id, SessionEnd::Drained));
-            drop((idle, busy));
         } else {
             rig.pass(ms(500));
         }

@@ -1,0 +1,108 @@
+//! A listener of sessions: how fast it accepts, and when its port is open.
+
+use std::time::Duration;
+
+use super::{closing, handshake, opening};
+use crate::collections::slots::Key;
+use crate::io::tcp::Accept;
+use crate::logs::{About, Level};
+use crate::state::Core;
+use crate::state::sessions::{Origin, Role};
+
+/// The most connections that a listener accepts in one turn.
+const ACCEPTS_PER_TURN_MAX: usize = 64;
+/// How long a listener rests before it tries again.
+const REST: Duration = Duration::from_millis(100);
+/// Some clients dial again at once if a connection was accepted, however it ended. So refusals over TCP are this far
+/// apart. The clients wait in the kernel's backlog, where they cost nothing.
+pub(super) const REFUSALS_APART: Duration = Duration::from_secs(1);
+/// The most connections that are refused without such a wait: one whole backlog.
+const BATCH_MAX: u32 = 4_096;
+/// Connections that are no sessions yet may take the free places of sessions, and so many more.
+const OPENINGS_BEYOND_MAX: u32 = 1_024;
+
+/// Lets every listener look at the host's state.
+pub(crate) fn wake_listeners(core: &mut Core) {
+    let checked = core.sessions.origins.iter().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
+    for key in checked.map(|(key, _)| key).collect::<Vec<_>>() {
+        core.sessions.wake_origin(key, core.watch.moment().now);
+    }
+}
+
+/// Does a listener's work of one turn. Returns whether more connections may wait.
+pub(super) fn run(core: &mut Core, key: Key) -> bool {
+    let origin = &core.sessions.origins[key.index()];
+    let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host_state).takes_work();
+    if is_wanted {
+        reopen(core, key);
+    }
+    let has_more = (0..ACCEPTS_PER_TURN_MAX).all(|_| accept(core, key));
+    let port = core.sessions.origins[key.index()].port();
+    if let Some(socket) = port.filter(|_| !is_wanted).and_then(|port| port.socket.take()) {
+        core.io.tcp().close_listener(socket);
+    }
+    has_more && is_wanted
+}
+
+/// Opens a closed port. Another program may have taken it meanwhile.
+fn reopen(core: &mut Core, key: Key) {
+    let Origin { role: Role::Listener(port), address, channel, .. } = &mut core.sessions.origins[key.index()]
+    else {
+        return;
+    };
+    if port.socket.is_some() {
+        return;
+    }
+    let now = core.watch.moment().now;
+    match core.io.tcp().listen(*address, key.index()) {
+        Ok((socket, _)) => (port.socket, port.is_taken) = (Some(socket), false),
+        Err(error) => {
+            if !std::mem::replace(&mut port.is_taken, true) {
+                let line = format_args!("sessions {channel}: cannot listen at {address} again yet: {error}");
+                core.logs.line(now, About::Session, Level::Error, line);
+            }
+            core.sessions.wake_origin(key, now.plus(REST));
+        }
+    }
+}
+
+/// Accepts one connection. Returns whether another may wait.
+fn accept(core: &mut Core, key: Key) -> bool {
+    let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[key.index()]);
+    // A refusal in HTTP is a failed dial, after which clients wait by themselves.
+    let is_paced = origin.refusal(core.host_state).is_some() && !origin.scheme.is_websocket();
+    let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
+    let Some(port) = origin.port() else { return false };
+    let Some(socket) = &port.socket else { return false };
+    if is_paced && port.batch_left == 0 && now < port.next_batch_at {
+        core.sessions.wake_origin(key, now.plus(REST));
+        return false;
+    }
+    let accepted = core.io.tcp().accept(socket, core.sessions.links.next_key().index());
+    let Accept::Stream(stream, remote) = accepted else {
+        if let Accept::Gone = accepted {
+            return true;
+        }
+        port.batch_left = 0;
+        if let Accept::Exhausted = accepted {
+            core.file_descriptors.note_missed();
+        }
+        if !matches!(accepted, Accept::Empty) {
+            core.sessions.wake_origin(key, now.plus(REST));
+        }
+        return false;
+    };
+    if is_paced {
+        port.batch_left = port.batch_left.checked_sub(1).unwrap_or(BATCH_MAX);
+        port.next_batch_at = now.plus(REFUSALS_APART);
+    }
+    // An honest client needs little time, so those that only hold places are the oldest.
+    let oldest = port.opening.front().copied().filter(|_| port.openings >= places);
+    let link = opening::add(core, key, stream, remote);
+    if let Some(oldest) = oldest {
+        core.sessions.origins[key.index()].totals.failed += 1;
+        closing::remove(core, oldest);
+    }
+    handshake::begin(core, link);
+    true
+}

@@ -1,0 +1,74 @@
+//! The attempts of a session dialler.
+
+use std::time::Duration;
+
+use super::{closing, opening, output};
+use crate::collections::slots::Key;
+use crate::rng;
+use crate::state::Core;
+use crate::state::events::{HostEvent, SessionNews};
+use crate::state::peer::Failure;
+use crate::state::sessions::{Awaited, Origin, Role, Stage, Timer};
+use crate::wire::session::http;
+
+/// The time limit of one attempt to connect.
+const DIAL_TIME_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn dial(core: &mut Core, key: Key) {
+    let to = core.sessions.origins[key.index()].address;
+    match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
+        Ok(stream) => {
+            let link = opening::add(core, key, stream, to);
+            core.sessions.set_timer(core.watch.moment().now.plus(DIAL_TIME_MAX), Timer::Dial(link));
+        }
+        Err(_) if core.io.has_descriptors(1) => failed(core, key, Failure::Unreachable),
+        Err(_) => failed(core, key, Failure::NoSocket),
+    }
+}
+
+/// Goes on with a dialled link if it is connected, or ends the attempt if it has failed or `is_late`.
+pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
+    let Some(link) = core.sessions.links.get(key) else { return };
+    match link.stream.is_connected() {
+        Some(true) => connected(core, key),
+        Some(false) => fail(core, key, Failure::Unreachable),
+        None if is_late => fail(core, key, Failure::TimedOut),
+        None => {}
+    }
+}
+
+fn connected(core: &mut Core, key: Key) {
+    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
+    let origin = &core.sessions.origins[link.origin.index()];
+    let (true, Role::Dialler { target, .. }) = (origin.scheme.is_websocket(), &origin.role) else {
+        return opening::open(core, key, None);
+    };
+    let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
+    http::emit_request(origin.address, target, seed, link.output.tail(&mut core.sessions.buffers));
+    link.heard_at = moment.watched;
+    core.sessions.set_stage(key, Stage::Opening(Awaited::Response { seed }));
+    core.sessions.set_timer(at, Timer::Opening(key));
+    output::flush(core, key);
+}
+
+/// Ends the attempt of this link.
+pub(super) fn fail(core: &mut Core, key: Key, failure: Failure) {
+    let Some(link) = core.sessions.links.get(key) else { return };
+    failed(core, link.origin, failure);
+    closing::remove(core, key);
+}
+
+fn failed(core: &mut Core, key: Key, failure: Failure) {
+    let Some(Origin { role: Role::Dialler { backoff, has_failed, .. }, channel, totals, .. }) =
+        core.sessions.origins.get_mut(key)
+    else {
+        return;
+    };
+    totals.failed += 1;
+    let at = backoff.next_attempt(core.watch.moment().now);
+    if !std::mem::replace(has_failed, true) {
+        let news = SessionNews::Failed(channel.clone(), failure);
+        core.tell(HostEvent::Session(news));
+    }
+    core.sessions.wake_origin(key, at);
+}

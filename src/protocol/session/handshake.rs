@@ -1,0 +1,209 @@
+//! What comes between a connection and its session: the PROXY header, the limit of an address, health checks, and
+//! the upgrade to WebSocket. The host hears of none of it, and a health check costs no allocation.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::accepting::REFUSALS_APART;
+use super::{closing, dialling, opening, output};
+use crate::collections::slots::Key;
+use crate::rng;
+use crate::rotation::Looked;
+use crate::state::Core;
+use crate::state::peer::Failure;
+use crate::state::session_view::HttpRequest;
+use crate::state::sessions::{Awaited, Claim, InputEnd, Link, Role, Stage, Timer};
+use crate::wire::session::http::{self, Request, Status};
+use crate::wire::session::proxy;
+use crate::wire::session::websocket::WebSocket;
+
+/// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
+const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
+/// How soon a time limit is checked again while input is unread.
+const UNREAD_WAIT: Duration = Duration::from_millis(50);
+const TOO_MANY: &str = "too many sessions of this address";
+
+/// Begins with an accepted connection.
+pub(super) fn begin(core: &mut Core, key: Key) {
+    let link = &core.sessions.links[key.index()];
+    if link.limits.has_proxy_protocol {
+        wait_for(core, key, Awaited::ProxyHeader);
+    } else {
+        identify(core, key, Some(link.remote));
+    }
+}
+
+fn time_for(link: &Link, awaited: Awaited) -> Duration {
+    match awaited {
+        Awaited::Sign => CHECK_TIME_MAX,
+        Awaited::Refusal => REFUSALS_APART,
+        _ => link.limits.handshake_time_max,
+    }
+}
+
+fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
+    let (link, moment) = (&core.sessions.links[key.index()], core.watch.moment());
+    let at = moment.watches(link.heard_at.plus(time_for(link, awaited)));
+    core.sessions.set_stage(key, Stage::Opening(awaited));
+    core.sessions.set_timer(at, Timer::Opening(key));
+}
+
+/// Goes on when the client's address is known. A load balancer names none for a connection of its own.
+fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
+    let link = &mut core.sessions.links[key.index()];
+    let origin = &mut core.sessions.origins[link.origin.index()];
+    link.remote = client.unwrap_or(link.remote);
+    if let Some(ip) = Some(link.remote.ip().to_canonical()).filter(|ip| ip.is_ipv4()) {
+        link.remote.set_ip(ip);
+    }
+    if let Some((port, max)) = origin.port().zip(client.and(link.limits.sessions_per_address_max)) {
+        link.claim = port.addresses.claim(link.remote.ip(), max);
+        if link.claim.is_none() {
+            return drop_bad(core, key);
+        }
+    }
+    match (link.claim == Some(Claim::Refused), origin.scheme.is_websocket()) {
+        (true, true) => opening::refuse(core, key, Status::TooManyRequests, TOO_MANY),
+        (true, false) => wait_for(core, key, Awaited::Refusal),
+        (false, true) => wait_for(core, key, Awaited::Request),
+        (false, false) if link.limits.has_tcp_checks || client.is_none() => {
+            wait_for(core, key, Awaited::Sign)
+        }
+        (false, false) => admit(core, key),
+    }
+}
+
+fn admit(core: &mut Core, key: Key) {
+    if opening::is_welcome(core, key) {
+        opening::open(core, key, None);
+    }
+}
+
+/// Counts a connection as refused, and closes it without an answer.
+fn drop_bad(core: &mut Core, key: Key) {
+    let origin = core.sessions.links[key.index()].origin;
+    core.sessions.origins[origin.index()].totals.failed += 1;
+    closing::remove(core, key);
+}
+
+/// Takes one step with the input that has come. Returns whether the socket may have more for another.
+pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
+    let link = &mut core.sessions.links[key.index()];
+    let Stage::Opening(awaited) = link.stage else { return true };
+    let read = match awaited {
+        Awaited::Refusal => return false,
+        // What follows the header may belong to TLS, so it must stay in the socket.
+        Awaited::ProxyHeader => link.stream.peek(&mut scratch[..proxy::HEADER_BYTES_MAX]),
+        Awaited::Sign => link.stream.peek(&mut scratch[..1]),
+        Awaited::Request | Awaited::Response { .. } => link.stream.read(scratch),
+    };
+    match (read, awaited) {
+        (Some(0), _) => return false,
+        (None, Awaited::Response { .. }) => dialling::fail(core, key, Failure::Unreachable),
+        (None, _) => closing::remove(core, key),
+        (Some(_), Awaited::Sign) => admit(core, key),
+        (Some(bytes), Awaited::ProxyHeader) => match proxy::parse(&scratch[..bytes]) {
+            Ok(Some(header)) => {
+                link.stream.read(&mut scratch[..header.bytes]);
+                identify(core, key, header.client);
+            }
+            Ok(None) if link.input_end == InputEnd::Unknown => return false,
+            Ok(None) | Err(_) => drop_bad(core, key),
+        },
+        (Some(bytes), _) => take_head(core, key, awaited, &mut scratch[..bytes]),
+    }
+    true
+}
+
+/// Adds `new` to the head of an HTTP request or response, and acts if that is whole.
+fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
+    let mut head = std::mem::take(&mut core.sessions.links[key.index()].input);
+    head.tail(&mut core.sessions.buffers).extend_from_slice(new);
+    let upgraded = match awaited {
+        Awaited::Response { seed } => take_response(core, key, head.bytes(), seed),
+        _ => take_request(core, key, head.bytes()),
+    };
+    let (all, link) = (head.bytes().len(), core.sessions.links.get_mut(key));
+    match link {
+        Some(link) if link.stage == Stage::Opening(awaited) => link.input = head,
+        link => {
+            head.consume(all, &mut core.sessions.buffers);
+            let Some((Link { websocket: Some(websocket), input, .. }, length)) = link.zip(upgraded) else {
+                return;
+            };
+            let behind = new.len() - (all - length);
+            let frames = &mut new[behind..];
+            let place = websocket.decode(frames);
+            if !place.is_empty() {
+                input.tail(&mut core.sessions.buffers).extend_from_slice(&frames[place]);
+            }
+        }
+    }
+}
+
+/// Returns the length of the request if it has opened the session.
+fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
+    match http::parse_request(head) {
+        Ok(None) => {}
+        Err((status, text)) => opening::refuse(core, key, status, text),
+        Ok(Some((Request::Check { wants_body }, _))) => {
+            let origin = core.sessions.links[key.index()].origin;
+            let is_serving = core.sessions.origins[origin.index()].state(core.host_state).takes_work();
+            let (status, text) =
+                if is_serving { (Status::Ok, "serving") } else { (Status::Unavailable, "not serving") };
+            output::append(core, key, |_, out| http::emit_response(status, text, wants_body, out));
+            closing::linger(core, key, closing::LINGER);
+        }
+        Ok(Some((Request::Upgrade(upgrade), length))) => {
+            if opening::is_welcome(core, key) {
+                output::append(core, key, |_, out| http::emit_acceptance(upgrade.key, out));
+                core.sessions.links[key.index()].websocket = Some(Box::new(WebSocket::new(None)));
+                let request =
+                    HttpRequest { target: upgrade.target.into(), origin: upgrade.origin.map(Into::into) };
+                opening::open(core, key, Some(request));
+                return Some(length);
+            }
+        }
+    }
+    None
+}
+
+/// Returns the length of the response if it has opened the session.
+fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<usize> {
+    let parsed = http::parse_response(head, seed);
+    let failed = |status: &Option<u16>| {
+        dialling::fail(core, key, status.map_or(Failure::Protocol, Failure::HttpStatus))
+    };
+    let length = parsed.inspect_err(failed).ok()??;
+    let link = &mut core.sessions.links[key.index()];
+    link.websocket = Some(Box::new(WebSocket::new(Some(rng::random()))));
+    let Role::Dialler { target, .. } = &core.sessions.origins[link.origin.index()].role else { return None };
+    let request = HttpRequest { target: target.clone(), origin: None };
+    opening::open(core, key, Some(request));
+    Some(length)
+}
+
+/// Ends a wait whose watched time is over. Unread input comes first.
+pub(super) fn check_time(core: &mut Core, key: Key) {
+    let Some(link) = core.sessions.links.get(key) else { return };
+    let (Stage::Opening(awaited), moment) = (link.stage, core.watch.moment()) else { return };
+    let until = link.heard_at.plus(time_for(link, awaited));
+    if moment.watched < until {
+        return core.sessions.set_timer(moment.watches(until), Timer::Opening(key));
+    }
+    if core.rotation.look(link.account, None) != Some(Looked::Empty) {
+        return core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Opening(key));
+    }
+    match awaited {
+        Awaited::Sign => admit(core, key),
+        Awaited::Refusal => {
+            core.rotation.mark(link.lane);
+            opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
+        }
+        Awaited::Response { .. } => dialling::fail(core, key, Failure::TimedOut),
+        Awaited::Request if !link.input.is_empty() => {
+            opening::refuse(core, key, Status::RequestTimeout, "the request stayed unfinished");
+        }
+        Awaited::Request | Awaited::ProxyHeader => drop_bad(core, key),
+    }
+}

@@ -1,0 +1,98 @@
+//! The connection of one session, from its first byte to its last.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::origin::{Claim, Limits};
+use super::output::{Backlog, Output};
+use crate::clock::{ClockTime, WatchTime};
+use crate::collections::slots::Key;
+use crate::io::tcp::Stream;
+use crate::rotation::{AccountKey, LaneKey};
+use crate::state::session_view::Session;
+use crate::wire::session::websocket::WebSocket;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Dialled, or just accepted. The host does not know it.
+    Connecting,
+    /// Connected, and no session yet.
+    Opening(Awaited),
+    Open,
+    /// The host has got its end, or never knew it. The last frames leave, and input is discarded: closing a socket
+    /// with unread input resets the connection, which can destroy these frames.
+    Closing,
+}
+
+/// What a connection waits for before it is a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    ProxyHeader,
+    /// Input, or a little time. A health check over TCP ends before both.
+    Sign,
+    /// The HTTP request of a WebSocket client.
+    Request,
+    /// The answer to a dialler's request, whose key follows from the seed.
+    Response {
+        seed: u64,
+    },
+    /// The time for its refusal.
+    Refusal,
+}
+
+/// What is known of the end of a socket's input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum InputEnd {
+    Unknown,
+    Reported,
+    Read,
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    /// There is one from the opening on, for as long as the input is frames.
+    pub(crate) session: Option<Arc<Session>>,
+    pub(crate) origin: Key,
+    pub(crate) limits: Arc<Limits>,
+    pub(crate) remote: SocketAddr,
+    /// How it counts for the address of `remote`.
+    pub(crate) claim: Option<Claim>,
+    pub(crate) stream: Stream,
+    pub(crate) websocket: Option<Box<WebSocket>>,
+    /// Only [`Sessions::set_stage`](super::Sessions::set_stage) changes it.
+    pub(crate) stage: Stage,
+    pub(crate) lane: LaneKey,
+    pub(crate) account: AccountKey,
+    pub(crate) input: Backlog,
+    pub(crate) output: Output,
+    /// Its part of the origin's `queue_memory`.
+    pub(crate) queue_memory: u64,
+    pub(crate) input_end: InputEnd,
+    pub(crate) opened_at: ClockTime,
+    /// When bytes of the session last arrived, and how many pings were due since. Before the opening: when the wait
+    /// began.
+    pub(crate) heard_at: WatchTime,
+    pub(crate) pings: u32,
+    /// When it last brought a packet, or had an open request.
+    pub(crate) used_at: WatchTime,
+    /// Since when it waits for the host to mark it as logged in.
+    pub(crate) anonymous_since: Option<WatchTime>,
+    /// Since when the first frame of `input` waits for its end.
+    pub(crate) unfinished_since: Option<WatchTime>,
+    /// Since when the socket has taken nothing of `output`.
+    pub(crate) stuck_since: Option<WatchTime>,
+    /// Set when its last frames are queued: how long it waits for the other end's close.
+    pub(crate) lingers_until: Option<WatchTime>,
+    /// Whether a call was refused, and the host waits for room.
+    pub(crate) wants_room: bool,
+    /// Whether the kernel holds only a few unsent bytes.
+    pub(crate) is_unsent_limited: bool,
+}
+
+impl Link {
+    /// Returns whether a drain has sent its closing notice, and the host still gets the messages that crossed it.
+    #[inline]
+    pub(crate) fn is_ending(&self) -> bool {
+        self.stage == Stage::Open && self.lingers_until.is_some()
+    }
+}

@@ -1,0 +1,173 @@
+//! All STREAM sessions of one engine, with their listeners and diallers. An idle session holds no buffer.
+
+mod link;
+mod origin;
+mod output;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
+pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
+pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
+pub(crate) use self::output::{Backlog, Output};
+use super::session_view::SessionId;
+use crate::clock::ClockTime;
+use crate::collections::slots::{EngineNumber, Key, Slots};
+use crate::config::Config;
+use crate::flow::Buffers;
+use crate::requests::incoming::Replies;
+use crate::requests::outgoing::Requests;
+use crate::wire::HostState;
+
+/// The rotation knows a session by its index plus this number, and a ZeroMQ lane by a lower one.
+pub(crate) const FIRST_OWNER: u32 = 1 << 31;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    /// The next ping of a session.
+    Beat(Key),
+    /// The time limit of an attempt to connect.
+    Dial(Key),
+    /// The time limit of what a connection awaits before it is a session.
+    Opening(Key),
+    /// The next look at a connection that waits for the other end's close.
+    Linger(Key),
+    /// A socket closes in any case.
+    Close(Key),
+    /// A listener accepts, or a dialler dials.
+    Origin(Key),
+}
+
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    pub(crate) origins: Slots<Origin>,
+    pub(crate) links: Slots<Link>,
+    /// How many of the links are closing.
+    pub(crate) closing: usize,
+    /// Sessions have a number of their own, so their requests and tokens are never taken for those of peers.
+    pub(crate) engine: EngineNumber,
+    pub(crate) requests: Requests,
+    pub(crate) replies: Replies,
+    /// An entry can outlive its session.
+    pub(crate) timers: BinaryHeap<Reverse<(ClockTime, Timer)>>,
+    /// Sessions whose output will be written soon.
+    pub(crate) unflushed: Vec<Key>,
+    /// Sessions that a leaving host closes now, unless they have an open request or unread input.
+    pub(crate) draining: BTreeSet<Key>,
+    /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
+    pub(crate) drains: Vec<(Key, Option<ClockTime>)>,
+    pub(crate) buffers: Buffers,
+    /// Every socket is read into this buffer.
+    pub(crate) scratch: Vec<u8>,
+}
+
+impl Sessions {
+    pub(crate) fn new(config: &Config) -> Self {
+        let engine = EngineNumber::next();
+        Self {
+            origins: Slots::new(),
+            links: Slots::new(),
+            closing: 0,
+            engine,
+            requests: Requests::new(config.requests_max, engine),
+            replies: Replies::new(config.replies_max, engine),
+            timers: BinaryHeap::new(),
+            unflushed: Vec::new(),
+            draining: BTreeSet::new(),
+            drains: Vec::new(),
+            buffers: Buffers::default(),
+            scratch: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_unused(&self) -> bool {
+        self.origins.len() + self.links.len() == 0
+    }
+
+    /// Returns the key of a session of this engine.
+    pub(crate) fn key(&self, id: SessionId) -> Key {
+        if id.engine == self.engine { id.key } else { Key::NOTHING }
+    }
+
+    /// Returns an open session, with its listener or dialler.
+    #[inline]
+    pub(crate) fn open(&mut self, key: Key) -> Option<(&mut Link, &mut Origin)> {
+        let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
+        let origin = self.origins.get_mut(link.origin)?;
+        Some((link, origin))
+    }
+
+    /// Returns whether a session was accepted, its host or its listener leaves, and it has no closing notice yet.
+    pub(crate) fn is_leaving(&self, key: Key, host: HostState) -> bool {
+        let link = self.links.get(key).filter(|link| link.lingers_until.is_none());
+        let origin = link.and_then(|link| self.origins.get(link.origin));
+        origin.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())
+    }
+
+    /// Returns whether any listener has an open session.
+    pub(crate) fn has_accepted(&self) -> bool {
+        self.origins.iter().any(|(_, origin)| origin.is_listener() && origin.open > 0)
+    }
+
+    /// Moves a link on, and keeps the counts by stage and by address.
+    pub(crate) fn set_stage(&mut self, key: Key, stage: Stage) {
+        let Some(link) = self.links.get_mut(key) else { return };
+        let before = std::mem::replace(&mut link.stage, stage);
+        self.closing += usize::from(stage == Stage::Closing && before != Stage::Closing);
+        let Some(port) = self.origins.get_mut(link.origin).and_then(Origin::port) else { return };
+        match [before, stage].map(|each| matches!(each, Stage::Opening(_))) {
+            [false, true] => {
+                port.openings += 1;
+                port.opening.push_back(key);
+            }
+            [true, false] => port.openings -= 1,
+            _ => {}
+        }
+        if let Some(claim) = link.claim.take_if(|claim| *claim == Claim::Admitted && stage == Stage::Closing)
+        {
+            port.addresses.release(link.remote.ip(), claim);
+        }
+        let is_opening =
+            |key: &Key| self.links.get(*key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)));
+        while port.opening.front().is_some_and(|oldest| !is_opening(oldest)) {
+            port.opening.pop_front();
+        }
+    }
+
+    /// Takes a link that is not open out of every count.
+    pub(crate) fn remove(&mut self, key: Key) -> Option<Link> {
+        self.set_stage(key, Stage::Closing);
+        let link = self.links.remove(key)?;
+        self.closing -= 1;
+        if let Some(origin) = self.origins.get_mut(link.origin) {
+            origin.queue_memory -= link.queue_memory;
+            if let Some((port, claim)) = origin.port().zip(link.claim) {
+                port.addresses.release(link.remote.ip(), claim);
+            }
+        }
+        Some(link)
+    }
+
+    pub(crate) fn set_timer(&mut self, at: ClockTime, timer: Timer) {
+        // A link has only a few entries. Clients that come and go must not pile up theirs until they are due.
+        if self.timers.len() >= 8 * (self.links.len() + self.origins.len()) {
+            self.timers.retain(|Reverse((_, timer))| match *timer {
+                Timer::Dial(key) | Timer::Opening(key) => self
+                    .links
+                    .get(key)
+                    .is_some_and(|it| matches!(it.stage, Stage::Connecting | Stage::Opening(_))),
+                Timer::Beat(key) | Timer::Linger(key) | Timer::Close(key) => self.links.get(key).is_some(),
+                Timer::Origin(key) => self.origins.get(key).is_some(),
+            });
+        }
+        self.timers.push(Reverse((at, timer)));
+    }
+
+    /// Lets a listener accept or a dialler dial at this time, unless a time is set already.
+    pub(crate) fn wake_origin(&mut self, key: Key, at: ClockTime) {
+        if self.origins.get_mut(key).is_some_and(|origin| !std::mem::replace(&mut origin.is_due, true)) {
+            self.set_timer(at, Timer::Origin(key));
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! A listener or a dialler of sessions: its settings, its counts, and what it knows of its clients' addresses.
+
+use std::collections::{HashMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::ClockTime;
+use crate::collections::slots::Key;
+use crate::endpoint::Scheme;
+use crate::io::tcp::Listener;
+use crate::name::ChannelName;
+use crate::state::dial::backoff::Backoff;
+use crate::state::session_view::SessionEnd;
+use crate::state::stats::totals::Tally;
+use crate::state::stats::traffic::Sent;
+use crate::wire::HostState;
+
+/// So few bytes ahead of a ping need no time of their own.
+const FREE_BYTES: u64 = 4 << 10;
+
+/// The settings of a listener or dialler. Its builder documents them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) payload_bytes_max: u32,
+    pub(crate) queue_bytes_max: u32,
+    pub(crate) queue_budget_bytes: Option<u64>,
+    pub(crate) unsent_bytes_max: Option<u32>,
+    pub(crate) bytes_per_second_min: u32,
+    pub(crate) sessions_max: u32,
+    pub(crate) sessions_per_address_max: Option<u32>,
+    pub(crate) ping_interval: Duration,
+    pub(crate) silence_time_max: Duration,
+    pub(crate) frame_time_max: Duration,
+    pub(crate) write_time_max: Duration,
+    pub(crate) handshake_time_max: Duration,
+    pub(crate) login_time_max: Option<Duration>,
+    pub(crate) idle_time_max: Option<Duration>,
+    pub(crate) has_proxy_protocol: bool,
+    pub(crate) has_tcp_checks: bool,
+}
+
+impl Limits {
+    /// Returns how long these bytes may take to reach the other end.
+    pub(crate) fn transit(&self, bytes: u64) -> Duration {
+        let rate = u64::from(self.bytes_per_second_min);
+        Duration::from_millis(bytes.saturating_sub(FREE_BYTES).saturating_mul(1_000) / rate)
+    }
+
+    #[inline]
+    pub(crate) fn queue_budget(&self) -> u64 {
+        self.queue_budget_bytes.unwrap_or_else(|| (4 * u64::from(self.queue_bytes_max)).max(256 << 20))
+    }
+}
+
+/// A listener or a dialler.
+#[derive(Debug)]
+pub(crate) struct Origin {
+    pub(crate) channel: ChannelName,
+    pub(crate) scheme: Scheme,
+    /// The address that it listens at, or dials.
+    pub(crate) address: SocketAddr,
+    pub(crate) role: Role,
+    /// Its links share them, because a closing link can outlive its origin.
+    pub(crate) limits: Arc<Limits>,
+    /// Its sessions that are open.
+    pub(crate) open: u32,
+    /// The memory of the queues whose sockets are full.
+    pub(crate) queue_memory: u64,
+    /// Whether a [`Timer::Origin`](super::Timer::Origin) is set for it.
+    pub(crate) is_due: bool,
+    pub(crate) totals: SessionTotals,
+    /// Whether the host drains this listener alone.
+    pub(crate) is_draining: bool,
+}
+
+impl Origin {
+    /// Returns the state that its sessions meet, if the host is in this one.
+    #[inline]
+    pub(crate) fn state(&self, host: HostState) -> HostState {
+        if self.is_draining && host.admits() { HostState::Draining } else { host }
+    }
+
+    /// Returns why a listener takes no further session now.
+    pub(crate) fn refusal(&self, host: HostState) -> Option<&'static str> {
+        if self.state(host).takes_work() {
+            (self.open >= self.limits.sessions_max).then_some("too many sessions")
+        } else {
+            Some("the server takes no new sessions")
+        }
+    }
+
+    pub(crate) fn is_listener(&self) -> bool {
+        matches!(self.role, Role::Listener(_))
+    }
+
+    pub(crate) fn port(&mut self) -> Option<&mut Port> {
+        if let Role::Listener(port) = &mut self.role { Some(port) } else { None }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Role {
+    Listener(Port),
+    Dialler {
+        backoff: Backoff,
+        /// Whether the host knows of the present outage.
+        has_failed: bool,
+        /// The path and query that it asks a WebSocket server for.
+        target: Box<str>,
+    },
+}
+
+/// What only a listener has.
+#[derive(Debug)]
+pub(crate) struct Port {
+    /// There is none while a health check must find the port closed.
+    pub(crate) socket: Option<Listener>,
+    /// Whether the log says that the port cannot be opened again.
+    pub(crate) is_taken: bool,
+    /// The connections that are no sessions yet, oldest first. An entry can outlive that stage.
+    pub(crate) opening: VecDeque<Key>,
+    /// How many of them are still in that stage.
+    pub(crate) openings: u32,
+    /// A listener that refuses takes the waiting connections in batches: when the next one may begin, and how many
+    /// more this one may take.
+    pub(crate) next_batch_at: ClockTime,
+    pub(crate) batch_left: u32,
+    pub(crate) addresses: Addresses,
+}
+
+impl Port {
+    pub(crate) fn new(socket: Listener) -> Self {
+        Self {
+            socket: Some(socket),
+            is_taken: false,
+            opening: VecDeque::new(),
+            openings: 0,
+            next_batch_at: ClockTime::START,
+            batch_left: 0,
+            addresses: Addresses::default(),
+        }
+    }
+}
+
+/// How a connection counts for its client's address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Claim {
+    Admitted = 0,
+    /// It is beyond the limit, and waits for its answer.
+    Refused = 1,
+}
+
+/// The connections of each address, by their [`Claim`].
+#[derive(Debug, Default)]
+pub(crate) struct Addresses(HashMap<IpAddr, [u32; 2]>);
+
+impl Addresses {
+    /// The most refused connections of one address that get an answer at a time.
+    const REFUSED_MAX: u32 = 8;
+
+    /// Counts a connection. Returns `None` if its address has too many of both kinds.
+    pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32) -> Option<Claim> {
+        let counts = self.0.entry(Self::network(address)).or_default();
+        let (claim, _) = [(Claim::Admitted, admitted_max), (Claim::Refused, Self::REFUSED_MAX)]
+            .into_iter()
+            .find(|&(claim, max)| counts[claim as usize] < max)?;
+        counts[claim as usize] += 1;
+        Some(claim)
+    }
+
+    pub(crate) fn release(&mut self, address: IpAddr, claim: Claim) {
+        let network = Self::network(address);
+        let Some(counts) = self.0.get_mut(&network) else { return };
+        counts[claim as usize] -= 1;
+        if *counts == [0; 2] {
+            self.0.remove(&network);
+        }
+    }
+
+    /// One IPv6 host can use every address of its /64.
+    fn network(address: IpAddr) -> IpAddr {
+        match address {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            IpAddr::V4(_) => address,
+        }
+    }
+}
+
+/// The counts of a listener or dialler since it was registered.
+#[derive(Debug, Clone)]
+pub(crate) struct SessionTotals {
+    pub(crate) opened: u64,
+    /// Connections that a listener refused, or attempts of a dialler that failed.
+    pub(crate) failed: u64,
+    pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
+    pub(crate) received: Sent,
+    pub(crate) sent: Sent,
+    pub(crate) replaced: u64,
+}
+
+impl Default for SessionTotals {
+    fn default() -> Self {
+        Self {
+            opened: 0,
+            failed: 0,
+            closed: Tally::of(SessionEnd::NAMES),
+            received: Sent::default(),
+            sent: Sent::default(),
+            replaced: 0,
+        }
+    }
+}

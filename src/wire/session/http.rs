@@ -1,0 +1,192 @@
+//! The HTTP in front of a WebSocket session: the upgrade, its refusals, and health checks.
+
+use std::io::Write;
+use std::net::SocketAddr;
+
+use super::library::{self, Invalid};
+use crate::rng::Draws;
+
+/// The longest head of a request or a response. Browsers send their cookies in it.
+pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
+/// The length of what [`emit_acceptance`] appends.
+pub(crate) const ACCEPTANCE_BYTES: usize = 129;
+const KEY_BYTES: usize = 24;
+const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+/// An answer that is no upgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    Ok,
+    BadRequest,
+    Forbidden,
+    MethodNotAllowed,
+    RequestTimeout,
+    UpgradeRequired,
+    TooManyRequests,
+    HeadTooLarge,
+    Unavailable,
+}
+
+/// What a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Request<'a> {
+    /// A health check. `HEAD` wants no body.
+    Check {
+        wants_body: bool,
+    },
+    Upgrade(Upgrade<'a>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Upgrade<'a> {
+    /// The path and the query.
+    pub(crate) target: &'a str,
+    pub(crate) origin: Option<&'a str>,
+    pub(crate) key: &'a [u8],
+}
+
+/// The fields of a head that matter here.
+#[derive(Default)]
+struct Fields<'a> {
+    upgrades_to_websocket: bool,
+    is_connection_upgraded: bool,
+    version: Option<&'a [u8]>,
+    key: Option<&'a [u8]>,
+    accept: Option<&'a [u8]>,
+    origin: Option<&'a [u8]>,
+    is_any_repeated: bool,
+}
+
+impl<'a> Fields<'a> {
+    fn take(&mut self, name: &str, value: &'a [u8]) {
+        let is = |wanted: &str| name.eq_ignore_ascii_case(wanted);
+        let lists = |token: &[u8]| {
+            value.split(|it| *it == b',').any(|it| it.trim_ascii().eq_ignore_ascii_case(token))
+        };
+        self.upgrades_to_websocket |= is("upgrade") && lists(b"websocket");
+        self.is_connection_upgraded |= is("connection") && lists(b"upgrade");
+        for (wanted, place) in [
+            ("sec-websocket-version", &mut self.version),
+            ("sec-websocket-key", &mut self.key),
+            ("sec-websocket-accept", &mut self.accept),
+            ("origin", &mut self.origin),
+        ] {
+            self.is_any_repeated |= is(wanted) && place.replace(value).is_some();
+        }
+    }
+}
+
+/// Reads the request at the start of `input`, with its length. Returns `None` if it is not whole yet. An error is
+/// the answer.
+pub(crate) fn parse_request(input: &[u8]) -> Result<Option<(Request<'_>, usize)>, (Status, &'static str)> {
+    let (mut fields, head) = (Fields::default(), &input[..input.len().min(HEAD_BYTES_MAX)]);
+    let (line, length) = match library::parse_request(head, |name, value| fields.take(name, value)) {
+        Ok(Some(parsed)) => parsed,
+        Ok(None) if head.len() < HEAD_BYTES_MAX => return Ok(None),
+        Ok(None) => return Err((Status::HeadTooLarge, "the request has more than 16 KiB")),
+        Err(Invalid) => {
+            return Err((Status::BadRequest, "the bytes are no HTTP request of up to 100 fields"));
+        }
+    };
+    if !matches!(line.method, "GET" | "HEAD" | "OPTIONS") {
+        return Err((Status::MethodNotAllowed, "this is a WebSocket server"));
+    }
+    // A proxy that drops `Upgrade` passes the key on. Its client must not be told that all is well.
+    if !fields.upgrades_to_websocket && fields.key.is_none() {
+        return Ok(Some((Request::Check { wants_body: line.method != "HEAD" }, length)));
+    }
+    if !(fields.upgrades_to_websocket && fields.is_connection_upgraded && line.is_http_1_1) {
+        return Err((Status::BadRequest, "an upgrade needs HTTP/1.1 and the fields Upgrade and Connection"));
+    }
+    if fields.version != Some(b"13") {
+        return Err((Status::UpgradeRequired, "the version of WebSocket must be 13"));
+    }
+    let key = fields.key.filter(|key| is_key(key) && line.method == "GET" && !fields.is_any_repeated);
+    match (key, fields.origin.map(std::str::from_utf8).transpose()) {
+        (Some(key), Ok(origin)) => {
+            Ok(Some((Request::Upgrade(Upgrade { target: line.target, origin, key }), length)))
+        }
+        _ => Err((Status::BadRequest, "the upgrade is not valid")),
+    }
+}
+
+/// Returns whether these are 16 bytes in Base64.
+fn is_key(key: &[u8]) -> bool {
+    key.len() == KEY_BYTES
+        && key.strip_suffix(b"==").is_some_and(|it| it.iter().all(|it| BASE64.contains(it)))
+}
+
+/// Appends the answer to an upgrade. It names no extension and no subprotocol, and so declines them all.
+pub(crate) fn emit_acceptance(key: &[u8], out: &mut Vec<u8>) {
+    // Writing to a `Vec` cannot fail.
+    let _ = write!(
+        out,
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {}\r\n\r\n",
+        library::accept_key(key)
+    );
+}
+
+/// Appends the last answer of a connection, with a line of plain text.
+pub(crate) fn emit_response(status: Status, text: &str, wants_body: bool, out: &mut Vec<u8>) {
+    let text = super::cut(text);
+    let status = match status {
+        Status::Ok => "200 OK",
+        Status::BadRequest => "400 Bad Request",
+        Status::Forbidden => "403 Forbidden",
+        Status::MethodNotAllowed => "405 Method Not Allowed\r\nAllow: GET, HEAD, OPTIONS",
+        Status::RequestTimeout => "408 Request Timeout",
+        Status::UpgradeRequired => "426 Upgrade Required\r\nSec-WebSocket-Version: 13",
+        Status::TooManyRequests => "429 Too Many Requests",
+        Status::HeadTooLarge => "431 Request Header Fields Too Large",
+        Status::Unavailable => "503 Service Unavailable",
+    };
+    let _ = write!(
+        out,
+        "HTTP/1.1 {status}\r\nConnection: close\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n\
+         Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\n\r\n",
+        text.len() + 1
+    );
+    if wants_body {
+        let _ = writeln!(out, "{text}");
+    }
+}
+
+/// Returns whether a dialler can ask for this path and query.
+pub(crate) fn is_target(target: &str) -> bool {
+    target.starts_with('/')
+        && target.len() <= HEAD_BYTES_MAX / 2
+        && target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+}
+
+/// Appends a dialler's request. Its key follows from the seed.
+pub(crate) fn emit_request(to: SocketAddr, target: &str, seed: u64, out: &mut Vec<u8>) {
+    let host = SocketAddr::new(to.ip(), to.port());
+    let _ = write!(
+        out,
+        "GET {target} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
+    );
+    out.extend_from_slice(&key_of(seed));
+    out.extend_from_slice(b"\r\n\r\n");
+}
+
+fn key_of(seed: u64) -> [u8; KEY_BYTES] {
+    let (mut draws, mut key) = (Draws::new(seed), *b"AAAAAAAAAAAAAAAAAAAAAA==");
+    key[..21].fill_with(|| BASE64[draws.next() as usize % 64]);
+    key
+}
+
+/// Reads the answer to a dialler's request. Returns its length, or `None` if it is not whole yet. An error has the
+/// status of a refusal, or none if the bytes are no answer.
+pub(crate) fn parse_response(input: &[u8], seed: u64) -> Result<Option<usize>, Option<u16>> {
+    let (mut fields, head) = (Fields::default(), &input[..input.len().min(HEAD_BYTES_MAX)]);
+    match library::parse_response(head, |name, value| fields.take(name, value)) {
+        Ok(None) if head.len() < HEAD_BYTES_MAX => Ok(None),
+        Ok(Some((101, length))) => {
+            let is_answer = fields.accept == Some(library::accept_key(&key_of(seed)).as_bytes());
+            if is_answer && fields.upgrades_to_websocket { Ok(Some(length)) } else { Err(None) }
+        }
+        Ok(Some((status, _))) => Err(Some(status)),
+        Ok(None) | Err(Invalid) => Err(None),
+    }
+}
