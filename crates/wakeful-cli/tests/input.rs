@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 use wakeful::{AllowedKey, KeyPair, PublicKey, SecretKey};
-use wakeful_cli::input::{Command, Fault, allow_list, command, key_pair, log_line, registry, secret};
+use wakeful_cli::input::{
+    Command, Fault, allow_list, command, key_pair, log_line, password, registry, secret,
+};
 
 const ENTRY: &str = r#"{"rid": "a", "generation": 7, "endpoint": "tcp://127.0.0.1:5555"}"#;
 
@@ -142,5 +144,15 @@ fn commands_take_fractions_of_seconds_and_paths_with_blanks() {
     assert_eq!((read(" \n"), read("# stop")), (None, None));
     for line in ["drain -1", "drain NaN", "drain 1e19", "drain 1,500", "drain 5ms", "stop now", "allow"] {
         assert!(command(line.as_bytes()).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn a_password_is_the_only_line_of_its_file_with_all_its_characters() {
+    for text in ["# 'a b' ", "# 'a b' \n", "\u{feff}# 'a b' \r\n\r\n"] {
+        assert_eq!(password(text.as_bytes()).unwrap(), "# 'a b' ");
+    }
+    for bytes in [&b""[..], b"\n", b"one\nhush", b"hush\xff"] {
+        assert!(!password(bytes).unwrap_err().to_string().contains("hush"));
     }
 }

@@ -13,14 +13,16 @@ use wakeful::{
 use crate::entry::{self, EntryError};
 use crate::mailbox::{Mailbox, Notice};
 use crate::options::Options;
+use crate::own::Own;
 use crate::table::Table;
-use crate::worker::{Own, Worker};
+use crate::worker::Worker;
 
 /// Connects one registration of an engine to etcd. The constructors do not wait for etcd. They fail only if the
 /// system gives no thread or file descriptor.
 ///
 /// A descriptor must have the generation that the registration was given. Dropping the value removes this
-/// host's entry, and waits up to 1 s for that. Peers then close their connections, so drain first.
+/// host's entry, through any member. That waits up to 1 s, or up to 5 s if a member answers but has no leader. Peers
+/// then close their connections, so drain first.
 #[derive(Debug)]
 #[must_use = "dropping it removes the entry"]
 pub struct Discovery {
@@ -70,7 +72,9 @@ impl Discovery {
         };
         let folder = format!("{}/{kind}/{}/", options.prefix, entry::segment(topology.as_str().as_bytes()));
         let follows = (is_mesh || own.is_none()).then_some(topology);
-        let table = follows.is_some().then(|| Table::new(folder.clone(), options.has_keys, !is_mesh));
+        let table = follows
+            .is_some()
+            .then(|| Table::new(folder.clone(), options.has_keys, !is_mesh, options.lease_time));
         let own = own
             .map(|own| Own::new(folder.clone() + &entry::segment(own.rid.as_bytes()), entry::written(own)));
         let mailbox = Mailbox::default();
@@ -78,7 +82,7 @@ impl Discovery {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
         let thread = thread::Builder::new().name("wakeful-etcd".into()).spawn(move || {
-            runtime.block_on(worker.run(stopped));
+            worker.run(&runtime, stopped);
             // A name look-up that hangs must not hold the host.
             runtime.shutdown_background();
         })?;
@@ -86,9 +90,11 @@ impl Discovery {
     }
 
     /// Passes the newest snapshot to the engine, or tells it that etcd cannot be read. Returns the notices since
-    /// the last call; the thread keeps the newest 256. Call it after each turn. It never waits.
+    /// the last call; the thread keeps the newest 256. It never waits.
+    ///
+    /// Call it once in each round of the loop. From the first call on, news ends [`Engine::wait`].
     pub fn apply(&mut self, engine: &mut Engine) -> Vec<Notice> {
-        let mail = self.mailbox.take();
+        let mail = self.mailbox.take(engine);
         let mut notices = Vec::from(mail.notices);
         let Some(topology) = &self.follows else { return notices };
         if let Some(mut nodes) = mail.snapshot {

@@ -43,6 +43,9 @@ pub enum EntryError {
     /// A server has the RID of this client.
     #[error("it has the RID of this host")]
     OwnRid,
+    /// etcd has gone back in time, and this entry may be from the past. It counts once its host renews or writes it.
+    #[error("it may be from before a restore of etcd, and waits until its host shows life")]
+    Outdated,
 }
 
 /// Makes one segment of a key from a name, which may contain any byte.
@@ -80,6 +83,13 @@ pub fn read_entry(segment: &[u8], value: &[u8]) -> Result<NodeDescriptor, EntryE
     let digits = |value: &Value| value.as_str().map_or_else(|| value.to_string(), |text| text.trim().into());
 
     let mut endpoint = text("endpoint")?.map(str::parse::<Endpoint>).transpose()?;
+    // The other schemes are those of sessions, and would make the engine refuse the whole snapshot.
+    if endpoint
+        .as_ref()
+        .is_some_and(|at| !["tcp:", "ipc:"].iter().any(|scheme| at.as_str().starts_with(scheme)))
+    {
+        return Err(EntryError::Field("endpoint"));
+    }
     if let Some(key) = text("key")? {
         let tcp = endpoint.filter(|endpoint| endpoint.as_str().starts_with("tcp:"));
         endpoint = Some(tcp.ok_or(EntryError::Field("endpoint"))?.with_key(key.trim().parse()?));

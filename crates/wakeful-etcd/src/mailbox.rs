@@ -2,15 +2,15 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
-use wakeful::{NodeDescriptor, RegisterError};
+use wakeful::{Engine, NodeDescriptor, RegisterError, Waker};
 
 use crate::entry::EntryError;
 
 const NOTICES_MAX: usize = 256;
 
-/// News for the host's log. None needs an action of the host.
+/// News for the host's log. None needs an action of the host's code.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Notice {
@@ -36,6 +36,19 @@ pub enum Notice {
     },
     /// The engine has refused a whole snapshot, for example because the topology is not registered.
     Refused(RegisterError),
+    /// A certificate, the password or a permission is at fault, and an operator has to act. This follows
+    /// [`Notice::Unavailable`], once in each outage. The thread goes on trying.
+    #[non_exhaustive]
+    Denied {
+        /// The member that was asked, and the words of TLS or etcd.
+        cause: String,
+    },
+    /// The thread has panicked, and begins again after 1 s. Until then this is an outage, and it is told once.
+    #[non_exhaustive]
+    Crashed {
+        /// The message of the panic.
+        cause: String,
+    },
 }
 
 impl Notice {
@@ -48,6 +61,8 @@ impl Notice {
             Self::Superseded => "superseded",
             Self::Skipped { .. } => "skipped",
             Self::Refused(_) => "refused",
+            Self::Denied { .. } => "denied",
+            Self::Crashed { .. } => "crashed",
         }
     }
 }
@@ -61,6 +76,8 @@ impl fmt::Display for Notice {
             Self::Superseded => f.write_str("another process has registered this host's RID"),
             Self::Skipped { key, error } => write!(f, "entry {} is skipped: {error}", key.escape_debug()),
             Self::Refused(error) => write!(f, "the engine has refused the snapshot: {error}"),
+            Self::Denied { cause } => write!(f, "etcd denies access: {}", cause.escape_debug()),
+            Self::Crashed { cause } => write!(f, "the thread for etcd has crashed: {}", cause.escape_debug()),
         }
     }
 }
@@ -74,25 +91,70 @@ pub(crate) struct Mail {
     pub(crate) notices: VecDeque<Notice>,
 }
 
+#[derive(Debug, Default)]
+struct Shared {
+    mail: Mail,
+    /// The last snapshot that was posted.
+    last: Option<Vec<NodeDescriptor>>,
+    /// That of the engine for which the host has last taken the mail.
+    waker: Option<Waker>,
+}
+
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Mailbox(Arc<Mutex<Mail>>);
+pub(crate) struct Mailbox(Arc<Mutex<Shared>>);
 
 impl Mailbox {
-    pub(crate) fn post(&self, change: impl FnOnce(&mut Mail)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    pub(crate) fn tell(&self, notice: Notice) {
+        self.post([notice], |_| false);
     }
 
-    pub(crate) fn tell(&self, notice: Notice) {
-        self.post(|mail| {
-            if mail.notices.len() == NOTICES_MAX {
-                mail.notices.pop_front();
-            }
-            mail.notices.push_back(notice);
+    /// Posts a failure, together with its notice if it is news.
+    pub(crate) fn fail(&self, notice: Option<Notice>) {
+        self.post(notice, |shared| {
+            shared.mail.has_failed = true;
+            false
         });
     }
 
-    /// Takes the mail. While the thread posts, the mail stays for the next call.
-    pub(crate) fn take(&self) -> Mail {
-        self.0.try_lock().map(|mut mail| std::mem::take(&mut *mail)).unwrap_or_default()
+    /// Posts what a read has found, together with its notices. The same snapshot again wakes nobody.
+    pub(crate) fn succeed(&self, snapshot: Option<Vec<NodeDescriptor>>, notices: &mut Vec<Notice>) {
+        self.post(notices.drain(..), |Shared { mail, last, .. }| {
+            let is_news = *last != snapshot;
+            if is_news {
+                last.clone_from(&snapshot);
+            }
+            (mail.snapshot, mail.has_failed) = (snapshot, false);
+            is_news
+        });
+    }
+
+    /// Wakes the host if there is a notice, or if `change` returns true.
+    fn post(&self, notices: impl IntoIterator<Item = Notice>, change: impl FnOnce(&mut Shared) -> bool) {
+        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_news = change(&mut shared);
+        for notice in notices {
+            if shared.mail.notices.len() == NOTICES_MAX {
+                shared.mail.notices.pop_front();
+            }
+            shared.mail.notices.push_back(notice);
+            is_news = true;
+        }
+        let waker = shared.waker.clone().filter(|_| is_news);
+        drop(shared);
+        waker.inspect(Waker::wake);
+    }
+
+    /// Takes the mail. While the thread posts, the mail stays for the next call, which is then due at once.
+    pub(crate) fn take(&self, engine: &Engine) -> Mail {
+        let mut shared = match self.0.try_lock() {
+            Ok(shared) => shared,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => {
+                engine.waker().wake();
+                return Mail::default();
+            }
+        };
+        shared.waker = Some(engine.waker());
+        std::mem::take(&mut shared.mail)
     }
 }

@@ -1,41 +1,34 @@
 //! The thread that talks to etcd. It must not know the engine.
 //!
-//! Every failure has one remedy: connect to the next member, read all entries, and watch from that revision.
-//! This covers a compaction, a lost watch, a restart, and a cluster that begins again with no data.
+//! Every failure has one remedy: connect to the next address, read all entries, and watch from that revision.
+//! This covers a compaction, a lost watch, a restart, and a cluster that begins again with no data or older data.
 
+use std::any::Any;
 use std::convert::Infallible;
-use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use etcdrs::client::WatchEvent;
-use etcdrs::{Client, LeaseId, Record, Revision};
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_stream::StreamExt;
+use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::client::Client;
+use crate::fault::Fault;
 use crate::mailbox::{Mailbox, Notice};
+use crate::members::{Address, Members};
 use crate::options::Options;
+use crate::own::{self, Own};
 use crate::table::Table;
+use crate::tls::Connectors;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-const REVOKE_TIME_MAX: Duration = Duration::from_secs(1);
-
-type Fault = Box<dyn Error + Send + Sync>;
-
-/// This host's entry.
-pub(crate) struct Own {
-    key: String,
-    value: String,
-    lease: Option<LeaseId>,
-    standing: Standing,
-}
-
-#[derive(PartialEq)]
-enum Standing {
-    New,
-    Registered,
-    Superseded,
-}
+/// The pause after a failure. It doubles with each round of all addresses.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The check of a password costs etcd a tenth of a second.
+const PAUSE_MAX_IF_DENIED: Duration = Duration::from_secs(5);
+/// Bounds the time by which doubts delay the renewal of this host's own lease.
+const DOUBTS_PER_CHECK: usize = 64;
 
 pub(crate) struct Worker {
     options: Options,
@@ -43,144 +36,159 @@ pub(crate) struct Worker {
     own: Option<Own>,
     /// `None` for a server or publisher, which follows nobody.
     table: Option<Table>,
+    members: Members,
+    tls: Option<Connectors>,
     client: Option<Client>,
-    /// `None` before the first attempt has ended.
-    is_available: Option<bool>,
+    /// The names of the notices that this outage has caused.
+    told: Vec<&'static str>,
+    /// The failures since a connection has last passed a periodic check.
+    failures: usize,
 }
 
 impl Worker {
     pub(crate) fn new(options: Options, mailbox: Mailbox, own: Option<Own>, table: Option<Table>) -> Self {
-        Self { options, mailbox, own, table, client: None, is_available: None }
+        let (members, tls) = (Members::new(&options), options.tls.clone().map(Connectors::new));
+        Self { options, mailbox, own, table, members, tls, client: None, told: Vec::new(), failures: 0 }
     }
 
     /// Works until the sender of `stop` is dropped. Then removes this host's entry.
-    pub(crate) async fn run(mut self, stop: oneshot::Receiver<Infallible>) {
+    pub(crate) fn run(mut self, runtime: &Runtime, mut stop: oneshot::Receiver<Infallible>) {
+        let mut pause = Duration::ZERO;
+        while let Err(panic) =
+            catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.work(pause, &mut stop))))
+        {
+            self.client = None;
+            self.fail(Notice::Crashed { cause: text_of(&*panic).into() });
+            pause = PAUSE_MAX;
+        }
+        if let Some(lease) = self.own.and_then(|own| own.lease) {
+            let addresses = Vec::from(self.members.known().clone());
+            let tls = self.tls.as_mut().map(Connectors::fresh);
+            runtime.block_on(own::remove(lease, self.client, &addresses, tls, &self.options));
+        }
+    }
+
+    async fn work(&mut self, pause: Duration, stop: &mut oneshot::Receiver<Infallible>) {
         tokio::select! {
             _ = stop => {}
-            () = self.try_members() => {}
-        }
-        if let (Some(client), Some(lease)) = (self.client, self.own.and_then(|own| own.lease)) {
-            // If this fails, the lease expires.
-            let _ = timeout(REVOKE_TIME_MAX, client.revoke_lease(lease)).await;
+            never = self.try_members(pause) => match never {},
         }
     }
 
-    async fn try_members(&mut self) {
-        for member in self.options.members.clone().iter().cycle() {
-            let Err(fault) = self.follow(member).await;
-            self.mailbox.post(|mail| mail.has_failed = true);
-            if self.is_available.replace(false) != Some(false) {
-                let root = std::iter::successors(fault.source(), |&error| error.source()).last();
-                let cause = format!("{member}: {}", root.unwrap_or(&*fault));
-                self.mailbox.tell(Notice::Unavailable { cause });
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    async fn follow(&mut self, member: &str) -> Result<Infallible, Fault> {
-        // An outage shows within two steps, and so before it lets the lease of any live host expire.
-        let step = self.options.lease_time / 5;
-        let client = Client::builder().add_connection(format!("http://{member}"))?.retry_never().build()?;
-        self.client = Some(client.clone());
-        within(step, self.check(&client)).await?;
-        let mut watch = None;
-        if let Some(table) = &mut self.table {
-            let next = within(step, read_all(&client, table)).await?;
-            watch = Some(client.watch().prefix(table.folder.as_str()).start_revision(next).start());
-        }
-        self.mailbox.tell(Notice::Available);
-        // An outage may have cost live peers their entries. They get one lease time to write them again.
-        let had_outage = self.is_available.replace(true).is_some();
-        let sweeps_from = Instant::now() + if had_outage { self.options.lease_time } else { Duration::ZERO };
-        let mut check_at = Instant::now() + step;
+    async fn try_members(&mut self, mut pause: Duration) -> Infallible {
         loop {
-            if let Some(table) = &mut self.table {
-                if Instant::now() >= sweeps_from {
-                    table.sweep();
+            sleep(pause).await;
+            let (place, fault) = match self.members.next(self.options.patience()).await {
+                Ok(address) => {
+                    let Err(fault) = self.follow(&address).await;
+                    (address.to_string(), fault)
                 }
-                let nodes = table.snapshot(|notice| self.mailbox.tell(notice));
-                self.mailbox.post(|mail| (mail.snapshot, mail.has_failed) = (Some(nodes), false));
+                Err((member, fault)) => (member.to_string(), fault),
+            };
+            self.client = None;
+            let cause = format!("{place}: {fault}");
+            self.fail(Notice::Unavailable { cause: cause.clone() });
+            if fault.is_denial() {
+                self.fail(Notice::Denied { cause });
             }
+            let rounds = self.failures / self.members.known().len().max(1);
+            let longest = if fault.is_denial() { PAUSE_MAX_IF_DENIED } else { PAUSE_MAX };
+            // All hosts notice an outage at the same moment, and should not return at the same moment.
+            let percent = 75 + (RandomState::new().hash_one(()) % 26) as u32;
+            pause = (PAUSE_MIN * (1 << rounds.min(8))).min(longest) * percent / 100;
+            self.failures += 1;
+        }
+    }
+
+    /// Tells each kind of failure once in an outage.
+    fn fail(&mut self, notice: Notice) {
+        let news = Some(notice).filter(|notice| !self.told.contains(&notice.name()));
+        self.told.extend(news.as_ref().map(Notice::name));
+        self.mailbox.fail(news);
+    }
+
+    async fn follow(&mut self, address: &Address) -> Result<Infallible, Fault> {
+        let Self { options, mailbox, own, table, tls, .. } = self;
+        let tls = tls.as_mut().map(Connectors::fresh);
+        let client = self.client.insert(Client::connect(address, tls, options).await?);
+        client.log_in().await?;
+        let mut revision = check(client, own.as_mut(), table.as_ref(), options, mailbox).await?;
+        let mut watch = None;
+        if let Some(table) = table {
+            let records;
+            (records, revision) = client.list(&table.folder).await?;
+            watch = Some(client.watch(&table.folder, revision).await?);
+            table.load(records, revision, Instant::now(), |notice| mailbox.tell(notice));
+            examine_doubts(client, table, options.lease_time).await?;
+        }
+        self.told.clear();
+        let (mut check_at, mut notices) = (Instant::now() + options.step(), vec![Notice::Available]);
+        loop {
+            let nodes =
+                table.as_mut().map(|table| table.snapshot(Instant::now(), |notice| notices.push(notice)));
+            mailbox.succeed(nodes, &mut notices);
             tokio::select! {
                 biased;
                 () = sleep_until(check_at) => {
-                    within(step, self.check(&client)).await?;
-                    check_at = Instant::now() + step;
+                    let before = revision;
+                    revision = check(client, own.as_mut(), table.as_ref(), options, mailbox).await?;
+                    if let Some(table) = table {
+                        // A proxy keeps the watch open across a restore, and waits for revisions that will not come.
+                        if revision < before {
+                            return Err(Fault::Unexpected("the revision has gone back"));
+                        }
+                        examine_doubts(client, table, options.lease_time).await?;
+                    }
+                    (check_at, self.failures) = (Instant::now() + options.step(), 0);
                 }
-                Some(event) = async { Some(watch.as_mut()?.next().await) } => {
-                    match (event.ok_or("the watch has ended")??, &mut self.table) {
-                        (WatchEvent::Put { record, .. }, Some(table)) => put(table, &record),
-                        (WatchEvent::Delete { key, .. }, Some(table)) => table.mark(key.key()),
-                        _ => {}
+                Some((changes, table)) = async { Some((watch.as_mut()?.next().await, table.as_mut()?)) } => {
+                    for change in changes? {
+                        revision = revision.max(change.record.revision);
+                        table.change(&change, Instant::now());
                     }
                 }
             }
         }
     }
+}
 
-    /// Renews this host's entry. A host without one still reads, because a watch stays silent if its member
-    /// hangs or has lost the quorum.
-    async fn check(&mut self, client: &Client) -> Result<(), Fault> {
-        match &mut self.own {
-            Some(own) => own.renew(client, self.options.lease_time, &self.mailbox).await,
-            None => Ok(client.get(self.options.prefix.as_str()).await.map(drop)?),
-        }
+/// Renews this host's entry, and returns the cluster's revision. A host without an entry still reads, because a watch
+/// stays silent if its member hangs or has lost the quorum.
+async fn check(
+    client: &mut Client,
+    own: Option<&mut Own>,
+    table: Option<&Table>,
+    options: &Options,
+    mailbox: &Mailbox,
+) -> Result<i64, Fault> {
+    match own {
+        Some(own) => own.renew(client, options.lease_time, mailbox).await,
+        // A role in etcd may allow nothing outside the folder.
+        None => Ok(client.get(table.map_or(&options.prefix, |table| &table.folder)).await?.1),
     }
 }
 
-impl Own {
-    pub(crate) fn new(key: String, value: String) -> Self {
-        Self { key, value, lease: None, standing: Standing::New }
-    }
-
-    async fn renew(&mut self, client: &Client, time: Duration, mailbox: &Mailbox) -> Result<(), Fault> {
-        let lease = match self.lease {
-            Some(lease) if keep_alive(client, lease).await? => lease,
-            _ => *self.lease.insert(client.grant_lease().ttl(time).await?.info().lease_id),
+/// Trusts the doubted entries whose hosts are alive. An entry without a lease cannot show that, and counts once live
+/// hosts have had the time to replace it.
+async fn examine_doubts(client: &mut Client, table: &mut Table, lease_time: Duration) -> Result<(), Fault> {
+    let (mut trusted, mut questions) = (Vec::new(), 0..DOUBTS_PER_CHECK);
+    for (key, doubt) in &mut table.doubts {
+        let asked = Instant::now();
+        let is_trusted = match doubt.record.lease {
+            0 => asked >= doubt.since + lease_time,
+            lease if questions.next().is_some() => {
+                doubt.is_renewed(client.describe(lease).await?, asked, Instant::now())
+            }
+            _ => false,
         };
-        let found = client.get(self.key.as_str()).await?;
-        match found.record().map(|record| (record.metadata().lease, *record.value() == self.value)) {
-            Some((Some(holder), true)) if holder == lease && self.standing == Standing::Registered => {}
-            // Only a new process takes a live entry. Otherwise two processes of one RID would take turns.
-            Some((Some(holder), false)) if holder != lease && self.standing != Standing::New => {
-                if std::mem::replace(&mut self.standing, Standing::Superseded) != Standing::Superseded {
-                    mailbox.tell(Notice::Superseded);
-                }
-            }
-            _ => {
-                client.put(self.key.as_str()).value(self.value.as_str()).lease(lease).await?;
-                self.standing = Standing::Registered;
-                mailbox.tell(Notice::Registered);
-            }
-        }
-        Ok(())
+        trusted.extend(is_trusted.then(|| key.clone()));
     }
-}
-
-async fn within<T>(time: Duration, call: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    timeout(time, call).await.map_err(|_| format!("no answer within {time:?}"))?
-}
-
-/// Returns false if the lease has expired.
-async fn keep_alive(client: &Client, lease: LeaseId) -> Result<bool, Fault> {
-    let mut keeper = client.lease_keeper();
-    keeper.keep_alive(lease);
-    Ok(keeper.next().await.ok_or("the renewal got no answer")??.info().ttl.is_some())
-}
-
-/// Reads all entries. Returns the first revision that they do not cover.
-async fn read_all(client: &Client, table: &mut Table) -> Result<Revision, Fault> {
-    let list = client.list_prefix(table.folder.as_str()).await?;
-    let next = Revision::new(list.revision().get().saturating_add(1)).ok_or("the revision is negative")?;
-    let mut records = std::pin::pin!(list.into_stream());
-    table.mark_all();
-    while let Some(record) = records.next().await {
-        put(table, &record?);
+    for key in trusted {
+        table.trust(&key);
     }
-    Ok(next)
+    Ok(())
 }
 
-fn put(table: &mut Table, record: &Record) {
-    table.put(record.key(), record.value(), record.metadata().modified_revision.get());
+fn text_of(panic: &(dyn Any + Send)) -> &str {
+    panic.downcast_ref().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("a panic")
 }

@@ -154,3 +154,16 @@ fn one_secret(line: &str) -> Result<Secret, Cause> {
     }
     Ok(Secret::new(legible(secret)?)?)
 }
+
+/// Reads the password of a user of etcd: the only line of the file. Blanks, quotes and `#` are part of it.
+///
+/// # Errors
+///
+/// The file has no line or several, or is no text.
+pub fn password(bytes: &[u8]) -> Result<String, Fault> {
+    let text = decode(bytes);
+    match text.lines().filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>()[..] {
+        [line] => Ok(legible(line).map_err(|cause| Fault::at(None, cause))?.to_owned()),
+        _ => Err(Fault::at(None, Cause::PasswordCount)),
+    }
+}

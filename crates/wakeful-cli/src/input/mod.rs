@@ -16,7 +16,7 @@ use wakeful::{EndpointError, KeyError, NameError, SecretError};
 
 use crate::text::printable;
 pub use command::{Command, command};
-pub use keys::{AllowList, allow_list, key_pair, secret};
+pub use keys::{AllowList, allow_list, key_pair, password, secret};
 pub use log::log_line;
 pub use registry::{Registry, registry};
 
@@ -63,6 +63,8 @@ pub enum Cause {
     SecretUnclear,
     #[error("the file must have one secret, or two during a change")]
     SecretCount,
+    #[error("the file must have one line, the password")]
+    PasswordCount,
     #[error("`{0}` is missing, or is not {1}")]
     Field(&'static str, &'static str),
     #[error("an earlier entry has the same RID or endpoint")]

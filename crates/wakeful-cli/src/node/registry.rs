@@ -2,13 +2,16 @@
 #![cfg_attr(not(feature = "etcd"), allow(unused, clippy::pedantic, reason = "the flag is refused then"))]
 
 use std::error::Error;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use wakeful::{ChannelName, Engine, MeshName, NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 #[cfg(feature = "etcd")]
-use wakeful_etcd::{Discovery, Options};
+use wakeful_etcd::{Discovery, Options, Pem, TlsError};
 
 use crate::credentials::Credentials;
+use crate::input;
+use crate::text::printable;
 
 #[cfg(not(feature = "etcd"))]
 #[derive(Clone)]
@@ -28,14 +31,60 @@ pub struct RegistryFlags {
     #[arg(
         long,
         value_name = "URL",
-        help = "Register and find peers in etcd: etcd://HOST[:PORT][,HOST[:PORT]...][/PREFIX]"
+        help = "Register and find peers in etcd: etcd://HOST[:PORT][,HOST[:PORT]...][/PREFIX], or etcds://... for TLS"
     )]
     registry: Option<Options>,
+    /// Use TLS with etcd, and trust the authorities in this PEM file in place of the system's.
+    #[arg(long, value_name = "FILE", requires = "registry")]
+    registry_ca: Option<PathBuf>,
+    /// Use TLS with etcd, and show the client certificate in this PEM file.
+    #[arg(long, value_name = "FILE", requires = "registry")]
+    registry_cert: Option<PathBuf>,
+    /// A PEM file with the private key of that certificate [default: the certificate's file].
+    #[arg(long, value_name = "FILE", requires = "registry_cert")]
+    registry_key: Option<PathBuf>,
+    /// Log in to etcd as this user.
+    #[arg(long, value_name = "NAME", requires = "registry", requires = "registry_password_file")]
+    registry_user: Option<String>,
+    /// A file whose only line is that user's password.
+    #[arg(long, value_name = "FILE", requires = "registry_user", value_parser = |file: &str| input::read(file, input::password))]
+    registry_password_file: Option<String>,
 }
 
 impl RegistryFlags {
     pub fn is_given(&self) -> bool {
         self.registry.is_some()
+    }
+
+    #[cfg(feature = "etcd")]
+    fn options(&self) -> Result<Option<Options>, Box<dyn Error>> {
+        let Some(mut options) = self.registry.clone() else {
+            // The parser drops a requirement if another flag conflicts with it.
+            let has_more =
+                self.registry_ca.is_some() || self.registry_cert.is_some() || self.registry_user.is_some();
+            return if has_more {
+                Err("the certificates and the user for etcd need --registry".into())
+            } else {
+                Ok(None)
+            };
+        };
+        let in_file =
+            |file: &Path, error: &dyn Error| format!("{}: {error}", printable(&file.to_string_lossy()));
+        let read = |file: &Path| Pem::read(file).map_err(|error| in_file(file, &error));
+        if let Some(file) = &self.registry_ca {
+            options = options.authorities(read(file)?).map_err(|error| in_file(file, &error))?;
+        }
+        if let Some(file) = &self.registry_cert {
+            let (chain, key_file) = (read(file)?, self.registry_key.as_ref());
+            let key = key_file.map_or_else(|| Ok(chain.clone()), |file| read(file))?;
+            options = options.certificate(chain, key).map_err(|error| {
+                in_file(key_file.filter(|_| error != TlsError::Certificate).unwrap_or(file), &error)
+            })?;
+        }
+        if let (Some(user), Some(password)) = (&self.registry_user, &self.registry_password_file) {
+            options = options.password(user, password);
+        }
+        Ok(Some(options))
     }
 }
 
@@ -60,8 +109,8 @@ impl Registry {
         part: impl FnOnce() -> Result<Part, Box<dyn Error>>,
     ) -> Result<Self, Box<dyn Error>> {
         #[cfg(feature = "etcd")]
-        if let Some(options) = &flags.registry {
-            let options = options.clone().curve(credentials.public().is_some());
+        if let Some(options) = flags.options()? {
+            let options = options.curve(credentials.public().is_some());
             return Ok(Self(Some(match part()? {
                 Part::Server(channel, own) => Discovery::server(&options, channel, &own)?,
                 Part::Client(channel) => Discovery::client(&options, channel)?,

@@ -1,6 +1,9 @@
 //! Tests discovery against a real etcd. Its leases run in real time.
 #![allow(clippy::disallowed_methods, reason = "etcd has its own clock")]
 
+mod access;
+mod members;
+mod restore;
 mod server;
 
 use std::time::Instant;
@@ -19,6 +22,11 @@ const LEASE_S: u64 = 8;
 
 fn options(url: &str) -> Options {
     url.parse::<Options>().unwrap().lease_time(s(LEASE_S))
+}
+
+/// With this lease no entry goes by itself, and a busy machine causes no time-out.
+fn patient(options: Options) -> Options {
+    options.lease_time(s(600))
 }
 
 fn orders() -> ChannelName {
@@ -40,14 +48,24 @@ struct Host {
     received: Vec<u64>,
     ready: usize,
     lost: usize,
+    failed: usize,
     has_stopped: bool,
 }
 
 impl Host {
     fn new(register: impl FnOnce(&mut Engine) -> std::io::Result<Discovery>) -> Self {
-        let mut engine = Engine::new(Config::default()).unwrap();
+        let mut engine = Engine::new(Config { snapshot_entries_max: 1_000, ..Config::default() }).unwrap();
         let discovery = register(&mut engine).unwrap();
-        Self { engine, discovery, notices: vec![], received: vec![], ready: 0, lost: 0, has_stopped: false }
+        Self {
+            engine,
+            discovery,
+            notices: vec![],
+            received: vec![],
+            ready: 0,
+            lost: 0,
+            failed: 0,
+            has_stopped: false,
+        }
     }
 
     fn node(etcd: &Etcd, number: usize, generation: u64) -> Self {
@@ -70,6 +88,10 @@ impl Host {
     }
 
     fn server(etcd: &Etcd, rid: &str, generation: u64) -> Self {
+        Self::server_with(&options(&etcd.url()), rid, generation)
+    }
+
+    fn server_with(options: &Options, rid: &str, generation: u64) -> Self {
         let generation = Generation::new(generation).unwrap();
         Self::new(|engine| {
             let bound =
@@ -81,14 +103,22 @@ impl Host {
                 generation,
                 security: SecurityId::default(),
             };
-            Discovery::server(&options(&etcd.url()), orders(), &own)
+            Discovery::server(options, orders(), &own)
         })
     }
 
     fn client(url: &str) -> Self {
+        Self::client_with(&options(url))
+    }
+
+    fn client_with(options: &Options) -> Self {
+        Self::client_named(options, "trader")
+    }
+
+    fn client_named(options: &Options, rid: &str) -> Self {
         Self::new(|engine| {
-            engine.connect(Client::new(orders(), "trader".parse().unwrap()).described([])).unwrap();
-            Discovery::client(&options(url), orders())
+            engine.connect(Client::new(orders(), rid.parse().unwrap()).described([])).unwrap();
+            Discovery::client(options, orders())
         })
     }
 
@@ -96,6 +126,7 @@ impl Host {
         let mut host = host_fn(|event, _| match event {
             Event::Ready { .. } => self.ready += 1,
             Event::Lost { .. } => self.lost += 1,
+            Event::Failed { .. } => self.failed += 1,
             Event::Stopped { .. } => self.has_stopped = true,
             Event::Message { parts, .. } => {
                 self.received.extend(parts.iter().map(|part| u64::from_be_bytes(part.try_into().unwrap())));
@@ -112,6 +143,10 @@ impl Host {
 
     fn is_degraded(&self) -> bool {
         self.engine.snapshot().registries[0].unavailable_for.is_some()
+    }
+
+    fn intents(&self) -> usize {
+        self.engine.snapshot().intents.len()
     }
 
     fn generations(&self) -> Vec<u64> {
@@ -219,8 +254,9 @@ fn bad_entries_are_reported_once_and_the_good_one_is_used() {
     let bad = [
         ("a", "{", "no JSON"),
         ("b", r#"{"generation": 0}"#, "zero"),
-        ("c", r#"{"generation": 1}"#, "`endpoint`"),
+        ("c", r#"{"generation": 1}"#, "orders/c is skipped: the field `endpoint`"),
         ("d", &format!(r#"{{{at}, "key": "{}"}}"#, "1".repeat(40)), "CURVE"),
+        ("e", r#"{"generation": 1, "endpoint": "ws://127.0.0.1:1"}"#, "orders/e is skipped"),
         ("trader", &format!("{{{at}}}"), "RID of this host"),
     ];
     for (rid, value, _) in bad {
@@ -229,7 +265,7 @@ fn bad_entries_are_reported_once_and_the_good_one_is_used() {
     let mut hosts = [Host::client(&etcd.url()), Host::server(&etcd, "good/one", 1)];
     until(&mut hosts, |hosts| hosts[0].ready == 1);
     pass(&mut hosts, 2);
-    assert_eq!(bad.map(|(.., why)| hosts[0].told(why)), [1; 5], "{:?}", hosts[0].notices);
+    assert_eq!(bad.map(|(.., why)| hosts[0].told(why)), [1; 6], "{:?}", hosts[0].notices);
 }
 
 #[test]
@@ -239,7 +275,7 @@ fn changes_that_were_compacted_while_the_watch_was_lost_arrive() {
     let mut hosts = vec![Host::client(&etcd.url()), Host::server(&etcd, "old", 1)];
     until(&mut hosts, |hosts| hosts[0].ready == 1);
     // For a while, etcd runs where the client does not find it.
-    let (known, hidden) = (etcd.address, Etcd::new().address);
+    let (known, hidden) = (etcd.address, Etcd::stopped().address);
     let move_to = |etcd: &mut Etcd, address| {
         etcd.kill();
         etcd.address = address;
@@ -256,7 +292,7 @@ fn changes_that_were_compacted_while_the_watch_was_lost_arrive() {
     let deleted: serde_json::Value = serde_json::from_str(&deleted).unwrap();
     etcd.ask(&["compact", "--physical", &deleted["header"]["revision"].to_string()]);
     move_to(&mut etcd, known);
-    until(&mut hosts, |hosts| hosts[0].generations() == [2] && hosts[0].engine.snapshot().intents.len() == 1);
+    until(&mut hosts, |hosts| hosts[0].generations() == [2] && hosts[0].intents() == 1);
 }
 
 #[test]
@@ -278,7 +314,7 @@ fn an_entry_returns_after_its_lease_has_ended_and_goes_with_its_host() {
 #[test]
 #[ignore = "needs etcd"]
 fn the_newer_process_of_a_rid_keeps_the_entry_and_a_dead_member_is_passed_over() {
-    let (etcd, dead) = (Etcd::new(), Etcd::new().url());
+    let (etcd, dead) = (Etcd::new(), Etcd::stopped().url());
     let mut hosts = vec![Host::client(&format!("{dead},{}", etcd.address)), Host::server(&etcd, "a", 1)];
     until(&mut hosts, |hosts| hosts[0].generations() == [1]);
     hosts.push(Host::server(&etcd, "a", 2));

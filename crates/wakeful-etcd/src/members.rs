@@ -1,0 +1,116 @@
+//! The addresses of etcd's members, in the order in which to try them. A name stands for all its addresses.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::fault::Fault;
+use crate::options::{Member, Options, Resolver};
+
+/// The least time between two look-ups of a name. Only a failure causes one.
+const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Address {
+    pub(crate) member: Member,
+    pub(crate) socket: SocketAddr,
+}
+
+type Answer = thread::Result<io::Result<Vec<SocketAddr>>>;
+
+pub(crate) struct Members {
+    /// The address whose last attempt is longest ago comes first. So the order of a name server's answer cannot
+    /// lead back to a frozen member.
+    queue: VecDeque<Address>,
+    /// Each name, and the time from which it may be looked up again; `None` during a look-up.
+    names: Vec<(Member, Option<Instant>)>,
+    look_ups: JoinSet<(usize, Answer)>,
+    resolver: Resolver,
+    /// The name whose look-up has failed last, and why.
+    failure: Option<(Member, String)>,
+}
+
+impl Members {
+    pub(crate) fn new(options: &Options) -> Self {
+        let (mut queue, mut names) = (VecDeque::new(), Vec::new());
+        for member in options.members.iter().cloned() {
+            match member.to_string().parse() {
+                Ok(socket) => queue.push_back(Address { member, socket }),
+                Err(_) => names.push((member, Some(Instant::now()))),
+            }
+        }
+        Self { queue, names, look_ups: JoinSet::new(), resolver: options.resolver.clone(), failure: None }
+    }
+
+    /// Returns the known addresses, the last one tried at the end.
+    pub(crate) fn known(&self) -> &VecDeque<Address> {
+        &self.queue
+    }
+
+    /// Returns the next address to try. It waits for the resolver only while none is known.
+    pub(crate) async fn next(&mut self, patience: Duration) -> Result<Address, (Member, Fault)> {
+        for (at, (member, due)) in self.names.iter_mut().enumerate() {
+            if due.take_if(|due| *due <= Instant::now()).is_some() {
+                let (member, resolver) = (member.clone(), self.resolver.clone());
+                let look_up = AssertUnwindSafe(move || resolver.look_up(&member));
+                self.look_ups.spawn_blocking(move || (at, catch_unwind(look_up)));
+            }
+        }
+        while let Some(Ok((at, answer))) = self.look_ups.try_join_next() {
+            self.take(at, answer);
+        }
+        while self.queue.is_empty() {
+            match timeout(patience, self.look_ups.join_next()).await {
+                Ok(Some(Ok((at, answer)))) => self.take(at, answer),
+                _ => return Err(self.why_none(patience)),
+            }
+        }
+        self.queue.rotate_left(1);
+        Ok(self.queue[self.queue.len() - 1].clone())
+    }
+
+    /// A failed look-up keeps the last addresses of its name.
+    fn take(&mut self, at: usize, answer: Answer) {
+        let (member, due) = &mut self.names[at];
+        *due = Some(Instant::now() + LOOK_UP_PAUSE);
+        match answer.unwrap_or_else(|panic| resume_unwind(panic)) {
+            Ok(sockets) if sockets.is_empty() => {
+                self.failure = Some((member.clone(), "it has no address".into()));
+            }
+            Ok(sockets) => {
+                self.queue.retain(|known| known.member != *member || sockets.contains(&known.socket));
+                for socket in sockets.into_iter().take(wakeful::ADDRESSES_MAX).rev() {
+                    let address = Address { member: member.clone(), socket };
+                    if !self.queue.contains(&address) {
+                        self.queue.push_front(address);
+                    }
+                }
+            }
+            Err(error) => self.failure = Some((member.clone(), error.to_string())),
+        }
+    }
+
+    fn why_none(&self, patience: Duration) -> (Member, Fault) {
+        let (member, why) = match &self.failure {
+            Some(failure) => failure.clone(),
+            None => (self.names[0].0.clone(), Fault::Silent(patience).to_string()),
+        };
+        (member, io::Error::other(format!("the name does not resolve: {why}")).into())
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, socket } = self;
+        if member.to_string().parse() == Ok(*socket) {
+            member.fmt(f)
+        } else {
+            write!(f, "{member} at {}", socket.ip())
+        }
+    }
+}

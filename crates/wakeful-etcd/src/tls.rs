@@ -1,0 +1,170 @@
+//! Certificates and keys for the connection to etcd.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore};
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Certificates or a private key in PEM form. `Debug` does not show the content.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pem {
+    text: Vec<u8>,
+    file: Option<PathBuf>,
+}
+
+/// Why certificates or a key cannot be used. No message repeats their content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The text has no certificate, or a malformed one.
+    #[error("it has no X.509 v3 certificate in PEM form, or a malformed one")]
+    Certificate,
+    /// The text has no private key that can be used.
+    #[error(
+        "it has no private key in PEM form that is unencrypted and of RSA, ECDSA P-256 or P-384, or Ed25519"
+    )]
+    Key,
+    /// The key and the first certificate are not a pair.
+    #[error("the private key does not belong to the certificate")]
+    Mismatch,
+}
+
+impl Pem {
+    /// Takes a text from memory.
+    pub fn new(text: impl Into<Vec<u8>>) -> Self {
+        Self { text: text.into(), file: None }
+    }
+
+    /// Reads a file. A regular file is read again before each connection, so a renewed certificate needs no restart.
+    /// While the file is missing or unusable, its last good content stays.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, or has more than 4 MiB.
+    pub fn read(file: impl AsRef<Path>) -> io::Result<Self> {
+        let (opened, mut text) = (File::open(&file)?, Vec::new());
+        let file = opened.metadata()?.is_file().then(|| std::path::absolute(file)).transpose()?;
+        if opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)? as u64 > FILE_BYTES_MAX {
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file has more than 4 MiB"));
+        }
+        Ok(Self { text, file })
+    }
+
+    fn read_again(&self) -> Self {
+        self.file.as_ref().and_then(|file| Self::read(file).ok()).unwrap_or_else(|| self.clone())
+    }
+
+    /// Returns the text without what editors add: byte order marks, and blanks around a line.
+    fn tidy(&self) -> Vec<u8> {
+        let text = String::from_utf8_lossy(&self.text).replace('\u{feff}', "");
+        text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect::<String>().into()
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.tidy()).collect();
+        all.ok().filter(|all| !all.is_empty()).ok_or(TlsError::Certificate)
+    }
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pem").field("file", &self.file).finish_non_exhaustive()
+    }
+}
+
+/// Everything in here has passed [`roots`] or [`identity`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Tls {
+    /// `None` for those of the system.
+    pub(crate) authorities: Option<Pem>,
+    /// The chain and the key.
+    pub(crate) identity: Option<(Pem, Pem)>,
+}
+
+pub(crate) fn roots(authorities: &Pem) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in authorities.certificates()? {
+        roots.add(certificate).map_err(|_| TlsError::Certificate)?;
+    }
+    Ok(roots)
+}
+
+pub(crate) fn identity(chain: &Pem, key: &Pem) -> Result<CertifiedKey, TlsError> {
+    let (chain, key) = (chain.certificates()?, PrivateKeyDer::from_pem_slice(&key.tidy()));
+    let key = key.ok().and_then(|key| provider().key_provider.load_private_key(key).ok());
+    let pair = CertifiedKey::new(chain, key.ok_or(TlsError::Key)?);
+    match pair.keys_match() {
+        Ok(()) => Ok(pair),
+        Err(Error::InconsistentKeys(_)) => Err(TlsError::Mismatch),
+        Err(_) => Err(TlsError::Certificate),
+    }
+}
+
+/// Keeps a configuration until a file changes.
+pub(crate) struct Connectors {
+    good: Tls,
+    connector: Option<TlsConnector>,
+}
+
+impl Connectors {
+    pub(crate) fn new(tls: Tls) -> Self {
+        Self { good: tls, connector: None }
+    }
+
+    pub(crate) fn fresh(&mut self) -> TlsConnector {
+        let Tls { authorities: old_roots, identity: old_identity } = &self.good;
+        let new_roots = old_roots.as_ref().map(Pem::read_again).filter(|pem| roots(pem).is_ok());
+        let new_identity = (old_identity.as_ref().map(|(chain, key)| (chain.read_again(), key.read_again())))
+            .filter(|(chain, key)| identity(chain, key).is_ok());
+        let now = Tls {
+            authorities: new_roots.or_else(|| old_roots.clone()),
+            identity: new_identity.or_else(|| old_identity.clone()),
+        };
+        if now != self.good {
+            *self = Self::new(now);
+        }
+        self.connector.get_or_insert_with(|| self.good.connector()).clone()
+    }
+}
+
+impl Tls {
+    fn connector(&self) -> TlsConnector {
+        let roots =
+            self.authorities.as_ref().map_or_else(system_roots, |pem| roots(pem).expect("it was checked"));
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring has the default versions")
+            .with_root_certificates(roots);
+        let mut config = match &self.identity {
+            Some((chain, key)) => {
+                let pair = identity(chain, key).expect("it was checked");
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Arc::new(config).into()
+    }
+}
+
+/// Without any, each connection fails with an unknown issuer.
+fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+}
+
+#[allow(deprecated, reason = "the other provider has post-quantum key exchange, but a much longer build")]
+fn provider() -> CryptoProvider {
+    crypto::ring::default_provider()
+}
