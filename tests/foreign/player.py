@@ -1,4 +1,4 @@
-"""Plays against examples/game_gateway.rs with Python's standard library alone.
+"""Plays against examples/game_gateway/main.rs with Python's standard library alone.
 
     player.py PORT [CA_FILE]
 

@@ -2,10 +2,13 @@
 //!
 //! `cargo run --release --example game_gateway`
 //!
+//! To play in a browser, add `-- --bind ws://127.0.0.1:7000 --seconds 600` and open `index.html` of this folder.
+//!
 //! | packet | kind | payload |
 //! |---|---|---|
 //! | `join` | request | a name; the accounts node in the mesh answers with the player's number |
 //! | `move` | message | `north`, `south`, `east` or `west`; anything else closes the session |
+//! | `names` | request | up to 100 numbers, `[1,2]`; the answer has `null` for a player who has left, `["red",null]` |
 //! | `state` | push, in each step | `{"tick":7,"players":[[number,x,y]]}` |
 //!
 //! The accounts node and some bots run on other threads. When its time is over, or on Ctrl-C or SIGTERM, the
@@ -13,7 +16,10 @@
 // ci: --seconds 2
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
-use std::collections::{BTreeMap, HashMap};
+mod game;
+mod others;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -22,10 +28,13 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
-    BindEndpoint, ChannelName, CloseReason, Codec, Completion, Config, DeclineReason, Endpoint, Engine,
-    Event, Host, Lanes, MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, SessionDialler,
-    SessionEvent, SessionId, SessionListener, Weight, host_fn,
+    BindEndpoint, ChannelName, CloseReason, Codec, Completion, Config, DeclineReason, Engine, Event, Host,
+    MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, Session, SessionEvent, SessionId,
+    SessionListener,
 };
+
+use game::{Game, PLAYERS_MAX};
+use others::{start_accounts, start_bots};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -34,14 +43,13 @@ const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
 const BUDGET: Duration = Duration::from_millis(4);
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "tcp://127.0.0.1:0";
-/// The state of this many players fits one packet.
-const PLAYERS_MAX: u32 = 1_000;
-const ACCOUNTS_MAX: usize = 100_000;
+const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/game_gateway/index.html");
 
 /// A game gateway with sessions in front and a mesh behind.
 #[derive(Parser)]
 struct Flags {
-    /// Where players connect.
+    /// Where players connect: tcp:// or, for browsers, ws://.
     #[arg(long, default_value = LOOPBACK)]
     bind: BindEndpoint,
     /// How long the game lasts.
@@ -50,15 +58,47 @@ struct Flags {
     /// How many bots play. They dial the address of --bind, so give 0 with a wildcard host.
     #[arg(long, default_value_t = 8)]
     bots: u8,
+    /// A site whose pages may connect, such as `https://game.example`. Repeat it for more. Without it, all may.
+    #[arg(long = "origin", value_name = "ORIGIN")]
+    origins: Vec<String>,
+    /// The most sessions of one address. Behind a load balancer this needs --proxy-protocol.
+    #[arg(long, default_value_t = PLAYERS_MAX)]
+    sessions_per_address_max: u32,
+    /// Takes each client's address from the PROXY header of a load balancer. Bots send none, so give --bots 0.
+    #[arg(long)]
+    proxy_protocol: bool,
+    /// Closes the port in a drain, for a load balancer that checks by connecting.
+    #[arg(long)]
+    tcp_health_checks: bool,
+    /// Prints a line when a session opens or ends.
+    #[arg(long)]
+    verbose: bool,
+}
+
+impl Flags {
+    fn listener(&self, channel: ChannelName) -> SessionListener {
+        SessionListener::new(channel, self.bind.clone())
+            .sessions_max(PLAYERS_MAX)
+            .sessions_per_address_max(self.sessions_per_address_max)
+            // What waits in the kernel cannot be replaced by a newer state.
+            .unsent_bytes_max(16 << 10)
+            .login_time_max(PATIENCE)
+            .idle_time_max(IDLE_TIME_MAX)
+            .proxy_protocol(self.proxy_protocol)
+            .tcp_health_checks(self.tcp_health_checks)
+    }
 }
 
 fn main() -> Result<()> {
     let flags = Flags::parse();
+    if flags.proxy_protocol && flags.bots > 0 {
+        return Err("bots send no PROXY header: give --bots 0".into());
+    }
     let is_interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, is_interrupted.clone())?;
     }
-    let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?);
+    let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?, &flags);
     let mut engine = Engine::new(Config::default())?;
     let accounts = start_accounts(gateway.mesh.clone(), gateway.accounts.clone())?;
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
@@ -72,10 +112,12 @@ fn main() -> Result<()> {
     }
 
     let front: ChannelName = "players".parse()?;
-    let listener = SessionListener::new(front.clone(), flags.bind).sessions_max(PLAYERS_MAX);
-    let bound = engine.listen_sessions(listener)?;
+    let bound = engine.listen_sessions(flags.listener(front.clone()))?;
     start_bots(&bound, flags.bots)?;
     println!("listening {bound}");
+    if bound.to_string().starts_with("ws") {
+        eprintln!("to play, open file://{PAGE}?gateway={bound}");
+    }
 
     let (mut tick, mut pushed, mut next_step) = (0, 0, Instant::now());
     while tick < u64::from(flags.seconds) * 60 && !is_interrupted.load(Ordering::Relaxed) {
@@ -92,26 +134,21 @@ fn main() -> Result<()> {
         engine.wait(None)?;
         engine.turn(&mut gateway).polled()?;
     }
-    println!("{tick} steps, {} moves, {pushed} states pushed", gateway.moves);
-    if flags.bots > 0 && gateway.moves == 0 && !is_interrupted.load(Ordering::Relaxed) {
+    println!("{tick} steps, {} moves, {pushed} states pushed", gateway.game.moves);
+    if flags.bots > 0 && gateway.game.moves == 0 && !is_interrupted.load(Ordering::Relaxed) {
         return Err("no bot could play".into());
     }
     Ok(())
 }
 
-struct Player {
-    number: u32,
-    x: i16,
-    y: i16,
-}
-
 struct Gateway {
     mesh: MeshName,
     accounts: ChannelName,
-    players: BTreeMap<SessionId, Player>,
+    origins: Vec<String>,
+    is_verbose: bool,
+    game: Game,
     /// The requests to the accounts node, each with the request of the player who waits for it.
     joining: HashMap<RequestId, (SessionId, ReplyToken)>,
-    moves: u64,
     has_accounts: bool,
     has_stopped: bool,
 }
@@ -119,6 +156,7 @@ struct Gateway {
 impl Host for Gateway {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
+            Event::Session(SessionEvent::Opened { session, .. }) => self.admit(session, outbox),
             // The engine fails a request with any other name, because nothing here answers or claims it.
             Event::Session(SessionEvent::Request { session, packet, token, .. })
                 if packet.name() == "join" =>
@@ -129,10 +167,23 @@ impl Host for Gateway {
                 }
             }
             Event::Completed { request, outcome } => self.finish_join(request, &outcome, outbox),
+            Event::Session(SessionEvent::Request { session, packet, token, .. })
+                if packet.name() == "names" =>
+            {
+                let _ = match self.game.names(session.id(), packet.payload()) {
+                    Some(names) => outbox.session_reply(token, json("names", &names)),
+                    None => outbox.session_fail(token, "BadRequest", "join, and ask for up to 100 numbers"),
+                };
+            }
             Event::Session(SessionEvent::Message { session, packet, .. }) if packet.name() == "move" => {
                 self.take_move(session.id(), packet.payload(), outbox);
             }
-            Event::Session(SessionEvent::Closed { session, .. }) => drop(self.players.remove(&session.id())),
+            Event::Session(SessionEvent::Closed { session, end, .. }) => {
+                self.game.leave(session.id());
+                if self.is_verbose {
+                    println!("closed {} {}", session.remote_address(), end.name());
+                }
+            }
             Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(Instant::now() + PATIENCE)),
             Event::Ready { .. } => self.has_accounts = true,
             Event::Stopped { .. } => self.has_stopped = true,
@@ -142,9 +193,21 @@ impl Host for Gateway {
 }
 
 impl Gateway {
-    fn new(mesh: MeshName, accounts: ChannelName) -> Self {
-        let (players, joining) = Default::default();
-        Self { mesh, accounts, players, joining, moves: 0, has_accounts: false, has_stopped: false }
+    fn new(mesh: MeshName, accounts: ChannelName, flags: &Flags) -> Self {
+        let (game, joining) = Default::default();
+        let (origins, is_verbose) = (flags.origins.clone(), flags.verbose);
+        Self { mesh, accounts, origins, is_verbose, game, joining, has_accounts: false, has_stopped: false }
+    }
+
+    /// Keeps the pages of other sites out. Only a browser is bound to tell its origin, so this is no login.
+    fn admit(&self, session: &Session, outbox: &mut Outbox<'_>) {
+        if self.is_verbose {
+            println!("opened {}", session.remote_address());
+        }
+        let is_listed = |origin: &str| self.origins.iter().any(|it| it.eq_ignore_ascii_case(origin));
+        if !self.origins.is_empty() && !session.origin().is_none_or(is_listed) {
+            outbox.close_session(session.id(), CloseReason::ClientClose, "this site may not connect");
+        }
     }
 
     fn finish_join(&mut self, request: RequestId, outcome: &Completion<'_>, outbox: &mut Outbox<'_>) {
@@ -154,7 +217,8 @@ impl Gateway {
                 match parts.get(0).and_then(|part| part.try_into().ok()).map(u32::from_be_bytes) {
                     // The reply fails if the player has left meanwhile.
                     Some(number) => outbox.reply(token, &[number.to_string().as_bytes()]).map(|()| {
-                        self.players.insert(session, Player { number, x: 0, y: 0 });
+                        outbox.mark_logged_in(session);
+                        self.game.join(session, number, parts.get(1).unwrap_or_default());
                     }),
                     None => outbox.decline(token, DeclineReason::InternalFailure),
                 }
@@ -170,78 +234,17 @@ impl Gateway {
     }
 
     fn take_move(&mut self, session: SessionId, direction: &[u8], outbox: &mut Outbox<'_>) {
-        match (self.players.get_mut(&session), direction) {
-            (Some(player), b"north") => player.y = player.y.wrapping_add(1),
-            (Some(player), b"south") => player.y = player.y.wrapping_sub(1),
-            (Some(player), b"east") => player.x = player.x.wrapping_add(1),
-            (Some(player), b"west") => player.x = player.x.wrapping_sub(1),
-            _ => {
-                outbox.close_session(session, CloseReason::ProtocolError, "that move is not allowed");
-                return;
-            }
+        if !self.game.take_move(session, direction) {
+            outbox.close_session(session, CloseReason::ProtocolError, "that move is not allowed");
         }
-        self.moves += 1;
     }
 
-    /// A player with a full queue misses this state, and the next one replaces it.
+    /// A state that still waits for a slow player is replaced by this one.
     fn push_state(&self, tick: u64, outbox: &mut Outbox<'_>) -> Result<usize> {
-        let players: Vec<_> = self.players.values().map(|it| (it.number, it.x, it.y)).collect();
-        let state = serde_json::json!({ "tick": tick, "players": players }).to_string();
-        let packet = Packet::new("state", state.as_bytes()).with_codec(Codec::Json);
-        Ok(outbox.push_many(self.players.keys().copied(), packet)?)
+        Ok(outbox.push_latest_many(self.game.sessions(), json("state", &self.game.state(tick)))?)
     }
 }
 
-/// Starts the mesh node that gives each name a lasting number. Returns its endpoint.
-fn start_accounts(mesh: MeshName, channel: ChannelName) -> Result<Endpoint> {
-    let mut engine = Engine::new(Config::default())?;
-    let node = MeshNode::new(mesh, Rid::new("accounts")?)
-        .listen(Lanes { application: LOOPBACK.parse()?, completion: LOOPBACK.parse()? })
-        .serve(channel, Weight::new(100)?);
-    let bound = engine.join(node)?.ok_or("the accounts node does not listen")?;
-    let mut numbers = HashMap::new();
-    let host = host_fn(move |event, outbox| {
-        let Event::Request { parts, token, .. } = event else { return };
-        let (name, next) = (parts.get(0).unwrap_or_default(), numbers.len() as u32 + 1);
-        let _ = if !(1..=32).contains(&name.len()) {
-            outbox.decline(token, DeclineReason::Rejected)
-        } else if numbers.len() >= ACCOUNTS_MAX && !numbers.contains_key(name) {
-            outbox.decline(token, DeclineReason::CapacityExceeded)
-        } else {
-            outbox.reply(token, &[&numbers.entry(name.to_vec()).or_insert(next).to_be_bytes()])
-        };
-    });
-    run_in_background(engine, host);
-    Ok(Endpoint::try_from(&bound.application)?)
-}
-
-/// Starts bots that join, and answer each state with a move.
-fn start_bots(gateway: &BindEndpoint, bots: u8) -> Result<()> {
-    let mut engine = Engine::new(Config::default())?;
-    for bot in 1..=bots {
-        engine.dial_session(SessionDialler::new(format!("bot-{bot}").parse()?, gateway.try_into()?))?;
-    }
-    let host = host_fn(|event, outbox| match event {
-        Event::Session(SessionEvent::Opened { session, .. }) => {
-            let join = Packet::new("join", session.channel().as_str().as_bytes());
-            let _ = outbox.session_request(session.id(), join, PATIENCE);
-        }
-        Event::Session(SessionEvent::Message { session, .. }) => {
-            let _ = outbox.push(session.id(), Packet::new("move", b"north"));
-        }
-        _ => {}
-    });
-    run_in_background(engine, host);
-    Ok(())
-}
-
-/// Turns an engine until the process ends.
-fn run_in_background(mut engine: Engine, mut host: impl Host + Send + 'static) {
-    thread::spawn(move || {
-        loop {
-            if let Err(error) = engine.wait(None).and_then(|()| engine.turn(&mut host).polled()) {
-                return eprintln!("an engine cannot poll: {error}");
-            }
-        }
-    });
+fn json<'a>(name: &'a str, text: &'a str) -> Packet<'a> {
+    Packet::new(name, text.as_bytes()).with_codec(Codec::Json)
 }
