@@ -69,7 +69,7 @@ async function prolongDrain(player) {
 
 describe("behind HAProxy", { timeout: 180_000 }, () => {
   for (const { scheme, lines, proxy, flags } of CASES) {
-    it(`all clients get in during a drain, and no check is a session: ${scheme}, ${lines[0]} ${proxy}`, async (test) => {
+    it(`all get in during a drain, and no check is a session: ${scheme}, ${lines[0]} ${proxy}`, async (test) => {
       const gateways = await Promise.all([0, 1].map(() => startGateway(test, `${scheme}://127.0.0.1:0`, ...flags)));
       const { port, column } = await startHaproxy(test, lines, proxy, gateways);
       const passed = lines === HTTP ? "L7OK" : "L4OK";
@@ -96,7 +96,8 @@ describe("behind HAProxy", { timeout: 180_000 }, () => {
 
       await until(() => staying.opened().length, 20);
       assert.equal(leaving.opened().length, 1);
-      if (proxy) assert.deepEqual([...leaving.opened(), ...staying.opened()].sort(), [slow.address, ...addresses].sort());
+      const seen = [...leaving.opened(), ...staying.opened()];
+      if (proxy) assert.deepEqual(seen.sort(), [slow.address, ...addresses].sort());
     });
   }
 
@@ -105,7 +106,8 @@ describe("behind HAProxy", { timeout: 180_000 }, () => {
     const gateway = await startGateway(test, "ws://127.0.0.1:0", ...flags);
     const { port, column } = await startHaproxy(test, HTTP, "send-proxy", [gateway, gateway]);
     await until(() => column("check_status"), ["L7OK", "L7OK"]);
-    for (const address of ["127.0.0.2", "127.0.0.3"]) await (await Player.connect(test, "ws", port, address)).join(address);
-    await assert.rejects(Player.connect(test, "ws", port, "127.0.0.2"), /status 429/);
+    const connect = (address) => Player.connect(test, "ws", port, address);
+    for (const address of ["127.0.0.2", "127.0.0.3"]) await (await connect(address)).join(address);
+    await assert.rejects(connect("127.0.0.2"), /status 429/);
   });
 });

@@ -140,7 +140,8 @@ describe("the page", { concurrency: 3, timeout: 180_000 }, () => {
   it("tells why a name is refused, and is played by touch on a phone", async (test) => {
     const gateway = await startGateway(test, ANY, "--bots", "8");
     const page = await enter(test, gateway, "é".repeat(17));
-    await page.call("Emulation.setDeviceMetricsOverride", { width: 360, height: 640, deviceScaleFactor: 1, mobile: true });
+    const phone = { width: 360, height: 640, deviceScaleFactor: 1, mobile: true };
+    await page.call("Emulation.setDeviceMetricsOverride", phone);
     await page.call("Emulation.setTouchEmulationEnabled", { enabled: true });
     await until(() => status(page), "Cannot join: a name has 1 to 32 bytes");
     await page.screenshot("login");
@@ -149,7 +150,8 @@ describe("the page", { concurrency: 3, timeout: 180_000 }, () => {
     await page.touch("form button", () => {});
     await until(() => status(page), "Connected");
     const summary = () => page.run(() => document.getElementById("summary").textContent);
-    await page.touch("[value=east]", () => until(async () => /^9 players · you are at ([3-9]|\d\d+), 0$/.test(await summary())));
+    const hasWalked = async () => /^9 players · you are at ([3-9]|\d\d+), 0$/.test(await summary());
+    await page.touch("[value=east]", () => until(hasWalked));
     await page.screenshot("phone");
   });
 
