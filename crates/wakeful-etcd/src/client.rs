@@ -6,7 +6,7 @@ use http::HeaderValue;
 use prost::Message;
 use tokio_rustls::TlsConnector;
 
-use crate::fault::{Fault, NOT_FOUND, within};
+use crate::fault::{Fault, within};
 use crate::grpc::{Call, Channel};
 use crate::members::Address;
 use crate::messages::{
@@ -135,8 +135,8 @@ impl Client {
     /// Succeeds also if the lease is gone already.
     pub(crate) async fn revoke(&mut self, id: i64) -> Result<(), Fault> {
         match self.call("etcdserverpb.Lease/LeaseRevoke", &LeaseRequest { id }).await {
-            Ok(()) | Err(Fault::Status { code: NOT_FOUND, .. }) => Ok(()),
-            Err(fault) => Err(fault),
+            Err(fault) if fault.says("lease not found") => Ok(()),
+            outcome => outcome,
         }
     }
 }

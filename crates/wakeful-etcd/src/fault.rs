@@ -5,11 +5,6 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// gRPC's codes of status.
-pub(crate) const NOT_FOUND: u32 = 5;
-const PERMISSION_DENIED: u32 = 7;
-const UNAUTHENTICATED: u32 = 16;
-
 #[derive(Debug, Error)]
 pub(crate) enum Fault {
     #[error("{0}")]
@@ -22,8 +17,9 @@ pub(crate) enum Fault {
     NoHttp(h2::Error),
     #[error("no answer within {0:?}")]
     Silent(Duration),
-    #[error("{message}")]
-    Status { code: u32, message: String },
+    /// The words of a failed call. Its code is of no use: etcd gives one code to many failures, and its proxy drops it.
+    #[error("{0}")]
+    Status(String),
     #[error("the answer is malformed: {0}")]
     Malformed(#[from] prost::DecodeError),
     #[error("the watch has ended: {0}")]
@@ -33,24 +29,28 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Returns whether etcd wants a token, or a newer one. It has no code of its own for the last two cases.
+    /// Returns whether etcd wants a token, or a newer one.
     pub(crate) fn needs_token(&self) -> bool {
-        matches!(self, Self::Status { code: UNAUTHENTICATED, .. })
-            || self.says("user name is empty")
-            || self.says("revision of auth store is old")
-            || self.says("revision in header is old")
+        [
+            "invalid auth token",
+            "user name is empty",
+            "revision of auth store is old",
+            "revision in header is old",
+        ]
+        .iter()
+        .any(|words| self.says(words))
     }
 
     /// Returns whether a certificate, a password or a permission is at fault.
     pub(crate) fn is_denial(&self) -> bool {
-        matches!(self, Self::Tls(_) | Self::Status { code: PERMISSION_DENIED, .. })
+        matches!(self, Self::Tls(_))
             || self.needs_token()
             || self.says("authentication failed")
             || self.says("permission denied")
     }
 
     pub(crate) fn says(&self, words: &str) -> bool {
-        matches!(self, Self::Status { message, .. } | Self::WatchEnded(message) if message.contains(words))
+        matches!(self, Self::Status(message) | Self::WatchEnded(message) if message.contains(words))
     }
 }
 

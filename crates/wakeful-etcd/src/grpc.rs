@@ -130,7 +130,7 @@ impl Channel {
         let (head, input) = response.await?.into_parts();
         status(&head.headers).transpose()?;
         if head.status != StatusCode::OK {
-            return Err(Fault::Status { code: 0, message: format!("the answer is HTTP {}", head.status) });
+            return Err(Fault::Status(format!("the answer is HTTP {}", head.status)));
         }
         sent?;
         Ok(Call { output, input, unread: BytesMut::new() })
@@ -182,10 +182,10 @@ fn split_message(unread: &mut BytesMut) -> Result<Option<BytesMut>, Fault> {
 
 /// Returns the outcome of a call, if these headers state it.
 fn status(headers: &HeaderMap) -> Option<Result<(), Fault>> {
-    let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
+    let code: u32 = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
     let message = headers.get("grpc-message").map(|text| percent_decode(text.as_bytes()).decode_utf8_lossy());
     let message = message.map_or_else(|| format!("gRPC status {code}"), Into::into);
-    Some(if code == 0 { Ok(()) } else { Err(Fault::Status { code, message }) })
+    Some(if code == 0 { Ok(()) } else { Err(Fault::Status(message)) })
 }
 
 #[cfg(test)]

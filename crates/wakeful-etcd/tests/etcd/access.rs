@@ -140,13 +140,16 @@ fn a_password_works_before_etcd_asks_for_it_and_after_each_token_has_expired() {
     etcd.flags.push("--auth-token-ttl=1".into());
     etcd.start();
     let shop = options(&etcd.url()).password("shop", "pa$$wörd");
-    let slow = shop.clone().lease_time(s(15));
-    let mut hosts = vec![Host::client_with(&slow), Host::server_with(&slow, "a", 1)];
+    // The proxy passes on etcd's words for a failure, but not its code.
+    let proxy = etcd.proxy();
+    let [near, far] =
+        [&etcd, &proxy].map(|at| options(&at.url()).password("shop", "pa$$wörd").lease_time(s(15)));
+    let mut hosts = vec![Host::client_with(&far), Host::server_with(&near, "a", 1)];
     until(&mut hosts, |hosts| hosts[0].ready == 1);
     require_users(&etcd);
     until(&mut hosts, |_| {
         std::thread::sleep(s(1) / 4);
-        etcd.count(|line| line.contains(r#"handled_total{grpc_code="Unauthenticated""#)) >= 2
+        etcd.count(|line| line.contains(r#"handled_total{grpc_code="Unauthenticated""#)) >= 3
     });
     hosts.pop();
     until(&mut hosts, |hosts| hosts[0].intents() == 0);
