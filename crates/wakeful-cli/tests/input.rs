@@ -119,6 +119,40 @@ fn a_fault_names_its_file_its_line_and_its_cause() {
     let file = |entry: &str| format!("{{\"revision\": 1, \"servers\": [\n{ENTRY},\n{entry}]}}");
     refuses(registry, &file(ENTRY), "f, line 3: an earlier entry");
     refuses(registry, &file("{}"), "f, line 3: `generation` is missing");
+    let with =
+        |field: &str| file(&format!(r#"{{"rid": "b", "generation": 1, "endpoint": "ipc://b", {field}}}"#));
+    refuses(registry, &with(r#""RID": "c""#), "f, line 3: `rid` is given twice");
+    refuses(registry, &with(r#""key": "short""#), "f, line 3: a key");
+    refuses(registry, &with(r#""security": 7"#), "f, line 3: `security` is missing, or is not a text");
+    refuses(registry, &with(r#""a": 1"#).replace("ipc://b", "ws://127.0.0.1:1"), "f, line 3: `endpoint`");
+    refuses(registry, &file("7"), "f, line 3: `servers` is missing, or is not a list of objects");
+    for field in ["servers", "revision"] {
+        let twice = format!("{{\"revision\": 1, \"servers\": [{ENTRY}],\n\"{field}\": []}}");
+        refuses(registry, &twice, &format!("f, line 2: `{field}` is given twice"));
+    }
+    let endless = format!("{{\"revision\": 1, \"servers\": [{}0]}}", "0,\n".repeat(100_000));
+    refuses(registry, &endless, "f, line 100001: the list is too long; the limit is 100000 servers");
+}
+
+#[test]
+fn a_registry_keeps_the_key_and_the_security_identity_of_a_server() {
+    let key = pair([1; 32]).public;
+    let read = |fields: &str| {
+        let entry = ENTRY.replace('}', &format!(r#", "note": 1, "note": 2, {fields}}}"#));
+        registry(format!(r#"{{"revision": 1, "servers": [{entry}]}}"#).as_bytes()).unwrap().servers.remove(0)
+    };
+    let server = read(&format!(r#""key": "{key}", "Security": "ops""#));
+    assert_eq!((server.endpoint.key(), server.security), (Some(&key), "ops".parse().unwrap()));
+    let server = read(r#""key": null, "security": null"#);
+    assert_eq!((server.endpoint.key(), server.security.as_str()), (None, ""));
+}
+
+#[test]
+fn a_file_above_the_limit_names_the_limit() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len((64 << 20) + 1).unwrap();
+    let said = wakeful_cli::input::read(file.path(), registry).unwrap_err().to_string();
+    assert!(said.ends_with("the file is too large; the limit is 64 MiB"), "{said}");
 }
 
 #[test]

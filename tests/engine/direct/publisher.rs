@@ -191,3 +191,30 @@ fn a_crowd_counts_only_when_its_filters_are_read_and_delays_no_handshake() {
         counted == 30
     });
 }
+
+#[test]
+fn a_publisher_knows_whom_a_topic_reaches_and_whether_its_last_records_were_read() {
+    let (mut node, at) = publisher(|it| it);
+    let [unread, other] = [&b"t"[..], b"other"].map(|prefix| {
+        let mut wire = Wire::met(&mut node, &at, "SUB");
+        wire.write(&mut node, &filter(true, prefix));
+        wire
+    });
+    until_filters(&mut node, &[1; 2]);
+    let reach =
+        |node: &Node, topic| node.engine.reach(&ticks(), topic).map(|it| (it.subscribers, it.queued > 0));
+    assert_eq!([reach(&node, b"t1"), reach(&node, b"none")], [Some((1, false)), Some((0, false))]);
+    for _ in 0..500 {
+        node.engine.publish(&ticks(), b"t1", &[&[0; 30_000]]).unwrap();
+    }
+    assert_eq!([reach(&node, b"t1"), reach(&node, b"other")], [Some((1, true)), Some((1, false))]);
+
+    node.engine.drain(std::time::Instant::now() + s(3_600)).unwrap();
+    node.engine.unregister(&wakeful::Registration::Publisher(ticks())).unwrap();
+    assert_eq!(reach(&node, b"t1"), None);
+    drop(unread);
+    until(&mut [&mut node], "the reset", |nodes| nodes[0].engine.sockets().reset == 1);
+    assert!(node.engine.sockets().open > 0);
+    drop(other);
+    until(&mut [&mut node], "the last close", |nodes| nodes[0].engine.sockets().open == 0);
+}

@@ -2,14 +2,18 @@
 //! operator or another program sees. The tests freeze, kill and restart real processes, so the longest take
 //! about 20 s.
 
+mod bytes;
 mod cable;
+mod call;
 mod curve;
 mod fanout;
 mod keys;
 mod kills;
 mod mesh;
 mod operators;
+mod output;
 mod process;
+mod publish;
 mod slow_link;
 
 use std::process::Command;

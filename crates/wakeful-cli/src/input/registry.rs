@@ -64,6 +64,9 @@ fn server(entry: &RawValue) -> Result<ServerDescriptor, Cause> {
     let required = |name, raw| text(name, raw)?.ok_or(Cause::Field(name, "a text"));
     let generation = Generation::new(number("generation", generation)?)?;
     let mut endpoint: Endpoint = required("endpoint", endpoint)?.parse()?;
+    if !["tcp:", "ipc:"].iter().any(|scheme| endpoint.as_str().starts_with(scheme)) {
+        return Err(Cause::Field("endpoint", "a tcp:// or ipc:// endpoint"));
+    }
     if let Some(key) = text("key", key)?.filter(|key| !key.trim().is_empty()) {
         endpoint = endpoint.with_key(key.trim().parse()?);
     }

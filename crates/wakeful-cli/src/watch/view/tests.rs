@@ -136,3 +136,31 @@ fn a_stopped_node_has_no_peers_and_its_next_run_is_asked_for_reports() {
     let shown = screen(&lines);
     assert!(shown.contains("--report") && !shown.contains("stopped"), "{shown}");
 }
+
+#[test]
+fn long_names_differ_at_80_columns_wherever_they_are_shown() {
+    let rids = ["1", "2"].map(|end| format!("{}#{end}", "gateway-europe-west-".repeat(4)));
+    let line = |at_ms: u64| {
+        let peer = |rid| json!({ "rid": rid, "name": "orders", "state": "Ready", "queue_full": at_ms });
+        let loss = |rid| json!({ "who": format!("{rid} of ClientServer orders"), "reason": "NoAnswer" });
+        let (peers, losses) = (rids.each_ref().map(peer), rids.each_ref().map(loss));
+        json!({ "event": "snapshot", "at_ms": at_ms, "connections": peers, "losses": losses }).to_string()
+    };
+    let shown = screen(&[&line(1_000), &line(2_000)]);
+    for end in ["#1", "#2"] {
+        for place in ["ready", "is blocked", ": NoAnswer"] {
+            assert!(
+                shown.lines().any(|line| line.contains(end) && line.contains(place)),
+                "{end} {place}: {shown}"
+            );
+        }
+    }
+}
+
+#[test]
+fn characters_that_steer_a_terminal_are_not_shown_and_hide_no_peer() {
+    let peers = ["a\u{9b}b", "a\u{202e}b"].map(|rid| json!({ "rid": rid, "name": "c", "state": "Ready" }));
+    let shown = screen(&[&json!({ "event": "snapshot", "connections": peers }).to_string()]);
+    assert!(shown.contains("2 peers ready") && shown.contains("a·b of c (2)"), "{shown}");
+    assert!(!shown.contains(['\u{9b}', '\u{202e}']));
+}

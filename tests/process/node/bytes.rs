@@ -1,0 +1,281 @@
+//! Tests what `request` and `send` take, write and promise, and how they find their peers.
+
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use wakeful::{Config, DeclineReason, Engine, Event, Outbox, Server, host_fn};
+use wakeful_testkit::{any, ms, transport};
+
+use super::call::{Call, command, eventually, numbers};
+use super::keys::File;
+use super::process::{Node, text};
+
+fn to(at: &str) -> String {
+    format!(
+        "--channel orders --connect {at} --timeout 30000 --transport {}",
+        transport::name(transport::next())
+    )
+}
+
+/// Serves a command from this process until it exits.
+fn serve(
+    mut engine: Engine,
+    flags: &str,
+    input: &[u8],
+    mut handler: impl FnMut(Event<'_>, &mut Outbox<'_>),
+) -> Call {
+    let bound = engine.serve(Server::new("orders".parse().unwrap(), "s".parse().unwrap(), any())).unwrap();
+    let mut call = Call::start(&format!("{flags} {}", to(bound.as_str())), input);
+    while call.is_running() {
+        engine.wait(Some(ms(10))).unwrap();
+        engine.turn(&mut host_fn(&mut handler)).polled().unwrap();
+    }
+    call
+}
+
+#[test]
+fn every_byte_comes_back_from_a_file_from_standard_input_and_from_an_argument() {
+    let (_server, at) = Node::server("--echo --quiet");
+    let bytes: Vec<u8> = (0..=255).cycle().take(3_000_001).collect();
+    let request =
+        |more: &str, input: &[u8]| Call::start(&format!("request {} {more}", to(&at)), input).succeeds();
+    assert!(request("--file - --raw", &bytes) == bytes);
+    let file = File::new("a\r\nb\n");
+    assert_eq!(request(&format!("head --file {} --file - --raw", file.path()), b"\0"), b"heada\r\nb\n\0");
+    assert_eq!(request("--file -", b""), b"\n");
+    assert_eq!(request("-", b"unread"), b"-\n");
+    let mut odd = command(&format!("request {}", to(&at)));
+    assert_eq!(Call::spawn(odd.arg(OsStr::from_bytes(b"\xff\x1b"))).succeeds(), b"\xff\x1b\n");
+}
+
+#[test]
+fn a_line_shows_bytes_that_are_no_text_in_base64_too() {
+    let (mut server, at) = Node::server("--echo");
+    let reply = Call::start(&format!("request {} --json text --file -", to(&at)), b"\xff\0").succeeds();
+    let parts = json!({ "parts": ["text", "\u{fffd}\0"], "parts_base64": ["dGV4dA==", "/wA="] });
+    assert_eq!(serde_json::from_slice::<Value>(&reply).unwrap(), parts);
+    assert_eq!(server.next("request")["parts_base64"], parts["parts_base64"]);
+    Call::start(&format!("send {} plain", to(&at)), b"").succeeds();
+    assert_eq!(server.next("message").get("parts_base64"), None);
+}
+
+#[test]
+fn each_line_is_one_request_whose_reply_comes_before_the_input_ends() {
+    let (_server, at) = Node::server("--echo --quiet");
+    let lines = format!("request {} --lines", to(&at));
+    assert_eq!(
+        Call::start(&format!("{lines} h"), b"a\r\n\n\xff\r\r\nz").succeeds(),
+        b"h\na\nh\n\nh\n\xff\r\nh\nz\n"
+    );
+    assert_eq!(Call::start(&lines, b"").succeeds(), b"");
+    let many = numbers(3_000, 70);
+    assert!(Call::start(&format!("{lines} --concurrency 200"), &many).succeeds() == many);
+
+    let mut call = Call::spawn(&mut command(&lines));
+    let mut replies = BufReader::new(call.child().stdout.take().unwrap()).lines();
+    for word in ["one", "two"] {
+        writeln!(call.child().stdin.as_ref().unwrap(), "{word}").unwrap();
+        assert_eq!(replies.next().unwrap().unwrap(), word);
+    }
+    call.succeeds();
+}
+
+#[test]
+fn replies_keep_the_order_of_their_lines_and_a_failure_names_its_line() {
+    let mut held = Vec::new();
+    let backwards = |event: Event<'_>, outbox: &mut Outbox<'_>| {
+        let Event::Request { parts, token, .. } = event else { return };
+        held.push((token.claim(), parts.get(0).unwrap().to_vec()));
+        for (token, part) in held.split_off(if held.len() == 4 { 0 } else { held.len() }).into_iter().rev() {
+            let sent = match &part[..] {
+                b"bad" => outbox.decline(token, DeclineReason::NotConfigured),
+                _ => outbox.reply(token, &[&part]),
+            };
+            sent.unwrap();
+        }
+    };
+    let engine = transport::engine(Config::default());
+    let call = serve(engine, "request --lines --concurrency 4", b"a\nb\nbad\nd\n", backwards);
+    assert_eq!(call.fails(1, "line 3: the request was declined"), b"a\nb\n");
+}
+
+/// Pauses the server once the command is connected, gives the command its input, and waits until records are held.
+fn pause_until_held(server: &mut Node, call: &mut Call, lines: Vec<u8>) {
+    server.next("ready");
+    server.command("pause\nsnapshot");
+    server.next("snapshot");
+    let mut input = call.child().stdin.take().unwrap();
+    std::thread::spawn(move || input.write_all(&lines));
+    eventually("held records", || {
+        server.command("snapshot");
+        server.next("snapshot")["connections"][0]["held"].as_u64() >= Some(2)
+    });
+}
+
+#[test]
+fn send_waits_for_a_paused_receiver_and_loses_nothing() {
+    let (mut server, at) = Node::server("");
+    let mut call = Call::spawn(&mut command(&format!("send {} --lines", to(&at))));
+    pause_until_held(&mut server, &mut call, numbers(8_000, 300));
+    assert!(call.is_running());
+    server.command("run");
+    call.succeeds();
+    assert_eq!(server.next("lost")["reason"], "Orderly");
+    let got = server.all("message").into_iter().map(|line| text(&line["parts"][0]).parse::<usize>().unwrap());
+    assert!(got.eq(0..8_000));
+}
+
+#[test]
+fn send_fails_with_its_counts_if_messages_stay_unconfirmed() {
+    for why in ["has ended", "interrupted", "no confirmation"] {
+        let (mut server, at) = Node::server("");
+        let timeout = if why == "no confirmation" { 2_000 } else { 30_000 };
+        let flags = format!("send --channel orders --connect {at} --timeout {timeout} --lines");
+        let mut call = Call::spawn(&mut command(&flags));
+        pause_until_held(&mut server, &mut call, numbers(2, 1));
+        match why {
+            "has ended" => server.signal(Signal::KILL),
+            "interrupted" => call.signal(Signal::INT),
+            _ => {}
+        }
+        let output = call.end();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(said.contains(why) && said.ends_with("messages sent: 2, confirmed: 0\n"), "{said}");
+        let end = if why == "interrupted" { (None, Some(2)) } else { (Some(1), None) };
+        assert_eq!((output.status.code(), output.status.signal()), end);
+    }
+}
+
+#[test]
+fn send_reaches_a_mesh() {
+    let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
+    let mut node = Node::start(&format!("mesh --mesh m --rid a --serve orders {lanes}"));
+    let at = text(&node.next("listening")["endpoint"]);
+    Call::start(&format!("send --mesh m {} one two", to(&at)), b"").succeeds();
+    assert_eq!(node.next("message")["parts"], json!(["one", "two"]));
+}
+
+#[test]
+#[ignore = "takes long in real time"]
+fn an_answered_probe_confirms_the_messages_of_a_peer_without_flow_control() {
+    let (engine, mut got) = (transport::builder(Config::default()).flow_control(false).build().unwrap(), 0);
+    let count =
+        |event: Event<'_>, _: &mut Outbox<'_>| got += usize::from(matches!(event, Event::Message { .. }));
+    serve(engine, "send --lines", &numbers(20_000, 100), count).succeeds();
+    assert_eq!(got, 20_000);
+}
+
+#[test]
+fn request_and_ping_reach_a_listener_of_sessions() {
+    let listen = |more: &str| {
+        let mut node = Node::start(&format!("sessions --channel players --bind tcp://127.0.0.1:0 {more}"));
+        let at = text(&node.next("listening")["endpoint"]);
+        (node, format!("--session --connect {at}"))
+    };
+    let (mut node, to) = listen("--echo");
+    let request = format!("request {to} --timeout 30000 --packet move --codec protobuf --raw --file -");
+    assert_eq!(Call::start(&request, b"\x08\x96\x01").succeeds(), b"\x08\x96\x01");
+    let line = node.next("session_request");
+    assert_eq!((&line["packet"], &line["payload_base64"]), (&json!("move"), &json!("CJYB")));
+    Call::start(&request, &[0; 70_000]).fails(1, "too large");
+    assert!(Call::start(&format!("ping {to} --timeout 30000"), b"").succeeds().ends_with(b" is ready\n"));
+    node.command("drain\nsnapshot");
+    node.next("snapshot");
+    Call::start(&format!("ping {to} --timeout 2000"), b"").fails(1, "Drain");
+
+    let (_node, to) = listen("");
+    Call::start(&format!("request {to} --timeout 30000 hi"), b"")
+        .fails(1, "NotConfigured: this node answers only");
+    // The kernel accepts the connection, and nobody answers.
+    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
+    let ping = format!("ping --session --connect tcp://{} --timeout 400", mute.local_addr().unwrap());
+    Call::start(&ping, b"").fails(1, "may hang");
+}
+
+#[test]
+fn a_registry_file_names_the_servers_and_their_security_identity_counts() {
+    let (_server, at) = Node::server("--echo --generation 7");
+    let file = File::new("");
+    let call = |verb: &str, servers: Value| {
+        file.say(&json!({ "revision": 1, "servers": servers }).to_string());
+        Call::start(&format!("{verb} --channel orders --registry-file {}", file.path()), b"")
+    };
+    let entry =
+        |security: &str| json!([{ "rid": "gateway", "generation": 7, "endpoint": at, "security": security }]);
+    assert_eq!(call("request hi --timeout 30000", entry("")).succeeds(), b"hi\n");
+    assert!(call("ping --timeout 30000", entry("")).succeeds().starts_with(b"gateway at "));
+    call("ping --timeout 2000", entry("other")).fails(1, "securityIdentityMismatch");
+    call("ping --timeout 100", json!([])).fails(1, "has named no peer");
+    call("ping", json!([{}])).fails(2, "line 1: `generation` is missing");
+}
+
+#[test]
+fn bad_flags_and_bad_input_are_named_before_anything_is_sent() {
+    let to = "--channel c --connect ipc://nowhere";
+    for (flags, code, why) in [
+        (format!("request {to}"), 2, "--file"),
+        (format!("send {to} --file - --file -"), 2, "only one"),
+        (format!("send {to} --file /nowhere/x"), 1, "/nowhere/x: No such file"),
+        (format!("request {to} --lines --file /"), 1, "/: Is a directory"),
+        (format!("request {to} --session a b"), 2, "one part"),
+        (format!("request {to} --session --mesh m a"), 2, "--mesh"),
+        (format!("request {to} --raw --json a"), 2, "--json"),
+        (format!("ping {to} --mesh m"), 2, "--mesh"),
+        (format!("ping {to} --connect ipc://other"), 2, "multiple times"),
+        (format!("bench {to} --size 1x"), 2, "4K"),
+        (format!("bench {to} --size 64M"), 2, "1 GiB"),
+        (format!("bench {to} --for NaN"), 2, "seconds"),
+        (
+            "publish --channel c --bind ipc://p --topic t x --transport libzmq".to_owned(),
+            2,
+            "--transport direct",
+        ),
+    ] {
+        assert_eq!(Call::start(&flags, b"").fails(code, why), b"", "{flags}");
+    }
+}
+
+#[test]
+fn bench_counts_what_the_echo_node_has_answered() {
+    let (mut server, at) = Node::server("--echo --quiet --slow 1");
+    let flags = format!("bench {} --count 40 --size 0,2K --concurrency 1,8 --json", to(&at));
+    let output = String::from_utf8(Call::start(&flags, b"").succeeds()).unwrap();
+    let runs: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let shapes = runs.iter().map(|run| json!([run["bytes"], run["concurrency"], run["requests"]]));
+    assert_eq!(Value::from_iter(shapes), json!([[0, 1, 40], [0, 8, 40], [2048, 1, 40], [2048, 8, 40]]));
+    for run in &runs {
+        let trips =
+            ["min", "p50", "p90", "p99", "p99.9", "max"].map(|at| run["round_trip_us"][at].as_f64().unwrap());
+        // Each request takes the server 1 ms.
+        assert!(
+            trips.is_sorted() && trips[0] >= 999.0 && run["requests_per_second"].as_f64() <= Some(1e3),
+            "{run}"
+        );
+    }
+    server.next("lost");
+    assert!(server.all("request").is_empty());
+
+    let mut call = Call::start(&format!("bench {} --for 600", to(&at)), b"");
+    let progress = BufReader::new(call.child().stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    assert!(progress.starts_with("128 bytes, 1 at once: ") && progress.ends_with("requests/s"), "{progress}");
+    call.signal(Signal::INT);
+    let table = String::from_utf8(call.end().stdout).unwrap();
+    assert!(table.starts_with("transport") && table.lines().nth(1).unwrap().ends_with('s'), "{table}");
+}
+
+#[test]
+fn bench_refuses_a_node_that_does_not_echo() {
+    let (_server, at) = Node::server("");
+    Call::start(&format!("bench {}", to(&at)), b"").fails(1, "--echo");
+    let other = |event: Event<'_>, outbox: &mut Outbox<'_>| {
+        if let Event::Request { token, .. } = event {
+            outbox.reply(token, &[b"other"]).unwrap();
+        }
+    };
+    serve(transport::engine(Config::default()), "bench", b"", other).fails(1, "the reply is not the request");
+}
