@@ -170,8 +170,9 @@ pub(crate) fn check_foreign(
 
 /// Checks that no endpoint is named twice.
 pub(crate) fn check_once(topology: &TopologyName, wanted: &[Wanted]) -> Result<(), RegisterError> {
-    for (at, (endpoint, _)) in wanted.iter().enumerate() {
-        if wanted[..at].iter().any(|(earlier, _)| earlier.is_at(endpoint)) {
+    let mut known = HashSet::new();
+    for (endpoint, _) in wanted {
+        if !known.insert(endpoint.as_str()) {
             let (topology, endpoint) = (topology.clone(), endpoint.clone());
             return Err(RegisterError::EndpointTwice { topology, endpoint });
         }

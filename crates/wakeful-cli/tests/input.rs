@@ -126,6 +126,11 @@ fn a_fault_names_its_file_its_line_and_its_cause() {
     refuses(registry, &with(r#""security": 7"#), "f, line 3: `security` is missing, or is not a text");
     refuses(registry, &with(r#""a": 1"#).replace("ipc://b", "ws://127.0.0.1:1"), "f, line 3: `endpoint`");
     refuses(registry, &file("7"), "f, line 3: `servers` is missing, or is not a list of objects");
+    refuses(
+        registry,
+        "\"long\"",
+        "f: it is no valid JSON of this format: invalid type: text, expected an object",
+    );
     for field in ["servers", "revision"] {
         let twice = format!("{{\"revision\": 1, \"servers\": [{ENTRY}],\n\"{field}\": []}}");
         refuses(registry, &twice, &format!("f, line 2: `{field}` is given twice"));

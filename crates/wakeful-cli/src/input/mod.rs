@@ -143,6 +143,10 @@ fn too_large() -> io::Error {
 
 /// Decodes a text. Bad bytes become U+FFFD: they do no harm in a comment, and [`legible`] finds the others.
 fn decode(bytes: &[u8]) -> String {
+    let is_plain = |text: &&str| !['\r', '\u{feff}', '\u{1a}'].iter().any(|char| text.contains(*char));
+    if let Some(text) = std::str::from_utf8(bytes).ok().filter(is_plain) {
+        return text.to_owned();
+    }
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks(2).map(|two| two.try_into().map_or(0xFFFD, unit));
         plain(

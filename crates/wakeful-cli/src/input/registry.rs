@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::fmt;
 
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::value::RawValue;
 use wakeful::{Endpoint, Generation, ServerDescriptor};
 
@@ -88,6 +88,10 @@ fn number(name: &'static str, raw: Option<&RawValue>) -> Result<u64, Cause> {
 }
 
 fn visit<'a, V: Visitor<'a>>(text: &'a str, visitor: V) -> serde_json::Result<V::Value> {
+    // serde's own error would repeat the whole text.
+    if text.trim_start().starts_with('"') {
+        return Err(Error::invalid_type(Unexpected::Other("text"), &visitor));
+    }
     let mut json = serde_json::Deserializer::from_str(text);
     let value = json.deserialize_any(visitor)?;
     json.end().map(|()| value)
