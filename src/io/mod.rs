@@ -447,7 +447,7 @@ impl Io {
         self.own()?.reach(lane, topic)
     }
 
-    /// Returns how many connections were reset while they closed in order.
+    /// Returns how many connections of subscribers were reset.
     pub(crate) fn resets(&self) -> u64 {
         self.own().map_or(0, |own| own.resets)
     }

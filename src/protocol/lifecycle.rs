@@ -217,9 +217,12 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.ready_at = Some(moment.now);
     connection.check = Some(core.liveness.hear(index.number(), &moment));
     connection.source = Some(source.clone());
-    let topology = connection.topology;
+    let (topology, has_ended) = (connection.topology, connection.transport_is_lost);
     core.topologies.get_mut(topology).totals.opened += 1;
     core.tell(HostEvent::PublisherReady(source));
+    if has_ended {
+        half_close(core, index, LostReason::Transport);
+    }
 }
 
 /// Makes a connection ready after both sides have admitted each other on every lane. Before this host has
@@ -291,6 +294,7 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
     connection.transport_is_lost = true;
     let is_dialled = matches!(connection.side, Side::Dialled { .. });
     match connection.phase() {
+        Phase::Dialling | Phase::HelloSent if has_unread_publications(core, index) => {}
         Phase::Admitted | Phase::Ready => half_close(core, index, LostReason::Transport),
         Phase::CompletionAdmitted => {
             let head = core.table.application_lane_of(index);
@@ -305,6 +309,15 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
         Phase::HalfClosed(_) | Phase::Closing(_) => {}
         _ => end(core, index, End::Unadmitted),
     }
+}
+
+/// Returns whether libzmq holds records of a publisher. If its connection ends before the first of them was read, that
+/// record still decides whether the publisher was ready.
+fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
+    let Some(connection) = core.table.get(index) else { return false };
+    let is_fanout = matches!(core.topologies.get(connection.topology).name, TopologyName::Fanout(_));
+    let lane = core.table.lane(connection.lane).map(|entry| entry.id);
+    is_fanout && core.io.queues_frames() && lane.is_some_and(|lane| core.io.refresh(lane))
 }
 
 /// Takes an admitted connection out of use, but still delivers its remaining records.

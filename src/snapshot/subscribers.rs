@@ -51,8 +51,8 @@ impl Reach {
 pub struct Sockets {
     /// How many are open, or still send their last records.
     pub open: usize,
-    /// How many connections were reset while they sent their last records, so that their peers have not read them
-    /// all. Only the direct transport counts this.
+    /// How many connections of subscribers were reset, as when a subscriber ends with unread records. Only the direct
+    /// transport counts this.
     pub reset: u64,
 }
 

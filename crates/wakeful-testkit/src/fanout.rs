@@ -79,6 +79,11 @@ impl RawPublisher {
         self.socket.send_multipart(frames, zmq::DONTWAIT).unwrap();
     }
 
+    /// Closes the socket behind its last record.
+    pub fn close(self) {
+        self.socket.set_linger(10_000).unwrap();
+    }
+
     pub fn beacon(&self) {
         self.send(&[TOPIC, PAYLOAD]);
     }

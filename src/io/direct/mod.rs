@@ -73,7 +73,7 @@ pub(super) struct Direct {
     closing: BinaryHeap<Reverse<(RealTime, Key)>>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
-    /// How many closing links were reset by their peers.
+    /// How many links of subscribers were reset.
     pub(super) resets: u64,
     /// Lanes with output that leaves at the next flush: publishers with a batch, and subscribers with filters.
     unflushed: Vec<LaneId>,
@@ -116,7 +116,7 @@ impl Direct {
             return;
         }
         let Some(link) = self.links.all.at_mut(index) else { return };
-        self.resets += u64::from(event.is_error() && matches!(link.stage, Stage::Closing { .. }));
+        self.resets += u64::from(event.is_error() && link.subscriber.is_some());
         let unread = match (event.is_read_closed() || event.is_error(), event.is_readable()) {
             (true, _) => Unread::ToTheEnd,
             (false, true) => Unread::Maybe,

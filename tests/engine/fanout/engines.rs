@@ -119,3 +119,18 @@ fn a_closed_publisher_is_lost_at_once_and_ready_again_when_it_returns() {
         is_ready(nodes[0])
     });
 }
+
+#[test]
+fn the_only_record_of_a_publisher_arrives_although_its_connection_has_ended_before_the_next_turn() {
+    let mut raw = wakeful_testkit::fanout::RawPublisher::new();
+    let at = raw.endpoint.clone();
+    let mut node = subscriber(&[&at], &[b"t"]);
+    raw.subscribed(&mut node, 1, ms(0));
+    raw.send(&[b"t", b"only"]);
+    raw.close();
+    // The subscriber's libzmq gets time to see the end. Without it the test passes for less reason.
+    std::thread::sleep(ms(50));
+    until(&mut [&mut node], "the end", |nodes| nodes[0].engine.snapshot().intents[0].last_failure.is_some());
+    let heard = heard(&mut node);
+    assert_eq!((heard.topics, heard.lost), (vec![b"t".to_vec()], vec![(at, LostReason::Transport)]));
+}

@@ -28,6 +28,9 @@ const QUEUE_RECORDS_MAX: u32 = 1_000_000;
 const BURST: (usize, usize) = (4_096, 256 << 10);
 /// The time that the last records may take. It stands for no limit.
 const CLOSING_TIME_MAX: Duration = Duration::from_secs(20 * 86_400);
+/// The shortest time from the first record to the close. A subscriber of an earlier release drops all records of a
+/// connection that ends before its host has read the first.
+const FIRST_READ: Duration = Duration::from_millis(250);
 /// The time after which the user learns why the command stands still.
 const SLOW: Duration = Duration::from_secs(10);
 
@@ -75,6 +78,7 @@ struct Broadcast {
     connected: usize,
     /// Since when the command waits for a subscriber to read, until it has said so.
     slow_since: Option<Instant>,
+    first_record: Option<Instant>,
 }
 
 pub fn run(flags: Flags) -> Outcome {
@@ -100,8 +104,16 @@ pub fn run(flags: Flags) -> Outcome {
             PublisherDescriptor { endpoint, rid, generation: random_generation() },
         ))
     })?;
-    let mut broadcast =
-        Broadcast { engine, registry, notice: None, channel, topic, connected: 0, slow_since: None };
+    let mut broadcast = Broadcast {
+        engine,
+        registry,
+        notice: None,
+        channel,
+        topic,
+        connected: 0,
+        slow_since: None,
+        first_record: None,
+    };
     broadcast.gather(flags.subscribers.into(), Duration::from_millis(flags.timeout), &bound)?;
     // What was published before a failure is still delivered.
     let published = broadcast.publish(&mut records);
@@ -173,6 +185,7 @@ impl Broadcast {
                 continue;
             }
             has_ended = self.burst(records)?;
+            self.first_record = self.first_record.or((records.taken() > 0).then(Instant::now));
             match records.awaited() {
                 Some(input) => self.step(Some(input))?,
                 // A subscriber may leave as soon as it has the last record.
@@ -210,6 +223,10 @@ impl Broadcast {
 
     /// Ends the publisher, and waits until each subscriber has read to the end and has closed its connection.
     fn close(&mut self) -> Outcome {
+        let resets = self.engine.sockets().reset;
+        while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < FIRST_READ) {
+            self.step(None)?;
+        }
         // The deadline of a drain is the time that closing sockets get.
         self.engine.drain(Instant::now() + CLOSING_TIME_MAX)?;
         self.engine.unregister(&Registration::Publisher(self.channel.clone()))?;
@@ -217,7 +234,7 @@ impl Broadcast {
         while self.engine.sockets().open > 0 {
             self.step(None)?;
         }
-        match self.engine.sockets().reset {
+        match self.engine.sockets().reset - resets {
             0 => Ok(()),
             _ => Err("a subscriber left before it had read all".into()),
         }
