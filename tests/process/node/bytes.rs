@@ -182,7 +182,7 @@ fn request_and_ping_reach_a_listener_of_sessions() {
     assert_eq!(Call::start(&request, b"\x08\x96\x01").succeeds(), b"\x08\x96\x01");
     let line = node.next("session_request");
     assert_eq!((&line["packet"], &line["payload_base64"]), (&json!("move"), &json!("CJYB")));
-    Call::start(&request, &[0; 70_000]).fails(1, "too large");
+    Call::start(&request, &vec![0; 70_000]).fails(1, "too large");
     assert!(Call::start(&format!("ping {to} --timeout 30000"), b"").succeeds().ends_with(b" is ready\n"));
     node.command("drain\nsnapshot");
     node.next("snapshot");
@@ -195,6 +195,15 @@ fn request_and_ping_reach_a_listener_of_sessions() {
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let ping = format!("ping --session --connect tcp://{} --timeout 400", mute.local_addr().unwrap());
     Call::start(&ping, b"").fails(1, "may hang");
+}
+
+#[test]
+fn request_and_ping_take_the_url_of_a_websocket() {
+    let mut node = Node::start("sessions --channel players --bind ws://127.0.0.1:0 --echo");
+    let at = text(&node.next("listening")["endpoint"]).replace("127.0.0.1", "localhost");
+    let to = format!("--session --connect {at}/play?room=7 --timeout 30000");
+    assert_eq!(Call::start(&format!("request {to} hi"), b"").succeeds(), b"hi\n");
+    assert!(Call::start(&format!("ping {to}"), b"").succeeds().ends_with(b" is ready\n"));
 }
 
 #[test]
@@ -247,7 +256,7 @@ fn bench_counts_what_the_echo_node_has_answered() {
     let output = String::from_utf8(Call::start(&flags, b"").succeeds()).unwrap();
     let runs: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let shapes = runs.iter().map(|run| json!([run["bytes"], run["concurrency"], run["requests"]]));
-    assert_eq!(Value::from_iter(shapes), json!([[0, 1, 40], [0, 8, 40], [2048, 1, 40], [2048, 8, 40]]));
+    assert_eq!(shapes.collect::<Value>(), json!([[0, 1, 40], [0, 8, 40], [2048, 1, 40], [2048, 8, 40]]));
     for run in &runs {
         let trips =
             ["min", "p50", "p90", "p99", "p99.9", "max"].map(|at| run["round_trip_us"][at].as_f64().unwrap());

@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::call::flags::DialFlags;
-use crate::call::records::Record;
+use crate::call::records::{Record, usage};
 use crate::call::{Outcome, wait};
 use crate::node::names::known;
 use crate::node::random_generation;
@@ -77,7 +77,7 @@ pub struct Caller<'a> {
 
 impl<'a> Caller<'a> {
     pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
-        let mut endpoints = known(flags.connect.clone())?.endpoints();
+        let mut endpoints = known(flags.connect.iter().map(|url| url.name.clone()).collect())?.endpoints();
         signals::catch()?;
         let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
         // Process ids repeat among containers, and a peer takes one connection for each RID.
@@ -196,7 +196,12 @@ fn dialling_node(rid: Rid, generation: wakeful::Generation) -> NodeDescriptor {
 /// The dialler has the name of its endpoint, because its events have only the name.
 fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDialler> {
     let silence = flags.timeout().clamp(Duration::from_secs(5), Duration::from_secs(86_400));
+    let path = flags.connect.first().and_then(|url| url.path.as_ref());
+    if flags.connect.iter().any(|url| url.path.as_ref() != path) {
+        return Err(usage("all addresses of --connect must have the same path"));
+    }
     let dialler = SessionDialler::new(endpoint.as_str().parse()?, endpoint.clone());
+    let dialler = path.into_iter().fold(dialler, |dialler, path| dialler.path(path));
     Ok(dialler
         .payload_bytes_max(16 << 20)
         .heartbeat(SESSION_PING, silence)

@@ -17,8 +17,8 @@ use crate::node::registry::RegistryFlags;
 #[command(group = ArgGroup::new("peers").args(["connect", "registry", "registry_file"]).required(true))]
 pub struct DialFlags {
     /// The address or host name of a peer. Repeat the flag for more.
-    #[arg(long, value_name = "EP", value_parser = name)]
-    pub connect: Vec<String>,
+    #[arg(long, value_name = "EP", value_parser = url)]
+    pub connect: Vec<Url>,
     #[command(flatten)]
     pub registry: RegistryFlags,
     /// A JSON file with the servers of the channel.
@@ -38,6 +38,20 @@ impl DialFlags {
     pub fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout)
     }
+}
+
+/// An endpoint or a host name, and the path and query of a WebSocket.
+#[derive(Clone)]
+pub struct Url {
+    pub name: String,
+    pub path: Option<String>,
+}
+
+fn url(text: &str) -> Result<Url, String> {
+    let host = text.strip_prefix("ws://").or(text.strip_prefix("wss://"));
+    let path = host.and_then(|host| host.find(['/', '?']).map(|at| &host[at..]));
+    let name = name(&text[..text.len() - path.map_or(0, str::len)]).map_err(|error| error.to_string())?;
+    Ok(Url { name, path: path.map(|path| format!("/{}", path.strip_prefix('/').unwrap_or(path))) })
 }
 
 fn servers(file: &str) -> Result<Box<[ServerDescriptor]>, input::Fault> {

@@ -116,8 +116,7 @@ pub fn run(flags: Flags) -> Outcome {
     };
     broadcast.gather(flags.subscribers.into(), Duration::from_millis(flags.timeout), &bound)?;
     // What was published before a failure is still delivered.
-    let published = broadcast.publish(&mut records);
-    let outcome = published.and(broadcast.close());
+    let outcome = broadcast.publish(&mut records).and(broadcast.close());
     outcome.map_err(|error| format!("{error}; records published: {}", records.taken()).into())
 }
 

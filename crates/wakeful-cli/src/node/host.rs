@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use wakeful::{
     ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, Parts, Peer,
-    Pressure, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
+    Pressure, PublisherInfo, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
 };
 
 use crate::json::{with_bytes, with_parts};
@@ -238,6 +238,19 @@ impl Node {
         !self.lines.is_quiet
     }
 
+    fn record(&mut self, event: &str, peer: &Peer, channel: Option<&str>, parts: Parts<'_>) {
+        if self.takes_record() {
+            self.lines.peer(event, peer, with_parts(json!({ "channel": channel }), &parts.slices()));
+        }
+    }
+
+    fn published(&mut self, publisher: &PublisherInfo, topic: &[u8], parts: Parts<'_>) {
+        if self.takes_record() {
+            let line = with_parts(with_bytes(json!({}), "topic", topic), &parts.slices());
+            self.lines.publisher("published", publisher, line);
+        }
+    }
+
     fn completed(&mut self, outcome: Completion<'_>) {
         let (outcome, parts) = match outcome {
             Completion::Reply(_) if !self.takes_record() => return,
@@ -278,23 +291,9 @@ impl Node {
                 });
                 lines.print("refused", line);
             }
-            Event::Message { peer, channel, parts } => {
-                if self.takes_record() {
-                    self.lines.peer(
-                        "message",
-                        peer,
-                        with_parts(json!({ "channel": channel }), &parts.slices()),
-                    );
-                }
-            }
+            Event::Message { peer, channel, parts } => self.record("message", peer, channel, parts),
             Event::Request { peer, channel, parts, token } => {
-                if self.takes_record() {
-                    self.lines.peer(
-                        "request",
-                        peer,
-                        with_parts(json!({ "channel": channel }), &parts.slices()),
-                    );
-                }
+                self.record("request", peer, channel, parts);
                 self.answer(peer, token, parts, outbox);
             }
             Event::Completed { outcome, .. } => self.completed(outcome),
@@ -302,12 +301,7 @@ impl Node {
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher("publisher_lost", publisher, json!({ "reason": lost(reason) }));
             }
-            Event::Published { publisher, topic, parts } => {
-                if self.takes_record() {
-                    let line = with_parts(with_bytes(json!({}), "topic", topic), &parts.slices());
-                    self.lines.publisher("published", publisher, line);
-                }
-            }
+            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts),
             Event::Gap { publisher, topic, missed, .. } => {
                 lines.publisher("gap", publisher, with_bytes(json!({ "missed": missed }), "topic", topic));
             }

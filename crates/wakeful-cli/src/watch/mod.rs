@@ -197,7 +197,7 @@ impl View {
             }
             KeyCode::Backspace if self.is_typing => drop(self.filter.pop()),
             KeyCode::Char(char) if self.is_typing && !is_control && !crate::text::is_unsafe(char) => {
-                self.filter.push(char)
+                self.filter.push(char);
             }
             _ if self.is_typing => {}
             KeyCode::Char('q') | KeyCode::Esc => return true,
