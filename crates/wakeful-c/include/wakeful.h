@@ -119,7 +119,7 @@ enum wakeful_event_kind
     WAKEFUL_EVENT_GAP = 20,
     // The channel `name` now has `value` subscribers.
     WAKEFUL_EVENT_SUBSCRIBERS = 21,
-    // The session `peer` has opened.
+    // The session `peer` has opened. To refuse it, call `wakeful_session_close` in the callback.
     WAKEFUL_EVENT_SESSION_OPENED = 22,
     // The session `peer` has brought the one-way `packet`.
     WAKEFUL_EVENT_SESSION_MESSAGE = 23,
@@ -129,14 +129,18 @@ enum wakeful_event_kind
     WAKEFUL_EVENT_SESSION_ERROR = 25,
     // The queue of the session `peer` has room again.
     WAKEFUL_EVENT_SESSION_WRITABLE = 26,
-    // The session `peer` has ended for `reason`. A closing notice has the `wakeful_close_reason` in `value`, and a
-    // `text` that may come from the other end.
+    // The session `peer` has ended for `reason`, such as `drained`, `notLoggedIn` or `idle`. For `closed` and
+    // `peerClosed`, `value` is the `wakeful_close_reason`. The `text` may come from the other end.
     WAKEFUL_EVENT_SESSION_CLOSED = 27,
-    // The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
+    // The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying. For `httpStatus`,
+    // `value` is the status with which a WebSocket server has answered.
     WAKEFUL_EVENT_SESSION_FAILED = 28,
     // News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
     // `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
     WAKEFUL_EVENT_NAMES = 29,
+    // The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
+    // time has run out first.
+    WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -197,6 +201,12 @@ enum wakeful_flag
     WAKEFUL_FLAG_ALLOW_LIST = 64,
     // Client: it may begin without `remotes`, and get them from `wakeful_follow_names` or `wakeful_set_endpoints`.
     WAKEFUL_FLAG_SERVERS_LATER = 128,
+    // Session listener: every connection must begin with a header of the PROXY protocol, version 1 or 2, whose client
+    // becomes the session's `address`. Anyone who reaches the port can name any address.
+    WAKEFUL_FLAG_PROXY_PROTOCOL = 256,
+    // Session listener: a load balancer checks it by connecting. The port is closed while the host does not serve or
+    // the listener drains. A `tcp://` connection is a session only from its first byte on, or after 250 ms.
+    WAKEFUL_FLAG_TCP_HEALTH_CHECKS = 512,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -407,6 +417,11 @@ typedef struct wakeful_peer {
     struct wakeful_bytes address;
     // The public key of a connection, in Z85.
     struct wakeful_bytes key;
+    // The path of a WebSocket session's URL, and what follows its `?`. Neither is decoded.
+    struct wakeful_bytes path;
+    struct wakeful_bytes query;
+    // The `Origin` field of a WebSocket client: in a browser, the site whose page has connected.
+    struct wakeful_bytes origin;
 } wakeful_peer;
 
 // One entry of a packet's metadata. The key is UTF-8.
@@ -511,7 +526,7 @@ typedef struct wakeful_registration {
     // The ends to dial.
     const struct wakeful_remote *remotes;
     size_t remote_count;
-    // Where to listen. Port 0 takes a free port.
+    // Where to listen. Port 0 takes a free port. Sessions also take `ws://`, here and in `remotes`.
     wakeful_text bind;
     // Where the second lane of a mesh node listens.
     wakeful_text bind_completion;
@@ -561,6 +576,25 @@ typedef struct wakeful_registration {
     // Sessions: how long a frame may stay unfinished, and how long the other end may read nothing.
     uint64_t frame_time_max;
     uint64_t write_time_max;
+    // Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
+    wakeful_text path;
+    // Sessions: the time for the PROXY header and the HTTP upgrade. Default 5 s, 10 ms to a day.
+    uint64_t handshake_time_max;
+    // Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none, 1 KiB to 1 GiB.
+    uint32_t unsent_bytes_max;
+    // Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
+    // it could have arrived at this rate. Default 32 KiB, from 1 KiB.
+    uint32_t bytes_per_second_min;
+    // Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet. Default
+    // 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
+    uint64_t queue_budget_bytes;
+    // Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none, 1 to 1,000,000.
+    uint64_t sessions_per_address_max;
+    // Session listener: the time after a session opens within which the host must call `wakeful_mark_logged_in`.
+    // Default none, 10 ms to a day.
+    uint64_t login_time_max;
+    // Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
+    uint64_t idle_time_max;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -751,6 +785,28 @@ wakeful_status wakeful_push_many(struct wakeful_engine *engine,
                                  const struct wakeful_packet *packet,
                                  size_t *accepted);
 
+// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
+// `wakeful_push_latest_many` still waits whole, the new one takes its place, and so can overtake other pushes. The
+// first call limits the unsent bytes in the kernel to 16 KiB, unless `unsent_bytes_max` is set.
+wakeful_status wakeful_push_latest(struct wakeful_engine *engine,
+                                   uint64_t session,
+                                   const struct wakeful_packet *packet);
+
+// Works like `wakeful_push_latest`, for many sessions as in `wakeful_push_many`.
+wakeful_status wakeful_push_latest_many(struct wakeful_engine *engine,
+                                        const uint64_t *sessions,
+                                        size_t session_count,
+                                        const struct wakeful_packet *packet,
+                                        size_t *accepted);
+
+// Frees a session of its listener's `login_time_max`.
+wakeful_status wakeful_mark_logged_in(struct wakeful_engine *engine, uint64_t session);
+
+// Drains one session listener until it is unregistered: it refuses new sessions and requests, and closes each session
+// when its requests are answered. `WAKEFUL_EVENT_SESSIONS_DRAINED` comes once: after the last session, or after `time`,
+// which may be `WAKEFUL_FOREVER`.
+wakeful_status wakeful_drain_sessions(struct wakeful_engine *engine, wakeful_text name, uint64_t time);
+
 // Sends a request on a dialled session, like `wakeful_request`.
 wakeful_status wakeful_session_request(struct wakeful_engine *engine,
                                        uint64_t session,
@@ -769,7 +825,9 @@ wakeful_status wakeful_session_fail(struct wakeful_engine *engine,
                                     wakeful_text code,
                                     wakeful_text message);
 
-// Closes a session after its queued packets, with a `wakeful_close_reason` and the first 512 bytes of `text`.
+// Closes a session after its queued packets, with a `wakeful_close_reason` and the first 512 bytes of `text`. In the
+// callback of `WAKEFUL_EVENT_SESSION_OPENED`, and before any push, this refuses the upgrade of a WebSocket client: with
+// the HTTP status 503 for `WAKEFUL_CLOSE_DRAIN`, and otherwise 403.
 wakeful_status wakeful_session_close(struct wakeful_engine *engine,
                                      uint64_t session,
                                      uint32_t reason,

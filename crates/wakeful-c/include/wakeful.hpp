@@ -253,6 +253,24 @@ public:
     [[nodiscard]] Status push(uint64_t session, const wakeful_packet& content) noexcept {
         return wakeful_push(get(), session, &content);
     }
+    [[nodiscard]] Status push_latest(uint64_t session, const wakeful_packet& content) noexcept {
+        return wakeful_push_latest(get(), session, &content);
+    }
+    [[nodiscard]] Status push_many(const uint64_t* sessions, size_t count, const wakeful_packet& content,
+                                   size_t* accepted = nullptr) noexcept {
+        return wakeful_push_many(get(), sessions, count, &content, accepted);
+    }
+    [[nodiscard]] Status push_latest_many(const uint64_t* sessions, size_t count, const wakeful_packet& content,
+                                          size_t* accepted = nullptr) noexcept {
+        return wakeful_push_latest_many(get(), sessions, count, &content, accepted);
+    }
+    // These two return whether the session was open.
+    bool mark_logged_in(uint64_t session) noexcept { return wakeful_mark_logged_in(get(), session) == WAKEFUL_OK; }
+    bool close_session(uint64_t session, wakeful_close_reason reason, const char* text = "") {
+        const Status status = wakeful_session_close(get(), session, reason, text);
+        if (status != WAKEFUL_ERROR_GONE) check(status);
+        return status == WAKEFUL_OK;
+    }
     [[nodiscard]] Status request(uint64_t session, const wakeful_packet& content, Time timeout,
                                  uint64_t* id = nullptr) noexcept {
         return wakeful_session_request(get(), session, &content, nanos(timeout), id);
@@ -277,6 +295,7 @@ public:
     void set_paused(bool is_paused) { check(wakeful_set_paused(get(), is_paused)); }
     void set_state(wakeful_state state) { check(wakeful_set_state(get(), state)); }
     void drain(Time time) { check(wakeful_drain(get(), nanos(time))); }
+    void drain_sessions(const char* name, Time time) { check(wakeful_drain_sessions(get(), name, nanos(time))); }
     std::string metrics() { return ask(wakeful_metrics); }
     std::string snapshot() { return ask(wakeful_snapshot); }
 

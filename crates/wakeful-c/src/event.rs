@@ -57,7 +57,7 @@ pub enum wakeful_event_kind {
     WAKEFUL_EVENT_GAP = 20,
     /// The channel `name` now has `value` subscribers.
     WAKEFUL_EVENT_SUBSCRIBERS = 21,
-    /// The session `peer` has opened.
+    /// The session `peer` has opened. To refuse it, call `wakeful_session_close` in the callback.
     WAKEFUL_EVENT_SESSION_OPENED = 22,
     /// The session `peer` has brought the one-way `packet`.
     WAKEFUL_EVENT_SESSION_MESSAGE = 23,
@@ -67,14 +67,18 @@ pub enum wakeful_event_kind {
     WAKEFUL_EVENT_SESSION_ERROR = 25,
     /// The queue of the session `peer` has room again.
     WAKEFUL_EVENT_SESSION_WRITABLE = 26,
-    /// The session `peer` has ended for `reason`. A closing notice has the `wakeful_close_reason` in `value`, and a
-    /// `text` that may come from the other end.
+    /// The session `peer` has ended for `reason`, such as `drained`, `notLoggedIn` or `idle`. For `closed` and
+    /// `peerClosed`, `value` is the `wakeful_close_reason`. The `text` may come from the other end.
     WAKEFUL_EVENT_SESSION_CLOSED = 27,
-    /// The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying.
+    /// The session dialler `name` cannot connect for `reason`, with `text`. It goes on trying. For `httpStatus`,
+    /// `value` is the status with which a WebSocket server has answered.
     WAKEFUL_EVENT_SESSION_FAILED = 28,
     /// News of the host names that the registration `name` follows, with `text`. The `reason` is `resolved`,
     /// `unresolved`, or `refused` if the registration does not exist or takes no such endpoints.
     WAKEFUL_EVENT_NAMES = 29,
+    /// The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
+    /// time has run out first.
+    WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
 }
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name

@@ -7,8 +7,8 @@ use std::mem;
 use std::rc::Rc;
 
 use wakeful::{
-    ChannelName, Completion, ConnectionId, Endpoint, Event, Generation, Host, Outbox, Packet, Parts, Peer,
-    PublisherInfo, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome, Unclaimed,
+    ChannelName, Completion, ConnectionId, Endpoint, Event, Failure, Generation, Host, Outbox, Packet, Parts,
+    Peer, PublisherInfo, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome, Unclaimed,
 };
 
 use crate::abi::{Growing, List, nanos, need, wakeful_bytes};
@@ -240,8 +240,13 @@ impl<'a> Foreign<'a> {
                 self.handle.ids.borrow_mut().sessions.remove(session.id());
             }
             SessionEvent::Failed { channel, failure, .. } => {
-                let event = WAKEFUL_EVENT_SESSION_FAILED.event().name(channel.as_str());
+                let status = if let Failure::HttpStatus(status) = failure { status } else { 0 };
+                let event = WAKEFUL_EVENT_SESSION_FAILED.event().name(channel.as_str()).value(status.into());
                 self.tell(outbox, &event.reason(failure.name()).text(&failure.to_string()));
+            }
+            SessionEvent::Drained { channel, is_complete, .. } => {
+                let event = WAKEFUL_EVENT_SESSIONS_DRAINED.event().name(channel.as_str());
+                self.tell(outbox, &event.value(is_complete.into()));
             }
             _ => {}
         }

@@ -6,7 +6,9 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use wakeful::{ConnectionId, Peer, ReplyToken, RequestId, Session, SessionId, TopologyName, Unclaimed};
+use wakeful::{
+    ChannelName, ConnectionId, Peer, ReplyToken, RequestId, Session, SessionId, TopologyName, Unclaimed,
+};
 
 use crate::abi::{Growing, wakeful_bytes};
 use crate::peer::wakeful_peer;
@@ -17,6 +19,8 @@ type Map<K, V> = HashMap<K, V, BuildHasherDefault<CounterHasher>>;
 pub(crate) struct Ids {
     pub(crate) connections: Table<ConnectionId, Rc<Known>>,
     pub(crate) sessions: Table<SessionId, Rc<Known>>,
+    /// The scheme of each session dialler's endpoint.
+    pub(crate) schemes: HashMap<ChannelName, String>,
     pub(crate) requests: Table<RequestId, u64>,
     pub(crate) claimed: Map<u64, ReplyToken>,
     /// The token of the running callback. It is removed when the callback returns.
@@ -67,14 +71,28 @@ pub(crate) struct Known {
     /// The mesh, if the peer is this engine's own node. No event tells the end of that one.
     own_node_of: Option<TopologyName>,
     /// What `view` points to.
-    _bytes: [Vec<u8>; 5],
+    _bytes: [Vec<u8>; 8],
 }
 
 impl Known {
-    fn new(id: u64, generation: u64, own_node_of: Option<TopologyName>, bytes: [Vec<u8>; 5]) -> Rc<Self> {
-        let [topology, rid, endpoint, address, key] = bytes.each_ref().map(wakeful_bytes::lend);
-        let size = wakeful_peer::SIZE;
-        let view = wakeful_peer { size, reserved: 0, id, topology, rid, generation, endpoint, address, key };
+    fn new(id: u64, generation: u64, own_node_of: Option<TopologyName>, bytes: [Vec<u8>; 8]) -> Rc<Self> {
+        let [topology, rid, endpoint, address, key, path, query, origin] =
+            bytes.each_ref().map(wakeful_bytes::lend);
+        let (size, reserved) = (wakeful_peer::SIZE, 0);
+        let view = wakeful_peer {
+            size,
+            reserved,
+            id,
+            topology,
+            rid,
+            generation,
+            endpoint,
+            address,
+            key,
+            path,
+            query,
+            origin,
+        };
         Rc::new(Self { view, own_node_of, _bytes: bytes })
     }
 }
@@ -92,6 +110,9 @@ impl Ids {
                 text(peer.endpoint().map(wakeful::Endpoint::as_str)),
                 text(peer.remote_address()),
                 text(peer.key()),
+                Vec::new(),
+                Vec::new(),
+                Vec::new(),
             ];
             Known::new(id, peer.generation().get(), (!is_admission).then(|| peer.topology().clone()), bytes)
         }))
@@ -100,9 +121,18 @@ impl Ids {
     pub(crate) fn session(&mut self, session: &Session) -> Rc<Known> {
         Rc::clone(self.sessions.entry(session.id(), |id| {
             let address = session.remote_address();
-            let endpoint = text(session.is_dialled().then(|| format!("tcp://{address}")));
-            let name = session.channel().as_str().into();
-            Known::new(id, 0, None, [name, Vec::new(), endpoint, text(Some(address.ip())), Vec::new()])
+            let scheme = self.schemes.get(session.channel()).filter(|_| session.is_dialled());
+            let bytes = [
+                session.channel().as_str().into(),
+                Vec::new(),
+                text(scheme.map(|scheme| format!("{scheme}://{address}"))),
+                text(Some(address.ip())),
+                Vec::new(),
+                text(session.path()),
+                text(session.query()),
+                text(session.origin()),
+            ];
+            Known::new(id, 0, None, bytes)
         }))
     }
 

@@ -19,6 +19,11 @@ pub struct wakeful_peer {
     pub address: wakeful_bytes,
     /// The public key of a connection, in Z85.
     pub key: wakeful_bytes,
+    /// The path of a WebSocket session's URL, and what follows its `?`. Neither is decoded.
+    pub path: wakeful_bytes,
+    pub query: wakeful_bytes,
+    /// The `Origin` field of a WebSocket client: in a browser, the site whose page has connected.
+    pub origin: wakeful_bytes,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

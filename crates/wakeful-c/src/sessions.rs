@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use wakeful::{NoRoute, Packet, SendError, SessionId};
 
-use crate::abi::{self, Growing, List, array, lookup, offer, wakeful_bytes, wakeful_text};
+use crate::abi::{self, Growing, List, array, lookup, offer, time_limit, wakeful_bytes, wakeful_text};
 use crate::answers::Answer;
-use crate::handle::{enter, wakeful_engine};
+use crate::engine::now;
+use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::status::{Result, gone, wakeful_status};
 use crate::values::{CLOSE_REASONS, CODECS};
 
@@ -124,6 +125,67 @@ pub unsafe extern "C" fn wakeful_push_many(
     }
 }
 
+/// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
+/// `wakeful_push_latest_many` still waits whole, the new one takes its place, and so can overtake other pushes. The
+/// first call limits the unsent bytes in the kernel to 16 KiB, unless `unsent_bytes_max` is set.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_push_latest(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    packet: *const wakeful_packet,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            handle.outbox(|outbox| Ok(outbox.push_latest(find(handle, session)?, packet)?))
+        })
+    }
+}
+
+/// Works like `wakeful_push_latest`, for many sessions as in `wakeful_push_many`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_push_latest_many(
+    engine: Option<&wakeful_engine>,
+    sessions: *const u64,
+    session_count: usize,
+    packet: *const wakeful_packet,
+    accepted: Option<&mut MaybeUninit<usize>>,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            let open = array(sessions, session_count, "sessions")?.iter().flat_map(|id| find(handle, *id));
+            offer(accepted, handle.outbox(|outbox| Ok(outbox.push_latest_many(open, packet)?))?);
+            Ok(())
+        })
+    }
+}
+
+/// Frees a session of its listener's `login_time_max`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_mark_logged_in(engine: Option<&wakeful_engine>, session: u64) -> wakeful_status {
+    enter(engine, |handle| {
+        handle.outbox(|outbox| {
+            let is_open = find(handle, session).is_ok_and(|id| outbox.mark_logged_in(id));
+            if is_open { Ok(()) } else { Err(gone("session")) }
+        })
+    })
+}
+
+/// Drains one session listener until it is unregistered: it refuses new sessions and requests, and closes each session
+/// when its requests are answered. `WAKEFUL_EVENT_SESSIONS_DRAINED` comes once: after the last session, or after `time`,
+/// which may be `WAKEFUL_FOREVER`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_drain_sessions(
+    engine: Option<&wakeful_engine>,
+    name: wakeful_text,
+    time: u64,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        Ok(outbox.drain_sessions(&name.parse("name")?, time_limit(time).map(|time| now() + time))?)
+    })
+}
+
 /// Sends a request on a dialled session, like `wakeful_request`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_session_request(
@@ -169,7 +231,9 @@ pub extern "C" fn wakeful_session_fail(
     })
 }
 
-/// Closes a session after its queued packets, with a `wakeful_close_reason` and the first 512 bytes of `text`.
+/// Closes a session after its queued packets, with a `wakeful_close_reason` and the first 512 bytes of `text`. In the
+/// callback of `WAKEFUL_EVENT_SESSION_OPENED`, and before any push, this refuses the upgrade of a WebSocket client: with
+/// the HTTP status 503 for `WAKEFUL_CLOSE_DRAIN`, and otherwise 403.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_session_close(
     engine: Option<&wakeful_engine>,

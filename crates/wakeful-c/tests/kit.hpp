@@ -36,7 +36,7 @@ inline constexpr const char* any_port = "tcp://127.0.0.1:0";
 struct Seen {
     wakeful_event_kind kind;
     uint64_t id, value, peer = 0;
-    std::string reason, name, text, topology, rid, endpoint, address, key, payload;
+    std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin;
 
     explicit Seen(const Event& event)
         : kind(event.kind),
@@ -51,6 +51,7 @@ struct Seen {
         if (const wakeful_peer* from = event.peer) {
             peer = from->id, topology = view(from->topology), rid = view(from->rid);
             endpoint = view(from->endpoint), address = view(from->address), key = view(from->key);
+            path = view(from->path), query = view(from->query), origin = view(from->origin);
         }
     }
 };
@@ -61,10 +62,11 @@ struct Node : Engine {
     std::vector<Seen> seen;
     // The last request, unless there is a handler.
     Token token;
-    std::function<void(const Event&)> on_request;
+    std::function<void(const Event&)> on_request, on_opened;
 
     void operator()(const Event& event) {
         seen.emplace_back(event);
+        if (event.kind == WAKEFUL_EVENT_SESSION_OPENED && on_opened) on_opened(event);
         if (event.kind != WAKEFUL_EVENT_REQUEST && event.kind != WAKEFUL_EVENT_SESSION_REQUEST) return;
         if (on_request) return on_request(event);
         token = claim(event);
@@ -80,7 +82,7 @@ struct Pair {
     Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr),
          const wakeful_config& of_far = sized<wakeful_config>())
         : far(of_far) {
-        listener.bind = any_port;
+        if (!listener.bind) listener.bind = any_port;
         bound = far.add(listener);
         to.endpoint = bound.endpoint.c_str();
         dialler.remotes = &to, dialler.remote_count = 1;

@@ -54,8 +54,37 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_NUMBERED; }), INVALID, "does not take");
     FAILS(add([](auto& end) { end.role = WAKEFUL_SESSION_LISTENER, end.rid = {}, end.secret = "s"; }), INVALID,
           "secret: this role");
+    FAILS(add([](auto& end) { end.idle_time_max = 1; }), INVALID, "idle_time_max: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_PROXY_PROTOCOL; }), INVALID, "PROXY_PROTOCOL: this role");
     OK(add([](auto&) {}));
     FAILS(add([](auto&) {}), INVALID, "already has a server");
+}
+
+TEST(each_setting_of_a_session_reaches_the_engine_under_its_name) {
+    Engine engine;
+    const wakeful_remote to = remote("ws://127.0.0.1:1");
+    const auto add = [&](wakeful_role role, void (*change)(wakeful_registration&)) {
+        auto end = registration(role, "players");
+        if (role == WAKEFUL_SESSION_LISTENER) end.bind = any_port;
+        if (role == WAKEFUL_SESSION_DIALLER) end.remotes = &to, end.remote_count = 1;
+        change(end);
+        return wakeful_register(engine.get(), &end, nullptr, nullptr);
+    };
+    const auto listener = WAKEFUL_SESSION_LISTENER, dialler = WAKEFUL_SESSION_DIALLER;
+    for (const wakeful_role role : {listener, dialler}) {
+        FAILS(add(role, [](auto& end) { end.handshake_time_max = 1; }), INVALID, "handshake_time_max is 1");
+        FAILS(add(role, [](auto& end) { end.unsent_bytes_max = 1; }), INVALID, "unsent_bytes_max is 1");
+        FAILS(add(role, [](auto& end) { end.bytes_per_second_min = 1; }), INVALID, "bytes_per_second_min is 1");
+    }
+    FAILS(add(listener, [](auto& end) { end.queue_budget_bytes = 1; }), INVALID, "queue_budget_bytes is 1");
+    FAILS(add(listener, [](auto& end) { end.login_time_max = 1; }), INVALID, "login_time_max is 1");
+    FAILS(add(listener, [](auto& end) { end.idle_time_max = 1; }), INVALID, "idle_time_max is 1");
+    FAILS(add(listener, [](auto& end) { end.sessions_per_address_max = 1 << 20; }), INVALID, "address_max is 1048576");
+    FAILS(add(listener, [](auto& end) { end.sessions_per_address_max = 1ULL << 32; }), INVALID, "too large");
+    FAILS(add(listener, [](auto& end) { end.path = "/"; }), INVALID, "path: this role");
+    FAILS(add(dialler, [](auto& end) { end.path = "game"; }), INVALID, "path");
+    FAILS(add(dialler, [](auto& end) { end.login_time_max = 1; }), INVALID, "login_time_max: this role");
+    FAILS(wakeful_drain_sessions(engine.get(), "players", 0), NOT_REGISTERED, "players");
 }
 
 TEST(structs_of_an_older_or_newer_header_work) {

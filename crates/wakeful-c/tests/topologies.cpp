@@ -1,4 +1,8 @@
 // Each topology and each kind of call, between two engines.
+#include <netinet/in.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
 #include <thread>
 
 #include "kit.hpp"
@@ -217,6 +221,101 @@ TEST(a_session_carries_requests_pushes_and_a_closing_notice) {
     FAILS(p.near.push(p.dialled, tick), NOT_CONNECTED, "");
     p.far.remove(WAKEFUL_SESSION_LISTENER, "players");
     assert(p.next(p.near, WAKEFUL_EVENT_SESSION_FAILED).name == "players");
+}
+
+static wakeful_registration web_listener() {
+    auto listener = registration(WAKEFUL_SESSION_LISTENER, "players");
+    listener.bind = "ws://127.0.0.1:0";
+    return listener;
+}
+
+// A client without an engine, on the loopback port of `bound`.
+struct Socket {
+    const int descriptor = socket(AF_INET, SOCK_STREAM, 0);
+    bool is_connected;
+
+    explicit Socket(const Bound& bound, std::string_view sent = "") {
+        sockaddr_in to{};
+        to.sin_family = AF_INET, to.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+        to.sin_port = htons(static_cast<uint16_t>(std::stoi(bound.endpoint.substr(bound.endpoint.rfind(':') + 1))));
+        is_connected = connect(descriptor, reinterpret_cast<sockaddr*>(&to), sizeof to) == 0;
+        assert(sent.empty() || write(descriptor, sent.data(), sent.size()) == static_cast<ssize_t>(sent.size()));
+    }
+    ~Socket() { close(descriptor); }
+};
+
+TEST(a_websocket_session_shows_its_url_and_can_be_refused_in_http) {
+    auto dialler = registration(WAKEFUL_SESSION_DIALLER, "players");
+    dialler.path = "/game?room=7";
+    Pair p(web_listener(), dialler);
+    p.far.on_opened = [&](const Event& event) {
+        assert(p.far.close_session(event.peer->id, WAKEFUL_CLOSE_CLIENT_CLOSE));
+    };
+    const Seen failed = p.next(p.near, WAKEFUL_EVENT_SESSION_FAILED);
+    assert(failed.reason == "httpStatus" && failed.value == 403);
+    p.far.on_opened = nullptr, p.far.seen.clear();
+    const Seen dialled = p.next(p.near, WAKEFUL_EVENT_SESSION_OPENED);
+    assert(dialled.endpoint == p.bound.endpoint && dialled.endpoint.rfind("ws://", 0) == 0);
+    OK(p.near.push(dialled.peer, packet("move", "north")));
+    const Seen move = p.next(p.far, WAKEFUL_EVENT_SESSION_MESSAGE);
+    assert(move.payload == "north" && move.path == "/game" && move.query == "room=7" && move.origin.empty());
+}
+
+TEST(a_listener_behind_a_load_balancer_knows_its_client_and_closes_its_port_in_a_drain) {
+    Pair p;
+    auto listener = web_listener();
+    listener.flags = WAKEFUL_FLAG_PROXY_PROTOCOL | WAKEFUL_FLAG_TCP_HEALTH_CHECKS;
+    const Bound bound = p.far.add(listener);
+    const Socket browser(bound,
+                         "PROXY TCP4 192.0.2.7 192.0.2.1 4000 80\r\n"
+                         "GET /game HTTP/1.1\r\nHost: game\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+                         "Origin: https://game.example\r\nSec-WebSocket-Version: 13\r\n"
+                         "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n");
+    const Seen opened = p.next(p.far, WAKEFUL_EVENT_SESSION_OPENED);
+    assert(opened.address == "192.0.2.7" && opened.origin == "https://game.example" && opened.query.empty());
+    // This client never closes, so the time runs out.
+    p.far.drain_sessions("players", 0s);
+    const Seen drained = p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED);
+    assert(drained.name == "players" && drained.value == 0 && !Socket(bound).is_connected);
+}
+
+TEST(the_drain_of_a_listener_delivers_what_crosses_its_notice) {
+    Sessions p;
+    p.far.drain_sessions("players", forever);
+    p.far.turn(p.far);
+    OK(p.near.push(p.dialled, packet("move", "last")));
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED).value == 1);
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSION_MESSAGE).payload == "last");
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSION_CLOSED).reason == "drained");
+    assert(p.next(p.near, WAKEFUL_EVENT_SESSION_CLOSED).value == WAKEFUL_CLOSE_DRAIN);
+}
+
+TEST(a_session_ends_without_a_login_and_then_without_use) {
+    auto listener = web_listener(), dialler = registration(WAKEFUL_SESSION_DIALLER, "players");
+    listener.login_time_max = 10'000'000, listener.idle_time_max = 50'000'000;
+    listener.ping_time_apart = 20'000'000, listener.silence_time_max = 60'000'000'000;
+    Pair p(listener, dialler);
+    const Seen first = p.next(p.far, WAKEFUL_EVENT_SESSION_CLOSED);
+    assert(first.reason == "notLoggedIn" && !p.far.mark_logged_in(first.peer));
+    p.far.on_opened = [&](const Event& event) { assert(p.far.mark_logged_in(event.peer->id)); };
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSION_CLOSED).reason == "idle");
+}
+
+TEST(a_client_that_falls_behind_gets_the_newest_state) {
+    Sessions p;
+    // Together these exceed what the kernel and the queue take.
+    const int states = 1000;
+    const auto state = [](int number) { return std::to_string(number) + std::string(60'000, ' '); };
+    for (int number = 0; number < states; number++) {
+        const std::string text = state(number);
+        size_t accepted = 1;
+        OK(number < states / 2 ? p.far.push_latest(p.accepted, packet("state", text))
+                               : p.far.push_latest_many(&p.accepted, 1, packet("state", text), &accepted));
+        assert(accepted == 1);
+    }
+    int arrived = 1;
+    while (std::stoi(p.next(p.near, WAKEFUL_EVENT_SESSION_MESSAGE).payload) != states - 1) arrived++;
+    assert(arrived < states / 2);
 }
 
 extern "C" int __sanitizer_install_malloc_and_free_hooks(void (*)(const volatile void*, size_t),

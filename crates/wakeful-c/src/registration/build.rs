@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use wakeful::{
-    AllowedKey, Balancing, BindEndpoint, Client, Engine, Generation, KeyPair, Lanes, MeshNode, Publisher,
-    Secret, Server, SessionDialler, SessionListener, Subscriber,
+    AllowedKey, Balancing, BindEndpoint, ChannelName, Client, Engine, Generation, KeyPair, Lanes, MeshNode,
+    Publisher, Secret, Server, SessionDialler, SessionListener, Subscriber,
 };
 
 use super::{read_role, wakeful_flag, wakeful_registration, wakeful_role};
@@ -18,7 +18,7 @@ use crate::state::{read_keys, read_secret, read_weight};
 use crate::status::{Result, invalid};
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_SERVERS_LATER as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_TCP_HEALTH_CHECKS as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -68,6 +68,9 @@ macro_rules! session_limits {
             .when(!apart.max(silence).is_zero(), |end| end.heartbeat(apart, silence))
             .with(time($from.frame_time_max), $end::frame_time_max)
             .with(time($from.write_time_max), $end::write_time_max)
+            .with(time($from.handshake_time_max), $end::handshake_time_max)
+            .with(given($from.unsent_bytes_max), $end::unsent_bytes_max)
+            .with(given($from.bytes_per_second_min), $end::bytes_per_second_min)
     }};
 }
 
@@ -88,18 +91,18 @@ impl wakeful_registration {
             }
             WAKEFUL_PUBLISHER => engine.broadcast(self.publisher()?).map(one),
             WAKEFUL_SUBSCRIBER => engine.subscribe(self.subscriber(&remotes)?).map(none),
-            WAKEFUL_SESSION_LISTENER => {
-                let listener = session_limits!(self, SessionListener, self.bind.parse("bind")?);
-                let listener = listener.with(given(self.sessions_max), SessionListener::sessions_max);
-                engine.listen_sessions(listener).map(one)
-            }
-            WAKEFUL_SESSION_DIALLER => {
-                let [remote] = &*remotes else {
-                    return Err(invalid("remotes", "a dialler needs exactly one"));
-                };
-                engine.dial_session(session_limits!(self, SessionDialler, remote.plain()?)).map(none)
-            }
+            WAKEFUL_SESSION_LISTENER => engine.listen_sessions(self.listener()?).map(one),
+            WAKEFUL_SESSION_DIALLER => engine.dial_session(self.dialler(&remotes)?).map(none),
         }?)
+    }
+
+    /// Returns the name of a registered session dialler, and the scheme of its endpoint.
+    pub(super) fn dialled_scheme(&self) -> Option<(ChannelName, String)> {
+        read_role(self.role).ok().filter(|role| *role == WAKEFUL_SESSION_DIALLER)?;
+        // SAFETY: As in `register`.
+        let remotes = unsafe { read_all(self.remotes, self.remote_count, "remotes") }.ok()?;
+        let endpoint = remotes.first()?.plain().ok()?;
+        Some((self.name.parse("name").ok()?, endpoint.as_str().split_once("://")?.0.to_owned()))
     }
 
     /// Refuses what the role would ignore. A host must not believe in a secret or a limit that has no effect.
@@ -135,6 +138,14 @@ impl wakeful_registration {
             ("silence_time_max", self.silence_time_max != 0, session),
             ("frame_time_max", self.frame_time_max != 0, session),
             ("write_time_max", self.write_time_max != 0, session),
+            ("path", self.path.is_given(), dialler),
+            ("handshake_time_max", self.handshake_time_max != 0, session),
+            ("unsent_bytes_max", self.unsent_bytes_max != 0, session),
+            ("bytes_per_second_min", self.bytes_per_second_min != 0, session),
+            ("queue_budget_bytes", self.queue_budget_bytes != 0, listener),
+            ("sessions_per_address_max", self.sessions_per_address_max != 0, listener),
+            ("login_time_max", self.login_time_max != 0, listener),
+            ("idle_time_max", self.idle_time_max != 0, listener),
             ("WAKEFUL_FLAG_DESCRIBED", self.has(WAKEFUL_FLAG_DESCRIBED), client || subscriber),
             ("WAKEFUL_FLAG_FEWEST_PENDING", self.has(WAKEFUL_FLAG_FEWEST_PENDING), client || node),
             ("WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL", self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), answers),
@@ -142,6 +153,8 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_NUMBERED", self.has(WAKEFUL_FLAG_NUMBERED), fanout),
             ("WAKEFUL_FLAG_REPORT_SUBSCRIBERS", self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), publisher),
             ("WAKEFUL_FLAG_SERVERS_LATER", self.has(WAKEFUL_FLAG_SERVERS_LATER), client),
+            ("WAKEFUL_FLAG_PROXY_PROTOCOL", self.has(WAKEFUL_FLAG_PROXY_PROTOCOL), listener),
+            ("WAKEFUL_FLAG_TCP_HEALTH_CHECKS", self.has(WAKEFUL_FLAG_TCP_HEALTH_CHECKS), listener),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -227,6 +240,25 @@ impl wakeful_registration {
                 Some(rid) => node.expected_peer(peer.endpoint, rid),
                 None => node.peer(peer.endpoint),
             }))
+    }
+
+    fn listener(&self) -> Result<SessionListener> {
+        let per_address = u32::try_from(self.sessions_per_address_max)
+            .map_err(|_| invalid("sessions_per_address_max", "it is too large"))?;
+        Ok(session_limits!(self, SessionListener, self.bind.parse("bind")?)
+            .with(given(self.sessions_max), SessionListener::sessions_max)
+            .with(given(per_address), SessionListener::sessions_per_address_max)
+            .with(given(self.queue_budget_bytes), SessionListener::queue_budget_bytes)
+            .with(time(self.login_time_max), SessionListener::login_time_max)
+            .with(time(self.idle_time_max), SessionListener::idle_time_max)
+            .proxy_protocol(self.has(WAKEFUL_FLAG_PROXY_PROTOCOL))
+            .tcp_health_checks(self.has(WAKEFUL_FLAG_TCP_HEALTH_CHECKS)))
+    }
+
+    fn dialler(&self, remotes: &[wakeful_remote]) -> Result<SessionDialler> {
+        let [remote] = remotes else { return Err(invalid("remotes", "a dialler needs exactly one")) };
+        let path = self.path.is_given().then(|| self.path.read("path")).transpose()?;
+        Ok(session_limits!(self, SessionDialler, remote.plain()?).with(path, SessionDialler::path))
     }
 
     fn publisher(&self) -> Result<Publisher> {

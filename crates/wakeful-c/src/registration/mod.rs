@@ -35,6 +35,12 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_ALLOW_LIST = 64,
     /// Client: it may begin without `remotes`, and get them from `wakeful_follow_names` or `wakeful_set_endpoints`.
     WAKEFUL_FLAG_SERVERS_LATER = 128,
+    /// Session listener: every connection must begin with a header of the PROXY protocol, version 1 or 2, whose client
+    /// becomes the session's `address`. Anyone who reaches the port can name any address.
+    WAKEFUL_FLAG_PROXY_PROTOCOL = 256,
+    /// Session listener: a load balancer checks it by connecting. The port is closed while the host does not serve or
+    /// the listener drains. A `tcp://` connection is a session only from its first byte on, or after 250 ms.
+    WAKEFUL_FLAG_TCP_HEALTH_CHECKS = 512,
 }
 
 /// A registration. A field or flag that its role does not take is an error. The methods of the same names in the
@@ -51,7 +57,7 @@ pub struct wakeful_registration {
     /// The ends to dial.
     pub remotes: *const wakeful_remote,
     pub remote_count: usize,
-    /// Where to listen. Port 0 takes a free port.
+    /// Where to listen. Port 0 takes a free port. Sessions also take `ws://`, here and in `remotes`.
     pub bind: wakeful_text,
     /// Where the second lane of a mesh node listens.
     pub bind_completion: wakeful_text,
@@ -101,6 +107,25 @@ pub struct wakeful_registration {
     /// Sessions: how long a frame may stay unfinished, and how long the other end may read nothing.
     pub frame_time_max: u64,
     pub write_time_max: u64,
+    /// Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
+    pub path: wakeful_text,
+    /// Sessions: the time for the PROXY header and the HTTP upgrade. Default 5 s, 10 ms to a day.
+    pub handshake_time_max: u64,
+    /// Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none, 1 KiB to 1 GiB.
+    pub unsent_bytes_max: u32,
+    /// Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
+    /// it could have arrived at this rate. Default 32 KiB, from 1 KiB.
+    pub bytes_per_second_min: u32,
+    /// Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet. Default
+    /// 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
+    pub queue_budget_bytes: u64,
+    /// Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none, 1 to 1,000,000.
+    pub sessions_per_address_max: u64,
+    /// Session listener: the time after a session opens within which the host must call `wakeful_mark_logged_in`.
+    /// Default none, 10 ms to a day.
+    pub login_time_max: u64,
+    /// Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
+    pub idle_time_max: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
@@ -121,6 +146,7 @@ pub unsafe extern "C" fn wakeful_register(
         // SAFETY: The caller's promise.
         let given = unsafe { abi::read(registration, "registration") }?;
         let endpoints = handle.engine(|engine| given.register(engine))?;
+        handle.ids.borrow_mut().schemes.extend(given.dialled_scheme());
         let [first, second] = handle.keep(endpoints.map(|endpoint| Some(endpoint?.as_str().to_owned())));
         offer(bound, first);
         offer(bound_completion, second);
@@ -139,7 +165,10 @@ pub extern "C" fn wakeful_unregister(
     enter(engine, |handle| {
         handle.engine(|engine| {
             if matches!(read_role(role)?, WAKEFUL_SESSION_LISTENER | WAKEFUL_SESSION_DIALLER) {
-                return Ok(engine.unregister_sessions(&name.parse("name")?)?);
+                let name = name.parse("name")?;
+                engine.unregister_sessions(&name)?;
+                handle.ids.borrow_mut().schemes.remove(&name);
+                return Ok(());
             }
             let end = named(role, name)?;
             engine.unregister(&end)?;
