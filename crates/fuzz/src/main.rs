@@ -37,12 +37,16 @@ mod state {
     #[path = "dial/descriptor.rs"]
     pub mod descriptor;
 }
+#[path = "../../wakeful-cli/src/text.rs"]
+mod text;
 #[path = "../../../src/wire/mod.rs"]
 mod wire;
 
 mod files;
+mod openings;
 mod records;
 mod streams;
+mod websocket;
 mod words;
 mod zmtp;
 
@@ -63,9 +67,11 @@ fn select() {
         Some("records") => (records::check, records::seeds()),
         Some("streams") => (streams::check, streams::seeds()),
         Some("zmtp") => (zmtp::check, zmtp::seeds()),
+        Some("websocket") => (websocket::check, websocket::seeds()),
+        Some("openings") => (openings::check, openings::seeds()),
         Some("words") => (words::check, words::seeds()),
         Some("files") => (files::check, files::seeds()),
-        _ => panic!("the targets are records, streams, zmtp, words and files"),
+        _ => panic!("the targets are records, streams, zmtp, websocket, openings, words and files"),
     };
     std::fs::create_dir_all(&corpus).unwrap();
     for (number, seed) in seeds.iter().enumerate() {

@@ -33,7 +33,8 @@ pub fn check(bytes: &[u8]) {
     if let Some((reason, text)) = session::parse_closing(bytes) {
         assert_eq!(emitted(|out| session::emit_closing(reason, text, out)), bytes);
         let error = emitted(|out| session::emit_error("code", text, out));
-        assert_eq!(serde_json::from_slice::<serde_json::Value>(&error).unwrap()["message"], text);
+        let message = if text.trim().is_empty() { "code" } else { text };
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&error).unwrap()["message"], message);
     }
     envelope(b"topic", bytes);
     envelope(&STATUS_TOPIC, bytes);
@@ -47,6 +48,10 @@ fn frame(bytes: &[u8]) {
         assert!(matches!(session::parse(&bytes[..end], BYTES_MAX), Ok(None)));
     }
     let bytes = emitted(|out| session::emit(frame.kind, &OwnedPacket::of(frame.packet).as_packet(), out));
+    for packet in [frame.packet, OwnedPacket::of(frame.packet).as_packet()] {
+        assert_eq!(session::frame_bytes(frame.kind, &packet), bytes.len());
+        assert_eq!(emitted(|out| session::emit(frame.kind, &packet, out)), bytes);
+    }
     let again = session::parse(&bytes, BYTES_MAX).unwrap().unwrap();
     let [before, after] = [frame, again].map(|session::Frame { kind, packet, .. }| {
         let metadata: Vec<_> = packet.metadata().collect();
