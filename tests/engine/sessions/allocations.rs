@@ -3,15 +3,25 @@
 use std::cell::Cell;
 
 use allocation_counter::measure;
-use wakeful::{Event, Packet, SessionEnd, SessionEvent, host_fn};
-use wakeful_testkit::{ms, s, wait_until};
+use wakeful::{Event, Packet, SessionDialler, SessionEnd, SessionEvent, host_fn};
+use wakeful_testkit::{channel, ms, s, wait_until};
 
+use super::client::*;
 use super::kit::*;
 
 #[test]
 fn no_frame_allocates_in_steady_state_at_either_end() {
-    let mut server = Rig::new();
-    let mut client = Rig::dialling(server.address);
+    WIRES.into_iter().for_each(exchange_frames);
+}
+
+fn exchange_frames(wire: Wire) {
+    let mut server = Rig::with(wire.listener());
+    let mut client =
+        Rig::dialling_with(SessionDialler::new(channel(), wire.endpoint(server.address)), server.address);
+    server.until("the session", |server| {
+        let _ = client.node.turn();
+        !server.node.inbox.events.is_empty()
+    });
     let (dialled, accepted, arrived) = (client.opened(), server.opened(), Cell::new(0));
     let mut host = host_fn(|event, outbox| match event {
         Event::Session(SessionEvent::Request { packet, token, .. }) if packet.name() == "fail" => {
@@ -32,12 +42,13 @@ fn no_frame_allocates_in_steady_state_at_either_end() {
             arrived.set(0);
             client.outbox().session_request(dialled, packet, s(1)).unwrap();
             client.outbox().push(dialled, packet).unwrap();
+            client.outbox().push_latest(dialled, packet).unwrap();
             server.outbox().push_many([accepted], packet).unwrap();
             wait_until("all packets", || {
                 for node in [&mut server.node, &mut client.node] {
                     let _ = node.engine.turn_at(node.now, &mut host);
                 }
-                arrived.get() == 3
+                arrived.get() == 4
             });
         }
         server.node.now += ms(100);
@@ -65,18 +76,20 @@ fn a_stated_length_allocates_nothing_before_its_bytes_arrive() {
 
 #[test]
 fn an_idle_session_keeps_no_buffer() {
-    let (mut rig, mut clients) = (Rig::new(), Vec::new());
-    let mut add = || {
-        let (client, id) = rig.open();
-        rig.write(&client, &message(&LARGEST[..20_000]));
-        let payload = rig.payload();
-        rig.outbox().push(id, Packet::new("m", &payload)).unwrap();
-        rig.sends(&client, &message(&payload));
-        clients.push(client);
-    };
-    add();
-    let kept = measure(|| (0..50).for_each(|_| add())).bytes_current;
-    assert!(kept < 50 * 4_096, "{kept}");
+    for wire in WIRES {
+        let (mut rig, mut clients) = (Rig::with(wire.listener()), Vec::new());
+        let mut add = || {
+            let (mut client, id) = rig.join(wire);
+            client.send(&message(&LARGEST[..20_000]));
+            let payload = rig.payload();
+            rig.outbox().push(id, Packet::new("m", &payload)).unwrap();
+            assert!(rig.frame_for(&mut client) == message(&payload));
+            clients.push(client.socket);
+        };
+        add();
+        let kept = measure(|| (0..50).for_each(|_| add())).bytes_current;
+        assert!(kept < 50 * 4_096, "{kept}");
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Sessions while the host prepares, drains, unregisters or stops.
 
-use wakeful::{HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SessionEnd};
+use wakeful::{HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd};
 use wakeful_testkit::{channel, ms, s};
 
+use super::client::*;
 use super::kit::*;
 
 const REFUSED: &str = "the server takes no new sessions";
@@ -136,5 +137,51 @@ fn one_listener_drains_while_its_host_serves_on() {
             panic!("{events:?}")
         };
         assert_eq!((told, rig.node.engine.snapshot().host), (is_complete, HostState::Serving));
+    }
+}
+
+#[test]
+fn the_messages_that_cross_the_closing_notice_are_delivered() {
+    for (wire, is_whole_host) in WIRES.into_iter().flat_map(|wire| [(wire, false), (wire, true)]) {
+        let mut rig = Rig::with(wire.listener());
+        let (mut clients, ids): (Vec<_>, Vec<_>) = (0..20).map(|_| rig.join(wire)).unzip();
+        if is_whole_host {
+            rig.node.engine.drain(None).unwrap();
+        } else {
+            rig.node.engine.drain_sessions(&channel(), None).unwrap();
+        }
+        // The notice takes a second to reach these clients.
+        for _ in 0..60 {
+            let _ = rig.node.pass(ms(16));
+            clients.iter_mut().for_each(|client| client.send(&message(b"move")));
+        }
+        assert_eq!(rig.outbox().push(ids[0], HI), Err(SendError::WouldBlock));
+        for mut client in clients {
+            assert_eq!(rig.frame_for(&mut client), closing(4, ""));
+        }
+        let (mut moves, mut ended) = (0, Vec::new());
+        while ended.len() < ids.len() {
+            match rig.next() {
+                Told::Message { session, .. } if !ended.contains(&session.id()) => moves += 1,
+                Told::Closed { session, end: SessionEnd::Drained, .. } => ended.push(session.id()),
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!((moves, rig.node.engine.snapshot().counters.unhandled), (20 * 60, 0));
+    }
+}
+
+#[test]
+fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        rig.node.engine.drain(None).unwrap();
+        assert_eq!(rig.frame_for(&mut client), closing(4, ""));
+        rig.pass(ms(1_900));
+        assert_eq!((rig.told(), stopped(&rig)), (None, None));
+        rig.sends(&client.socket, if wire == Wire::Tcp { b"" } else { CLOSE });
+        rig.pass(ms(100));
+        assert_eq!((stopped(&rig), rig.closed()), (Some(0), (id, SessionEnd::Drained)));
     }
 }

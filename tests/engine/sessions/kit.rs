@@ -69,13 +69,17 @@ impl Rig {
     }
 
     pub fn on(mut node: Node, listener: SessionListener) -> Self {
-        let bound = node.engine.listen_sessions(listener).unwrap().to_string();
-        Self::begin(node, bound.strip_prefix("tcp://").unwrap().parse().unwrap())
+        let bound = node.engine.listen_sessions(listener).unwrap();
+        Self::begin(node, bound.socket_addr().unwrap())
     }
 
     pub fn dialling(address: SocketAddr) -> Self {
+        Self::dialling_with(SessionDialler::new(channel(), endpoint(address)), address)
+    }
+
+    pub fn dialling_with(dialler: SessionDialler, address: SocketAddr) -> Self {
         let mut node = Node::with(unhurried());
-        node.engine.dial_session(SessionDialler::new(channel(), endpoint(address))).unwrap();
+        node.engine.dial_session(dialler).unwrap();
         Self::begin(node, address)
     }
 
@@ -225,7 +229,7 @@ impl Rig {
     }
 }
 
-fn prepared(socket: TcpStream) -> TcpStream {
+pub fn prepared(socket: TcpStream) -> TcpStream {
     socket.set_nodelay(true).unwrap();
     socket.set_nonblocking(true).unwrap();
     socket

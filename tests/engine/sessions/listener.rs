@@ -78,6 +78,17 @@ fn requests_are_answered_failed_or_forgotten_in_any_order() {
 }
 
 #[test]
+fn an_error_without_a_text_gets_its_code_as_the_text() {
+    let mut rig = Rig::new();
+    let (client, _) = rig.open();
+    for ([code, text], sent) in [(["Busy", ""], "Busy"), (["Busy", " "], "Busy"), (["", ""], "Error")] {
+        let token = rig.asked(&client, 1);
+        rig.outbox().session_fail(token, code, text).unwrap();
+        rig.sends(&client, &error(1, sent, sent));
+    }
+}
+
+#[test]
 fn a_request_that_the_host_ignores_is_failed_even_after_a_half_close() {
     let mut rig = Rig::new();
     let (client, _) = rig.open();
@@ -115,6 +126,7 @@ fn the_reason_of_a_close_arrives_behind_a_full_queue_although_the_client_still_s
     }
     rig.ends_with(&client, &closing(2, "bye"));
     assert_eq!(rig.closed(), (id, SessionEnd::Closed(CloseReason::Idle)));
+    rig.until("the count", |rig| rig.node.engine.snapshot().counters.unhandled == pushed as u64);
     rig.is_quiet();
 }
 
@@ -184,6 +196,13 @@ fn a_registration_that_is_not_valid_is_refused() {
         (listener().heartbeat(s(3), s(5)), "silence_time_max"),
         (listener().frame_time_max(ms(9)), "frame_time_max"),
         (listener().write_time_max(ms(0)), "write_time_max"),
+        (listener().handshake_time_max(ms(0)), "handshake_time_max"),
+        (listener().login_time_max(ms(0)), "login_time_max"),
+        (listener().idle_time_max(s(u64::MAX)), "idle_time_max"),
+        (listener().bytes_per_second_min(0), "bytes_per_second_min"),
+        (listener().unsent_bytes_max(0), "unsent_bytes_max"),
+        (listener().queue_budget_bytes(0), "queue_budget_bytes"),
+        (listener().sessions_per_address_max(0), "sessions_per_address_max"),
     ] {
         assert!(
             matches!(engine.listen_sessions(listener), Err(RegisterError::Setting(it)) if it.setting == name)

@@ -1,6 +1,7 @@
 //! STREAM sessions.
 
 mod allocations;
+mod client;
 mod contract;
 mod dialler;
 mod drain;
@@ -10,3 +11,6 @@ mod kit;
 mod limits;
 mod listener;
 mod observability;
+mod open_port;
+mod slow_links;
+mod websocket;

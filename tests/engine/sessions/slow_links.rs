@@ -1,0 +1,214 @@
+//! Clients that read slowly or not at all, and pushes that replace each other.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use wakeful::{CloseReason, Packet, SendError, SessionEnd, SessionId, SessionListener};
+use wakeful_testkit::{ms, s};
+
+use super::client::*;
+use super::kit::*;
+
+const STEP: Duration = Duration::from_micros(16_667);
+
+/// Returns a state of 4 KiB that ends with its number.
+fn state(tick: u32) -> Vec<u8> {
+    [&[0; 4_092][..], &tick.to_be_bytes()].concat()
+}
+
+/// Pushes as much of 3 MB as the queue takes. `left` counts packets.
+fn offer(rig: &mut Rig, id: SessionId, left: &mut usize) {
+    while *left > 0 && rig.outbox().push(id, Packet::new("m", &LARGEST[..60_000])).is_ok() {
+        *left -= 1;
+    }
+}
+
+fn has_ended(rig: &mut Rig) -> Option<SessionEnd> {
+    std::iter::from_fn(|| rig.told()).find_map(|told| match told {
+        Told::Closed { end, .. } => Some(end),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_client_that_downloads_3_mb_at_200_kb_a_second_and_only_answers_pings_stays() {
+    for wire in WIRES {
+        // With the limit, the host keeps the queue full all the time.
+        for listener in [wire.listener(), wire.listener().unsent_bytes_max(16 << 10)] {
+            let mut rig = Rig::with(listener);
+            let ((mut client, id), mut left, mut received) = (rig.join_slowly(wire), 50, 0);
+            for _ in 0..150 {
+                offer(&mut rig, id, &mut left);
+                rig.carry(&mut client, 20_000);
+                received += client.play().len();
+                rig.pass(ms(100));
+                assert_eq!(has_ended(&mut rig), None);
+            }
+            assert_eq!((received, rig.frame_for(&mut client)), (49, message(&LARGEST[..60_000])));
+        }
+    }
+}
+
+#[test]
+fn a_frozen_client_is_dropped_under_pushes_although_every_write_succeeds() {
+    // The pushes of one second are ahead of the first ping that it misses: 7.4 s at the least rate.
+    for (wire, (bytes, seconds)) in
+        WIRES.into_iter().flat_map(|wire| [(wire, (50, 5..=6)), (wire, (4_096, 12..=14))])
+    {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        let mut step = |rig: &mut Rig, is_frozen: bool| {
+            assert_eq!(rig.outbox().push_many([id], Packet::new("m", &LARGEST[..bytes])), Ok(1));
+            let _ = rig.node.pass(STEP);
+            // The bytes are read in any case, as by a proxy or a browser whose page hangs.
+            client.read(usize::MAX);
+            if !is_frozen {
+                client.play();
+            }
+            has_ended(rig)
+        };
+        assert!((0..60 * 20 + 10).all(|_| step(&mut rig, false).is_none()));
+        let (steps, end) = (1..60 * 30).find_map(|steps| Some(steps).zip(step(&mut rig, true))).unwrap();
+        assert!(end == SessionEnd::Silent && seconds.contains(&((steps + 30) / 60)), "{end} after {steps}");
+    }
+}
+
+/// Returns the greatest age of a state, in steps, on a link of half their rate.
+fn oldest_state(listener: SessionListener, wire: Wire, push: fn(&mut Rig, SessionId, Packet<'_>)) -> u32 {
+    let mut rig = Rig::with(listener);
+    let ((mut client, id), mut oldest, mut last) = (rig.join_slowly(wire), 0, 0);
+    for tick in 1..=60 * 12 {
+        push(&mut rig, id, Packet::new("state", &state(tick)));
+        rig.carry(&mut client, 2_048);
+        for frame in client.play() {
+            let seen = u32::from_be_bytes(*frame.last_chunk().unwrap());
+            assert!(seen > std::mem::replace(&mut last, seen));
+            oldest = oldest.max(tick - seen);
+        }
+        let _ = rig.node.pass(STEP);
+    }
+    assert_eq!(has_ended(&mut rig), None);
+    oldest
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_slow_client_gets_states_that_are_under_3_s_old_or_under_1_s_if_they_replace_each_other() {
+    for wire in WIRES {
+        let limited = wire.listener().unsent_bytes_max(16 << 10);
+        let queued =
+            oldest_state(limited, wire, |rig, id, packet| drop(rig.outbox().push_many([id], packet)));
+        let latest = oldest_state(wire.listener(), wire, |rig, id, packet| {
+            rig.outbox().push_latest(id, packet).unwrap();
+        });
+        assert!((60..180).contains(&queued) && latest < 60, "{queued} {latest}");
+    }
+}
+
+#[test]
+fn a_replacing_push_keeps_its_place_and_leaves_other_packets_alone() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().payload_bytes_max(16 << 20).queue_bytes_max(32 << 20));
+        let ((mut client, id), (mut fast, fast_id), block) =
+            (rig.join(wire), rig.join(wire), vec![1; 12 << 20]);
+        let named = |name: &str, payload: &[u8]| frame(&[b"\xF2\x01\0\0\x01", name.as_bytes()], payload);
+        let mut outbox = rig.outbox();
+        // The socket takes a part of this one, so it cannot be replaced.
+        outbox.push_latest(id, Packet::new("a", &block)).unwrap();
+        for payload in [&b"one"[..], &[2; 70_000], b"3"] {
+            assert_eq!(outbox.push_latest_many([id], Packet::new("a", payload)), Ok(1));
+            outbox.push(id, Packet::new("a", b"kept")).unwrap();
+            outbox.push_latest(id, Packet::new("b", payload)).unwrap();
+        }
+        drop(outbox);
+        let kept = named("a", b"kept");
+        for frame in [&named("a", &block), &named("a", b"3"), &kept, &named("b", b"3"), &kept, &kept] {
+            assert!(rig.frame_for(&mut client) == *frame);
+        }
+        for payload in [b"1", b"2"] {
+            rig.outbox().push_latest(fast_id, Packet::new("m", payload)).unwrap();
+        }
+        assert_eq!([(); 2].map(|()| rig.frame_for(&mut fast)), [message(b"1"), message(b"2")]);
+        assert_eq!(rig.node.engine.snapshot().session_groups[0].replaced, 4);
+    }
+}
+
+#[test]
+fn a_full_queue_takes_a_push_that_replaces_one_of_its_size_and_no_other() {
+    let mut rig = Rig::with(listener().payload_bytes_max(16 << 20).queue_bytes_max(12 << 20));
+    let ((_client, id), block) = (rig.open(), vec![1; 10 << 20]);
+    let mut outbox = rig.outbox();
+    outbox.push_many([id], Packet::new("m", &block)).unwrap();
+    outbox.push_latest(id, Packet::new("a", b"one")).unwrap();
+    outbox.push(id, Packet::new("m", &block)).unwrap();
+    assert_eq!(outbox.push_latest(id, Packet::new("a", b"two")), Ok(()));
+    assert_eq!(outbox.push_latest(id, Packet::new("a", b"three")), Err(SendError::WouldBlock));
+    assert_eq!(outbox.push_latest(id, Packet::new("b", b"")), Err(SendError::WouldBlock));
+}
+
+#[test]
+fn a_slow_client_gets_all_that_was_pushed_before_its_close_although_it_pings() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().queue_bytes_max(4 << 20));
+        let ((mut client, id), mut left, mut received) = (rig.join_slowly(wire), 50, 0);
+        offer(&mut rig, id, &mut left);
+        rig.outbox().close_session(id, CloseReason::Idle, "bye");
+        for _ in 0..150 {
+            rig.carry(&mut client, 20_000);
+            received += client.play().len();
+            client.send(PING);
+            rig.pass(ms(100));
+        }
+        assert_eq!((received, rig.frame_for(&mut client)), (49, message(&LARGEST[..60_000])));
+        assert_eq!(rig.frame_for(&mut client), closing(2, "bye"));
+    }
+}
+
+#[test]
+fn a_client_that_has_stopped_reading_is_reset_so_that_the_kernel_keeps_nothing() {
+    for (wire, is_closed_by_host) in WIRES.into_iter().flat_map(|wire| [(wire, false), (wire, true)]) {
+        let mut rig = Rig::with(wire.listener());
+        let (client, id) = rig.join(wire);
+        rig.fill(id);
+        if is_closed_by_host {
+            rig.outbox().close_session(id, CloseReason::Idle, "");
+        }
+        let mut error = None;
+        rig.until("the reset", |rig| {
+            rig.pass(s(1));
+            error = client.socket.take_error().unwrap();
+            error.is_some()
+        });
+        assert_eq!(error.unwrap().kind(), ErrorKind::ConnectionReset);
+    }
+}
+
+#[test]
+fn clients_that_stop_reading_share_one_budget_and_those_that_read_lose_nothing() {
+    const BUDGET: u64 = 1 << 20;
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().queue_budget_bytes(BUDGET).unsent_bytes_max(16 << 10));
+        let (mut stopped, ids): (Vec<_>, Vec<_>) = (0..40).map(|_| rig.join_slowly(wire)).unzip();
+        let (mut reader, reader_id) = rig.join(wire);
+        for tick in 0..200 {
+            let state = state(tick);
+            rig.outbox().push_many(ids.iter().copied().chain([reader_id]), Packet::new("m", &state)).unwrap();
+            assert_eq!(rig.frame_for(&mut reader), message(&state));
+        }
+        let seen = rig.node.engine.snapshot();
+        let queued: usize = seen.sessions.iter().map(|session| session.queued_bytes).sum();
+        let memory = seen.session_groups[0].queue_memory;
+        assert!(
+            queued as u64 <= memory && (BUDGET..BUDGET + (512 << 10)).contains(&memory),
+            "{queued} {memory}"
+        );
+
+        while rig.told().is_some() {}
+        rig.until("room for a client that reads again", |rig| {
+            stopped[0].read(usize::MAX);
+            matches!(rig.told(), Some(Told::Writable { session, .. }) if session.id() == ids[0])
+        });
+        drop(stopped);
+        rig.until("the budget is back", |rig| rig.node.engine.snapshot().session_groups[0].queue_memory == 0);
+    }
+}
