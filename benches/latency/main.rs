@@ -1,6 +1,8 @@
-//! How long does a request take under a steady load? `crates/compare` has the round trip without load.
+//! How long does a request take under a steady load, and on a session? `crates/compare` has the other round
+//! trips without load.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 
+mod sessions;
 mod trouble;
 
 use wakeful_benchkit::contest::Show::{P50, P99};
@@ -34,8 +36,10 @@ const LOAD: Contest = Contest {
 fn main() {
     play_role(|role| {
         LOAD.play(role);
+        sessions::CONTESTS.iter().for_each(|contest| contest.play(role));
         trouble::play(role);
     });
     LOAD.print();
+    sessions::CONTESTS.iter().for_each(Contest::print);
     trouble::print();
 }

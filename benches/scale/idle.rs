@@ -20,8 +20,9 @@ pub fn rest(count: usize, kind: &str) -> [f64; 5] {
         let endpoints = (0..count).map(|_| crowd.line("listening").parse().unwrap());
         engine.connect(endpoints.fold(Client::new(channel(), rid("host")), Client::server)).unwrap();
         crowd
-    } else if kind == "sessions" {
-        Child::start(&[kind, &count.to_string(), &session::listen(&mut engine)])
+    } else if kind.starts_with("sessions") {
+        let scheme = if kind.ends_with("WebSocket") { "ws" } else { "tcp" };
+        Child::start(&["sessions", &count.to_string(), &session::listen(&mut engine, scheme)])
     } else {
         Child::start(&["clients", &count.to_string(), &listen(&mut engine)])
     };

@@ -55,14 +55,17 @@ fn main() {
             (10_000, "clients, direct"),
             (1_000, "servers, direct"),
             (10_000, "sessions"),
+            (10_000, "sessions, WebSocket"),
         ];
-        for &(count, kind) in
-            full_or(&full[..], &[(5, "clients"), (5, "servers"), (5, "clients, direct"), (5, "sessions")])
-        {
+        for &(count, kind) in full_or(
+            &full[..],
+            &[(5, "clients"), (5, "servers"), (5, "clients, direct"), (5, "sessions, WebSocket")],
+        ) {
             row(&format!("{} {kind}", whole(count)), measure::<5>("idle", count, kind));
         }
     });
     sessions::print_push();
+    sessions::print_rush();
     pick::print();
     let head = ["blocked senders; MiB", "stated ceiling", "windows", "unhandled", "growth of the process"];
     table("blocked", &head, || {

@@ -1,13 +1,15 @@
-//! Many STREAM sessions: a crowd that only answers pings, and the cost of a push to all.
+//! Many STREAM sessions: a crowd that only answers pings, the cost of a push to all, and a rush of logins.
 
+use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Packet, SessionDialler, SessionListener};
+use wakeful::{Event, Packet, SessionDialler, SessionEvent, SessionListener, host_fn};
 use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine, step};
 use wakeful_benchkit::options::{full_or, rounds};
-use wakeful_benchkit::session::await_opened;
+use wakeful_benchkit::session::{await_opened, listen};
 use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table, whole};
 
 /// With this time between pings, none falls into a run.
@@ -75,4 +77,49 @@ fn push(count: usize) -> [Vec<f64>; 3] {
         time.as_secs_f64() * 1e6
     };
     alternate(rounds(9), |column| median(&[column; 11].map(&mut once)))
+}
+
+pub fn print_rush() {
+    table("rush", &["clients at once; ms", "median wait", "longest wait", "longest turn"], || {
+        let count = full_or(3_000, 3);
+        for scheme in ["tcp", "ws"] {
+            let runs: Vec<_> = (0..rounds(5)).map(|_| rush(count, scheme)).collect();
+            let cells = (0..3).map(|at| figure(median(&runs.iter().map(|run| run[at]).collect::<Vec<_>>())));
+            row(&format!("{}, `{scheme}://`", whole(count)), cells);
+        }
+    });
+}
+
+/// Another thread connects as fast as it can, to a host that turns once in each of its 60 steps a second.
+fn rush(count: usize, scheme: &'static str) -> [f64; 3] {
+    const UPGRADE: &str = "GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n";
+    let mut engine = engine();
+    let endpoint = listen(&mut engine, scheme);
+    let crowd = thread::spawn(move || {
+        let (begun, address) = (Instant::now(), endpoint.split_once("://").unwrap().1);
+        let connect = |_| {
+            let mut client = TcpStream::connect(address).unwrap();
+            client.write_all(if scheme == "ws" { UPGRADE.as_bytes() } else { b"" }).unwrap();
+            client
+        };
+        (begun, (0..count).map(connect).collect::<Vec<_>>())
+    });
+    let (mut opened, mut longest, mut next) = (HashMap::new(), Duration::ZERO, Instant::now());
+    while opened.len() < count {
+        let begun = Instant::now();
+        let mut host = host_fn(|event, _| match event {
+            Event::Session(SessionEvent::Opened { session, .. }) => {
+                _ = opened.insert(session.id(), Instant::now())
+            }
+            other => panic!("{other:?}"),
+        });
+        engine.turn(&mut host).polled().unwrap();
+        longest = longest.max(begun.elapsed());
+        next += Duration::from_secs(1) / 60;
+        thread::sleep(next.saturating_duration_since(Instant::now()));
+    }
+    let (begun, _clients) = crowd.join().unwrap();
+    let waits: Vec<f64> = opened.values().map(|at| (*at - begun).as_secs_f64() * 1e3).collect();
+    [median(&waits), waits.iter().copied().fold(0.0, f64::max), longest.as_secs_f64() * 1e3]
 }

@@ -107,7 +107,7 @@ pub fn print_allocations() {
             count_allocations(label, || pair.step(work));
         }
         let (mut client, mut server, packet) = (engine(), engine(), Packet::new("echo", RECORD[0]));
-        let dialled = session::dial(&mut client, &session::listen(&mut server));
+        let dialled = session::dial(&mut client, &session::listen(&mut server, "tcp"));
         let accepted = session::await_opened(&mut server, 1)[0];
         count_allocations("round trips of a session", || {
             client.outbox().session_request(dialled, packet, PATIENCE).unwrap();

@@ -18,3 +18,4 @@ pub mod raw;
 pub mod session;
 pub mod system;
 pub mod table;
+pub mod tcp;

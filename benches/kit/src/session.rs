@@ -4,12 +4,13 @@ use wakeful::{
     Engine, Event, Packet, SessionDialler, SessionEvent, SessionId, SessionListener, SessionOutcome,
 };
 
-use crate::engine::{PATIENCE, any_port, await_events, channel, engine, step};
+use crate::engine::{PATIENCE, await_events, channel, engine, step};
 use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 
 /// Registers a listener, and returns its endpoint.
-pub fn listen(engine: &mut Engine) -> String {
-    engine.listen_sessions(SessionListener::new(channel(), any_port())).unwrap().to_string()
+pub fn listen(engine: &mut Engine, scheme: &str) -> String {
+    let bind = format!("{scheme}://127.0.0.1:0").parse().unwrap();
+    engine.listen_sessions(SessionListener::new(channel(), bind)).unwrap().to_string()
 }
 
 pub fn dial(engine: &mut Engine, endpoint: &str) -> SessionId {
@@ -27,8 +28,8 @@ pub fn await_opened(engine: &mut Engine, count: usize) -> Vec<SessionId> {
     opened
 }
 
-/// A listener and a dialler with the default settings.
-pub struct Session;
+/// A listener and a dialler of this scheme, with the default settings.
+pub struct Session(pub &'static str);
 
 impl Library for Session {
     fn supports(&self, job: Job) -> bool {
@@ -37,7 +38,7 @@ impl Library for Session {
 
     fn serve(&self, _: Job, _: Sink) {
         let mut engine = engine();
-        announce([listen(&mut engine)]);
+        announce([listen(&mut engine, self.0)]);
         loop {
             step(&mut engine, PATIENCE, |event, outbox| {
                 if let Event::Session(SessionEvent::Request { packet, token, .. }) = event {

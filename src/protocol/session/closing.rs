@@ -128,7 +128,7 @@ fn close_websocket(core: &mut Core, key: Key) {
     let websocket = core.sessions.links.get(key).and_then(|link| link.websocket.as_ref());
     if websocket.is_some_and(|websocket| !websocket.has_sent_close()) {
         output::append(core, key, |websocket, out| {
-            websocket.map_or((), |websocket| websocket.emit_close(out))
+            websocket.map_or((), |websocket| websocket.emit_close(out));
         });
     }
 }

@@ -53,9 +53,7 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     let link = &mut core.sessions.links[key.index()];
     let origin = &mut core.sessions.origins[link.origin.index()];
     link.remote = client.unwrap_or(link.remote);
-    if let Some(ip) = Some(link.remote.ip().to_canonical()).filter(|ip| ip.is_ipv4()) {
-        link.remote.set_ip(ip);
-    }
+    link.remote.set_ip(link.remote.ip().to_canonical());
     if let Some((port, max)) = origin.port().zip(client.and(link.limits.sessions_per_address_max)) {
         link.claim = port.addresses.claim(link.remote.ip(), max);
         if link.claim.is_none() {
@@ -67,7 +65,7 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
         (true, false) => wait_for(core, key, Awaited::Refusal),
         (false, true) => wait_for(core, key, Awaited::Request),
         (false, false) if link.limits.has_tcp_checks || client.is_none() => {
-            wait_for(core, key, Awaited::Sign)
+            wait_for(core, key, Awaited::Sign);
         }
         (false, false) => admit(core, key),
     }
@@ -172,7 +170,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
 fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<usize> {
     let parsed = http::parse_response(head, seed);
     let failed = |status: &Option<u16>| {
-        dialling::fail(core, key, status.map_or(Failure::Protocol, Failure::HttpStatus))
+        dialling::fail(core, key, status.map_or(Failure::Protocol, Failure::HttpStatus));
     };
     let length = parsed.inspect_err(failed).ok()??;
     let link = &mut core.sessions.links[key.index()];

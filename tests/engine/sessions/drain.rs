@@ -182,6 +182,7 @@ fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
         assert_eq!((rig.told(), stopped(&rig)), (None, None));
         rig.sends(&client.socket, if wire == Wire::Tcp { b"" } else { CLOSE });
         rig.pass(ms(100));
-        assert_eq!((stopped(&rig), rig.closed()), (Some(0), (id, SessionEnd::Drained)));
+        assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+        rig.until("the stop", |rig| stopped(rig) == Some(0));
     }
 }

@@ -97,7 +97,7 @@ fn a_slow_client_gets_states_that_are_under_3_s_old_or_under_1_s_if_they_replace
     for wire in WIRES {
         let limited = wire.listener().unsent_bytes_max(16 << 10);
         let queued =
-            oldest_state(limited, wire, |rig, id, packet| drop(rig.outbox().push_many([id], packet)));
+            oldest_state(limited, wire, |rig, id, packet| _ = rig.outbox().push_many([id], packet).unwrap());
         let latest = oldest_state(wire.listener(), wire, |rig, id, packet| {
             rig.outbox().push_latest(id, packet).unwrap();
         });

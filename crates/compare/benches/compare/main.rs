@@ -7,7 +7,6 @@
 //! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run.
 
 mod omq;
-mod tcp;
 mod zenoh;
 
 use std::time::Duration;
@@ -19,7 +18,7 @@ use wakeful_benchkit::job::Job;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
 use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
-use wakeful_benchkit::session::Session;
+use wakeful_benchkit::tcp;
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectWide]);
 const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::ClientServer]);
@@ -36,7 +35,7 @@ const fn flood(sockets: usize) -> Job {
     Job { cost: Duration::from_micros(1), ..Job::new(Flood { flooders: 1, sockets }, 64) }
 }
 
-const CONTESTS: [Contest; 3] = [
+const CONTESTS: [Contest; 2] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand records a second",
@@ -70,17 +69,6 @@ const CONTESTS: [Contest; 3] = [
             Row("spin", "round trip p50, both spin", Job { spins: true, ..TRIP }, P50),
             Row("flood", "quiet peer p99, shared socket", flood(1), P99),
             Row("flood-apart", "quiet peer p99, own socket", flood(2), P99),
-        ],
-    },
-    Contest {
-        name: "session-latency",
-        unit: "µs",
-        rounds: 5,
-        columns: &[Column("session", "session", &[&Session]), TCP, POLLED, OMQ],
-        rows: &[
-            Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
-            Row("trip", "round trip p50", TRIP, P50),
-            Row("trip", "round trip p99", TRIP, P99),
         ],
     },
 ];

@@ -28,7 +28,7 @@ pub enum Role {
     Publisher(PublisherFlags),
     /// Run a subscriber of a fanout channel.
     Subscriber(SubscriberFlags),
-    /// Accept STREAM sessions of end users' clients over plain TCP.
+    /// Accept STREAM sessions of end users' clients over TCP or WebSocket.
     Sessions(SessionsFlags),
 }
 
@@ -219,12 +219,22 @@ pub struct SessionsFlags {
     /// The name of the listener.
     #[arg(long)]
     pub channel: ChannelName,
-    /// The address to listen at: tcp:// with a literal IP address and a port (0 or * for any).
+    /// The address to listen at: tcp:// or ws:// with a literal IP address and a port (0 or * for any).
     #[arg(long, value_name = "EP")]
     pub bind: BindEndpoint,
     /// Answer each request with its own packet. Without this flag the node fails requests.
     #[arg(long)]
     pub echo: bool,
+    /// Require a header of the PROXY protocol (1 or 2), in which a load balancer names the client.
+    #[arg(long)]
+    pub proxy_protocol: bool,
+    /// For a load balancer that checks by connecting: close the port unless the node serves, and count no check as
+    /// a session.
+    #[arg(long)]
+    pub tcp_health_checks: bool,
+    /// The most sessions of one IPv4 address or IPv6 /64.
+    #[arg(long, value_name = "N")]
+    pub sessions_per_address: Option<u32>,
     #[command(flatten)]
     pub common: CommonFlags,
 }

@@ -194,7 +194,12 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
 fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let mut node = Node::new(STREAM, &flags.common);
     node.echo = flags.echo;
-    let endpoint = engine.listen_sessions(SessionListener::new(flags.channel.clone(), flags.bind))?;
+    let listener = SessionListener::new(flags.channel.clone(), flags.bind)
+        .proxy_protocol(flags.proxy_protocol)
+        .tcp_health_checks(flags.tcp_health_checks);
+    let listener =
+        flags.sessions_per_address.into_iter().fold(listener, SessionListener::sessions_per_address_max);
+    let endpoint = engine.listen_sessions(listener)?;
     listening(&mut node, flags.channel.as_str(), None, &endpoint, None, None);
     Ok((node, flags.common))
 }

@@ -23,7 +23,11 @@ impl Sessions {
             lines.print(event, line);
         };
         match event {
-            Event::Opened { session, .. } => print("session_opened", &session, json!({})),
+            Event::Opened { session, .. } => {
+                // A query often carries a token, so it stays out of the lines.
+                let request = session.path().map(|path| json!({ "path": path, "origin": session.origin() }));
+                print("session_opened", &session, request.unwrap_or_else(|| json!({})));
+            }
             Event::Message { session, packet, .. } => print("session_message", &session, content(&packet)),
             Event::Request { session, packet, token, .. } => {
                 print("session_request", &session, content(&packet));

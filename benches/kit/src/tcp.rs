@@ -9,7 +9,8 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
-use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+
+use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tcp {
@@ -20,7 +21,7 @@ pub enum Tcp {
 
 impl Tcp {
     /// Returns what to call before each read.
-    fn waiter(self, job: Job, stream: &TcpStream) -> impl FnMut() + use<> {
+    pub fn waiter(self, job: Job, stream: &TcpStream) -> impl FnMut() + use<> {
         let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
         if self == Self::Polled {
             poll.registry()
@@ -41,7 +42,7 @@ impl Tcp {
     }
 }
 
-fn without_delay(stream: TcpStream) -> TcpStream {
+pub fn without_delay(stream: TcpStream) -> TcpStream {
     stream.set_nodelay(true).unwrap();
     stream
 }
