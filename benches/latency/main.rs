@@ -36,7 +36,9 @@ const LOAD: Contest = Contest {
 fn main() {
     play_role(|role| {
         LOAD.play(role);
-        sessions::CONTESTS.iter().for_each(|contest| contest.play(role));
+        for contest in &sessions::CONTESTS {
+            contest.play(role);
+        }
         trouble::play(role);
     });
     LOAD.print();

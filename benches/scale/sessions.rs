@@ -1,6 +1,5 @@
 //! Many STREAM sessions: a crowd that only answers pings, the cost of a push to all, and a rush of logins.
 
-use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -105,12 +104,12 @@ fn rush(count: usize, scheme: &'static str) -> [f64; 3] {
         };
         (begun, (0..count).map(connect).collect::<Vec<_>>())
     });
-    let (mut opened, mut longest, mut next) = (HashMap::new(), Duration::ZERO, Instant::now());
+    let (mut opened, mut longest, mut next) = (Vec::new(), Duration::ZERO, Instant::now());
     while opened.len() < count {
         let begun = Instant::now();
         let mut host = host_fn(|event, _| match event {
-            Event::Session(SessionEvent::Opened { session, .. }) => {
-                _ = opened.insert(session.id(), Instant::now())
+            Event::Session(SessionEvent::Opened { .. }) => {
+                opened.push(Instant::now());
             }
             other => panic!("{other:?}"),
         });
@@ -120,6 +119,6 @@ fn rush(count: usize, scheme: &'static str) -> [f64; 3] {
         thread::sleep(next.saturating_duration_since(Instant::now()));
     }
     let (begun, _clients) = crowd.join().unwrap();
-    let waits: Vec<f64> = opened.values().map(|at| (*at - begun).as_secs_f64() * 1e3).collect();
+    let waits: Vec<f64> = opened.iter().map(|at| (*at - begun).as_secs_f64() * 1e3).collect();
     [median(&waits), waits.iter().copied().fold(0.0, f64::max), longest.as_secs_f64() * 1e3]
 }

@@ -15,12 +15,13 @@ use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{InputEnd, Link, Origin, Port, Role, Stage, Timer};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
+use crate::wire::session::websocket::WebSocket;
 use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
-/// The time that a WebSocket client has to act on the notice of a drain before it gets the close of WebSocket.
-const FIRST_LOOK: Duration = Duration::from_millis(250);
+/// How soon a drained session with unread input is looked at again.
+const UNREAD_WAIT: Duration = Duration::from_millis(250);
 /// The most sessions that wait in this way while the host serves. Clients that are refused again and again must
 /// not use up the file descriptors.
 const LINGERING_MAX: usize = 1_024;
@@ -120,17 +121,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
     };
     // Between turns, the time since the last one will count as watched.
     link.lingers_until = Some(moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP)));
-    let first = if link.is_ending() && link.websocket.is_some() { FIRST_LOOK } else { LINGER };
-    core.sessions.set_timer(now.plus(first), Timer::Linger(key));
-}
-
-fn close_websocket(core: &mut Core, key: Key) {
-    let websocket = core.sessions.links.get(key).and_then(|link| link.websocket.as_ref());
-    if websocket.is_some_and(|websocket| !websocket.has_sent_close()) {
-        output::append(core, key, |websocket, out| {
-            websocket.map_or((), |websocket| websocket.emit_close(out));
-        });
-    }
+    core.sessions.set_timer(now.plus(LINGER), Timer::Linger(key));
 }
 
 /// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
@@ -138,7 +129,9 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let Some(link) = core.sessions.links.get(key) else { return };
     let is_crowded =
         core.sessions.closing >= LINGERING_MAX && (link.stage != Stage::Open || core.host_state.admits());
-    close_websocket(core, key);
+    if link.websocket.is_some() {
+        output::append_control(core, key, WebSocket::emit_close);
+    }
     core.sessions.set_stage(key, Stage::Closing);
     output::flush(core, key);
     await_close(core, key, time);
@@ -150,7 +143,6 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
 
 /// Gives up a link that has waited long enough for the other end's close. In a drain, unread input comes first.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
-    close_websocket(core, key);
     output::flush(core, key);
     let moment = core.watch.moment();
     let Some((link, until)) = core.sessions.links.get(key).and_then(|link| Some((link, link.lingers_until?)))
@@ -163,7 +155,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
         && core.rotation.look(link.account, None) != Some(Looked::Empty)
         && (link.input_end == InputEnd::Reported || moment.watched < until.plus(write_time));
     if is_unread {
-        core.sessions.set_timer(moment.now.plus(FIRST_LOOK), Timer::Linger(key));
+        core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Linger(key));
     } else if moment.watched < until && !is_stuck {
         core.sessions.set_timer(moment.watches(until), Timer::Linger(key));
     } else {

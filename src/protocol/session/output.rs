@@ -161,8 +161,13 @@ pub(super) fn pong(core: &mut Core, key: Key) {
 /// Answers the newest ping of WebSocket itself.
 pub(crate) fn websocket_pong(core: &mut Core, key: Key) {
     if has_room(core, key) {
-        append(core, key, |websocket, out| websocket.map_or((), |websocket| websocket.emit_pong(out)));
+        append_control(core, key, WebSocket::emit_pong);
     }
+}
+
+/// Appends a control frame of WebSocket.
+pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket, &mut Vec<u8>)) {
+    append(core, key, |websocket, out| websocket.map_or((), |websocket| emit(websocket, out)));
 }
 
 /// Counts the memory of a queue against its listener's budget while the socket is full.

@@ -57,7 +57,6 @@ pub(crate) struct WebSocket {
     /// The newest ping that has no pong yet.
     ping: Option<Short<CONTROL_BYTES_MAX>>,
     end: Option<End>,
-    has_sent_close: bool,
 }
 
 impl WebSocket {
@@ -71,7 +70,6 @@ impl WebSocket {
             control: Short::EMPTY,
             ping: None,
             end: None,
-            has_sent_close: false,
         }
     }
 
@@ -84,7 +82,7 @@ impl WebSocket {
     }
 
     pub(crate) fn owes_pong(&self) -> bool {
-        self.ping.is_some() && !self.has_sent_close
+        self.ping.is_some()
     }
 
     /// Decodes the next bytes of the socket where they lie. Returns the place of the session's bytes among them.
@@ -164,13 +162,8 @@ impl WebSocket {
         }
     }
 
-    pub(crate) fn has_sent_close(&self) -> bool {
-        self.has_sent_close
-    }
-
     /// Appends the last frame.
     pub(crate) fn emit_close(&mut self, out: &mut Vec<u8>) {
-        self.has_sent_close = true;
         self.emit_frame(Opcode::Close, NORMAL_CLOSURE.len(), out, |out| out.extend(NORMAL_CLOSURE));
     }
 

@@ -115,7 +115,9 @@ impl Client {
     pub fn play(&mut self) -> Vec<Vec<u8>> {
         let (pings, others): (Vec<_>, _) =
             std::iter::from_fn(|| self.frame()).partition(|frame| frame == PING);
-        pings.iter().for_each(|_| self.send(PONG));
+        for _ in pings {
+            self.send(PONG);
+        }
         others
     }
 }

@@ -146,14 +146,16 @@ fn the_messages_that_cross_the_closing_notice_are_delivered() {
         let mut rig = Rig::with(wire.listener());
         let (mut clients, ids): (Vec<_>, Vec<_>) = (0..20).map(|_| rig.join(wire)).unzip();
         if is_whole_host {
-            rig.node.engine.drain(None).unwrap();
+            rig.node.engine.drain(rig.node.now + s(60)).unwrap();
         } else {
             rig.node.engine.drain_sessions(&channel(), None).unwrap();
         }
         // The notice takes a second to reach these clients.
         for _ in 0..60 {
             let _ = rig.node.pass(ms(16));
-            clients.iter_mut().for_each(|client| client.send(&message(b"move")));
+            for client in &mut clients {
+                client.send(&message(b"move"));
+            }
         }
         assert_eq!(rig.outbox().push(ids[0], HI), Err(SendError::WouldBlock));
         for mut client in clients {
@@ -176,12 +178,14 @@ fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
     for wire in WIRES {
         let mut rig = Rig::with(wire.listener());
         let (mut client, id) = rig.join(wire);
-        rig.node.engine.drain(None).unwrap();
+        rig.node.engine.drain(rig.node.now + s(60)).unwrap();
         assert_eq!(rig.frame_for(&mut client), closing(4, ""));
         rig.pass(ms(1_900));
         assert_eq!((rig.told(), stopped(&rig)), (None, None));
-        rig.sends(&client.socket, if wire == Wire::Tcp { b"" } else { CLOSE });
+        // A browser would drop what its page sends after the close of WebSocket.
+        assert_eq!(client.read(usize::MAX), 0);
         rig.pass(ms(100));
+        rig.ends_with(&client.socket, if wire == Wire::Tcp { b"" } else { CLOSE });
         assert_eq!(rig.closed(), (id, SessionEnd::Drained));
         rig.until("the stop", |rig| stopped(rig) == Some(0));
     }

@@ -229,7 +229,9 @@ fn connections_that_never_finish_their_request_count_for_their_address() {
 /// Lets seconds pass, in which the clients answer pings. Returns the sessions that have ended.
 fn play(rig: &mut Rig, clients: &mut [&mut Client], seconds: u32) -> Vec<(SessionId, SessionEnd)> {
     for _ in 0..seconds {
-        clients.iter_mut().for_each(|client| client.send(PONG));
+        for client in &mut *clients {
+            client.send(PONG);
+        }
         rig.pass(s(1));
     }
     let ends = std::iter::from_fn(|| rig.told()).filter_map(|told| match told {

@@ -115,7 +115,7 @@ fn a_replacing_push_keeps_its_place_and_leaves_other_packets_alone() {
         let mut outbox = rig.outbox();
         // The socket takes a part of this one, so it cannot be replaced.
         outbox.push_latest(id, Packet::new("a", &block)).unwrap();
-        for payload in [&b"one"[..], &[2; 70_000], b"3"] {
+        for payload in [&b"one"[..], LARGEST, b"3"] {
             assert_eq!(outbox.push_latest_many([id], Packet::new("a", payload)), Ok(1));
             outbox.push(id, Packet::new("a", b"kept")).unwrap();
             outbox.push_latest(id, Packet::new("b", payload)).unwrap();
