@@ -123,6 +123,25 @@ describe("the page", { concurrency: 3, timeout: 180_000 }, () => {
   it("shows two players to each other, loses no move in a drain, and joins the next gateway", (test) =>
     playsThroughDrain(test, ANY));
 
+  it("loses no move while it is too busy to see the notice of a drain", async (test) => {
+    function stallBeforeNotice() {
+      window.WebSocket = class extends WebSocket {
+        constructor(url) {
+          super(url);
+          this.addEventListener("message", ({ data }) => {
+            if (!new TextDecoder().decode(data).includes("session-closing")) return;
+            for (const end = performance.now() + 600; performance.now() < end; );
+            dispatchEvent(new KeyboardEvent("keydown", { code: "ArrowUp" }));
+          });
+        }
+      };
+    }
+    const gateway = await startGateway(test, ANY);
+    const page = await play(test, gateway, "busy", { prepare: [stallBeforeNotice] });
+    gateway.child.kill("SIGTERM");
+    assert.deepEqual([await gateway.moves(), await page.run(() => seen.moves)], [1, 1]);
+  });
+
   it("gets in only from a listed site, and waits longer after each refusal", async (test) => {
     const site = http.createServer((_, it) => it.setHeader("Content-Type", "text/html").end(fs.readFileSync(PAGE)));
     await once(site.listen(0, "127.0.0.1"), "listening");
