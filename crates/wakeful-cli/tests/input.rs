@@ -122,7 +122,7 @@ fn a_fault_names_its_file_its_line_and_its_cause() {
     let with =
         |field: &str| file(&format!(r#"{{"rid": "b", "generation": 1, "endpoint": "ipc://b", {field}}}"#));
     refuses(registry, &with(r#""RID": "c""#), "f, line 3: `rid` is given twice");
-    refuses(registry, &with(r#""key": "short""#), "f, line 3: a key");
+    refuses(registry, &with(r#""key": "short""#), "f, line 3: the key has 5 characters");
     refuses(registry, &with(r#""security": 7"#), "f, line 3: `security` is missing, or is not a text");
     refuses(registry, &with(r#""a": 1"#).replace("ipc://b", "ws://127.0.0.1:1"), "f, line 3: `endpoint`");
     refuses(registry, &file("7"), "f, line 3: `servers` is missing, or is not a list of objects");
@@ -150,6 +150,15 @@ fn a_registry_keeps_the_key_and_the_security_identity_of_a_server() {
     assert_eq!((server.endpoint.key(), server.security), (Some(&key), "ops".parse().unwrap()));
     let server = read(r#""key": null, "security": null"#);
     assert_eq!((server.endpoint.key(), server.security.as_str()), (None, ""));
+}
+
+#[test]
+fn a_whole_number_of_a_registry_may_have_a_point_but_no_fraction() {
+    let revision =
+        |number: &str| registry(format!(r#"{{"revision": {number}, "servers": []}}"#).as_bytes()).ok();
+    let read = ["12", "12.0", "\"12.0\"", "12.5", "1.000", "1e2"]
+        .map(|number| revision(number).map(|it| it.revision));
+    assert_eq!(read, [Some(12), Some(12), Some(12), None, None, None]);
 }
 
 #[test]

@@ -200,13 +200,19 @@ impl<K: Copy + Ord> Selector<K> {
     /// Adds a member, or changes the weight of a member. The next pick uses the new weight.
     pub(crate) fn set(&mut self, number: K, weight: Weight) {
         match self.find(number) {
-            Ok(at) => self.members[at].weight = weight,
+            Ok(at) => {
+                self.members[at].weight = weight;
+                self.compare_weights();
+            }
             Err(at) => {
+                // One comparison is enough, so a long list of new members takes linear time.
+                let first = self.members.iter().map(|member| member.weight).find(|first| first.get() > 0);
+                self.is_even =
+                    first.is_none_or(|first| self.is_even && (weight.get() == 0 || weight == first));
                 self.members.insert(at, Candidate { number, weight, ready: false, credit: 0 });
                 self.start += usize::from(at < self.start);
             }
         }
-        self.compare_weights();
     }
 
     /// Removes a member. Returns false if there was none with this number.

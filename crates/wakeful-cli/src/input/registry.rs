@@ -83,8 +83,13 @@ fn text(name: &'static str, raw: Option<&RawValue>) -> Result<Option<String>, Ca
 }
 
 fn number(name: &'static str, raw: Option<&RawValue>) -> Result<u64, Cause> {
-    let quoted = || text(name, raw).ok()??.trim().parse().ok();
-    raw.and_then(|raw| raw.get().parse().ok()).or_else(quoted).ok_or(Cause::Field(name, "a whole number"))
+    // Some tools write every number with a point. `1.000` could mean a thousand.
+    let whole = |text: &str| {
+        let (digits, fraction) = text.split_once('.').unwrap_or((text, ""));
+        digits.parse().ok().filter(|_| matches!(fraction, "" | "0"))
+    };
+    let quoted = || whole(text(name, raw).ok()??.trim());
+    raw.and_then(|raw| whole(raw.get())).or_else(quoted).ok_or(Cause::Field(name, "a whole number"))
 }
 
 fn visit<'a, V: Visitor<'a>>(text: &'a str, visitor: V) -> serde_json::Result<V::Value> {
