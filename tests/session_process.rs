@@ -12,7 +12,7 @@ use std::{env, thread};
 
 use log::Level;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process, setrlimit};
-use wakeful::{Failure, OwnedEvent, SessionDialler};
+use wakeful::{CloseReason, Failure, OwnedEvent, SessionDialler};
 use wakeful_testkit::{channel, example, ms, s, wait_until};
 
 use kit::{HI, Rig, Told, closing, endpoint, listener, message, response};
@@ -86,16 +86,43 @@ fn refused_clients_hold_at_most_1024_descriptors_and_only_for_2_s() {
         limit_descriptors(2_500);
         let mut rig = Rig::new();
         rig.node.engine.prepare().unwrap();
-        let (free, mut clients) = (take_all_descriptors().len(), Vec::new());
-        for _ in 0..1_100 {
-            let client = rig.connect();
-            rig.ends_with(&client, &closing(4, "the server takes no new sessions"));
-            clients.push(client);
+        let free = take_all_descriptors().len();
+        let clients: Vec<_> = (0..1_100).map(|_| rig.connect()).collect();
+        for client in &clients {
+            rig.ends_with(client, &closing(4, "the server takes no new sessions"));
         }
         let held = || free - clients.len() - take_all_descriptors().len();
         assert_eq!(held(), 1_024);
         rig.pass(s(2));
         rig.until("all are closed", |_| held() == 0);
+    });
+}
+
+#[test]
+fn a_whole_crowd_that_the_host_closes_keeps_its_sockets_for_the_last_frames() {
+    alone(|| {
+        limit_descriptors(2_500);
+        let mut rig = Rig::with(listener().sessions_max(1_100).sessions_per_address_max(1_100));
+        let clients: Vec<_> = (0..1_100).map(|_| rig.open()).collect();
+        let free = take_all_descriptors().len();
+        assert!(clients.iter().all(|(_, id)| rig.outbox().close_session(*id, CloseReason::Idle, "over")));
+        assert_eq!(take_all_descriptors().len(), free);
+    });
+}
+
+#[test]
+fn one_address_cannot_pile_up_closing_sockets() {
+    alone(|| {
+        limit_descriptors(200);
+        let mut rig = Rig::with(listener().sessions_per_address_max(2));
+        let (free, mut clients) = (take_all_descriptors().len(), Vec::new());
+        for _ in 0..30 {
+            let (client, id) = rig.open();
+            rig.outbox().close_session(id, CloseReason::Idle, "");
+            rig.closed();
+            clients.push(client);
+        }
+        assert_eq!(free - clients.len() - take_all_descriptors().len(), 2 + 8);
     });
 }
 

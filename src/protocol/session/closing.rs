@@ -22,9 +22,6 @@ use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// How soon a drained session with unread input is looked at again.
 const UNREAD_WAIT: Duration = Duration::from_millis(250);
-/// The most sessions that wait in this way while the host serves. Clients that are refused again and again must
-/// not use up the file descriptors.
-const LINGERING_MAX: usize = 1_024;
 /// No kernel holds more of one connection. The bytes for a client that never answers a ping count only up to this.
 const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 /// So few bytes may stay in the kernel after a close.
@@ -127,12 +124,10 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
 /// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
 pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let Some(link) = core.sessions.links.get(key) else { return };
-    let is_crowded =
-        core.sessions.closing >= LINGERING_MAX && (link.stage != Stage::Open || core.host_state.admits());
     if link.websocket.is_some() {
         output::append_control(core, key, WebSocket::emit_close);
     }
-    core.sessions.set_stage(key, Stage::Closing);
+    let is_crowded = !core.sessions.begin_closing(key);
     output::flush(core, key);
     await_close(core, key, time);
     let link = &mut core.sessions.links[key.index()];

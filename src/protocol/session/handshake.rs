@@ -55,12 +55,12 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     link.remote = client.unwrap_or(link.remote);
     link.remote.set_ip(link.remote.ip().to_canonical());
     if let Some((port, max)) = origin.port().zip(client.and(link.limits.sessions_per_address_max)) {
-        link.claim = port.addresses.claim(link.remote.ip(), max);
+        link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Admitted, Claim::Leaving]);
         if link.claim.is_none() {
             return drop_bad(core, key);
         }
     }
-    match (link.claim == Some(Claim::Refused), origin.scheme.is_websocket()) {
+    match (link.claim == Some(Claim::Leaving), origin.scheme.is_websocket()) {
         (true, true) => opening::refuse(core, key, Status::TooManyRequests, TOO_MANY),
         (true, false) => wait_for(core, key, Awaited::Refusal),
         (false, true) => wait_for(core, key, Awaited::Request),

@@ -21,6 +21,9 @@ use crate::wire::HostState;
 
 /// The rotation knows a session by its index plus this number, and a ZeroMQ lane by a lower one.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
+/// The most sockets that wait for the other end's close without the place of a session. Clients that are refused
+/// again and again must not use up the file descriptors.
+const LINGERING_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
@@ -110,7 +113,7 @@ impl Sessions {
         self.origins.iter().any(|(_, origin)| origin.is_listener() && origin.open > 0)
     }
 
-    /// Moves a link on, and keeps the counts by stage and by address.
+    /// Moves a link on, and keeps the counts by stage.
     pub(crate) fn set_stage(&mut self, key: Key, stage: Stage) {
         let Some(link) = self.links.get_mut(key) else { return };
         let before = std::mem::replace(&mut link.stage, stage);
@@ -124,15 +127,31 @@ impl Sessions {
             [true, false] => port.openings -= 1,
             _ => {}
         }
-        if let Some(claim) = link.claim.take_if(|claim| *claim == Claim::Admitted && stage == Stage::Closing)
-        {
-            port.addresses.release(link.remote.ip(), claim);
-        }
         let is_opening =
             |key: &Key| self.links.get(*key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)));
         while port.opening.front().is_some_and(|oldest| !is_opening(oldest)) {
             port.opening.pop_front();
         }
+    }
+
+    /// Frees the place of a link that has queued its last frame. Returns whether its socket may wait for the other
+    /// end's close. A session may do so in a free place of its listener, so a whole match can end at once.
+    pub(crate) fn begin_closing(&mut self, key: Key) -> bool {
+        let Some(link) = self.links.get_mut(key) else { return false };
+        let (mut places, mut is_within_address) = (LINGERING_MAX, true);
+        if let Some(origin) = self.origins.get_mut(link.origin) {
+            if link.stage == Stage::Open {
+                places += origin.limits.sessions_max.saturating_sub(origin.open) as usize;
+            }
+            let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
+            if let Some((port, max)) = origin.port().zip(max) {
+                link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Leaving]);
+                port.addresses.release(link.remote.ip(), Claim::Admitted);
+                is_within_address = link.claim.is_some();
+            }
+        }
+        self.set_stage(key, Stage::Closing);
+        self.closing <= places && is_within_address
     }
 
     /// Takes a link that is not open out of every count.

@@ -147,8 +147,8 @@ impl Port {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
     Admitted = 0,
-    /// It is beyond the limit, and waits for its answer.
-    Refused = 1,
+    /// It is beyond the limit, or has ended. Its last frames are on their way.
+    Leaving = 1,
 }
 
 /// The connections of each address, by their [`Claim`].
@@ -156,15 +156,14 @@ pub(crate) enum Claim {
 pub(crate) struct Addresses(HashMap<IpAddr, [u32; 2]>);
 
 impl Addresses {
-    /// The most refused connections of one address that get an answer at a time.
-    const REFUSED_MAX: u32 = 8;
+    /// An address may have as many leaving connections as admitted ones, and so many more.
+    const LEAVING_BEYOND_MAX: u32 = 8;
 
-    /// Counts a connection. Returns `None` if its address has too many of both kinds.
-    pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32) -> Option<Claim> {
+    /// Counts a connection with the first of these claims that has room.
+    pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32, claims: &[Claim]) -> Option<Claim> {
         let counts = self.0.entry(Self::network(address)).or_default();
-        let (claim, _) = [(Claim::Admitted, admitted_max), (Claim::Refused, Self::REFUSED_MAX)]
-            .into_iter()
-            .find(|&(claim, max)| counts[claim as usize] < max)?;
+        let max = [admitted_max, admitted_max + Self::LEAVING_BEYOND_MAX];
+        let claim = *claims.iter().find(|claim| counts[**claim as usize] < max[**claim as usize])?;
         counts[claim as usize] += 1;
         Some(claim)
     }
