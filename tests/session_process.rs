@@ -81,13 +81,15 @@ fn without_descriptors_a_dialler_says_so_and_connects_later() {
 }
 
 #[test]
-fn refused_clients_hold_at_most_1024_descriptors_and_only_for_2_s() {
+fn clients_that_ignore_their_refusal_hold_at_most_1024_descriptors_and_only_for_2_s() {
     alone(|| {
         limit_descriptors(2_500);
         let mut rig = Rig::new();
         rig.node.engine.prepare().unwrap();
         let free = take_all_descriptors().len();
         let clients: Vec<_> = (0..1_100).map(|_| rig.connect()).collect();
+        rig.until("all are accepted", |_| free - take_all_descriptors().len() == 2 * clients.len());
+        rig.pass(s(1));
         for client in &clients {
             rig.ends_with(client, &closing(4, "the server takes no new sessions"));
         }
@@ -113,16 +115,16 @@ fn a_whole_crowd_that_the_host_closes_keeps_its_sockets_for_the_last_frames() {
 #[test]
 fn one_address_cannot_pile_up_closing_sockets() {
     alone(|| {
-        limit_descriptors(200);
+        limit_descriptors(300);
         let mut rig = Rig::with(listener().sessions_per_address_max(2));
         let (free, mut clients) = (take_all_descriptors().len(), Vec::new());
-        for _ in 0..30 {
+        for _ in 0..100 {
             let (client, id) = rig.open();
             rig.outbox().close_session(id, CloseReason::Idle, "");
             rig.closed();
             clients.push(client);
         }
-        assert_eq!(free - clients.len() - take_all_descriptors().len(), 2 + 8);
+        assert_eq!(free - clients.len() - take_all_descriptors().len(), 2 + 64);
     });
 }
 

@@ -12,7 +12,7 @@ use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::{InputEnd, Stage};
-use crate::wire::session::websocket::End;
+use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
 
 /// The most bytes of one read.
@@ -91,12 +91,9 @@ fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (u
         return (0, 0..0);
     };
     *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown;
-    let (mut place, mut owes_pong) = (0..bytes, false);
-    if let Some(websocket) = &mut link.websocket {
-        place = websocket.decode(&mut into[..bytes]);
-        *is_emptied &= websocket.end().is_none();
-        owes_pong = websocket.owes_pong();
-    }
+    let (place, websocket) = (link.decode(&mut into[..bytes]), link.websocket.as_deref());
+    *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());
+    let owes_pong = websocket.is_some_and(WebSocket::owes_pong);
     // A proxy may send pings of WebSocket for a client that is dead.
     if !place.is_empty() {
         (link.heard_at, link.pings) = (core.watch.moment().watched, 0);

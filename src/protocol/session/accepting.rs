@@ -13,11 +13,6 @@ use crate::state::sessions::{Origin, Role};
 const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// How long a listener rests before it tries again.
 const REST: Duration = Duration::from_millis(100);
-/// Some clients dial again at once if a connection was accepted, however it ended. So refusals over TCP are this far
-/// apart. The clients wait in the kernel's backlog, where they cost nothing.
-pub(super) const REFUSALS_APART: Duration = Duration::from_secs(1);
-/// The most connections that are refused without such a wait: one whole backlog.
-const BATCH_MAX: u32 = 4_096;
 /// Connections that are no sessions yet may take the free places of sessions, and so many more.
 const OPENINGS_BEYOND_MAX: u32 = 1_024;
 
@@ -69,12 +64,12 @@ fn reopen(core: &mut Core, key: Key) {
 /// Accepts one connection. Returns whether another may wait.
 fn accept(core: &mut Core, key: Key) -> bool {
     let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[key.index()]);
-    // A refusal in HTTP is a failed dial, after which clients wait by themselves.
-    let is_paced = origin.refusal(core.host_state).is_some() && !origin.scheme.is_websocket();
+    // Each connection of a listener that refuses over TCP waits for its refusal. More wait in the kernel's backlog.
+    let is_holding = origin.refusal(core.host_state).is_some() && !origin.scheme.is_websocket();
     let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
     let Some(port) = origin.port() else { return false };
     let Some(socket) = &port.socket else { return false };
-    if is_paced && port.batch_left == 0 && now < port.next_batch_at {
+    if is_holding && port.openings >= places {
         core.sessions.wake_origin(key, now.plus(REST));
         return false;
     }
@@ -83,7 +78,6 @@ fn accept(core: &mut Core, key: Key) -> bool {
         if let Accept::Gone = accepted {
             return true;
         }
-        port.batch_left = 0;
         if let Accept::Exhausted = accepted {
             core.file_descriptors.note_missed();
         }
@@ -92,10 +86,6 @@ fn accept(core: &mut Core, key: Key) -> bool {
         }
         return false;
     };
-    if is_paced {
-        port.batch_left = port.batch_left.checked_sub(1).unwrap_or(BATCH_MAX);
-        port.next_batch_at = now.plus(REFUSALS_APART);
-    }
     // An honest client needs little time, so those that only hold places are the oldest.
     let oldest = port.opening.front().copied().filter(|_| port.openings >= places);
     let link = opening::add(core, key, stream, remote);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::output;
 use crate::clock::{ClockTime, WATCH_STEP};
 use crate::collections::slots::Key;
+use crate::flow::Buffers;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
@@ -16,7 +17,7 @@ use crate::state::sessions::{InputEnd, Link, Origin, Port, Role, Stage, Timer};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
-use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
+use crate::wire::session::{self, CLOSING, CloseReason, Frame, Kind, Packet};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
@@ -118,6 +119,10 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
     };
     // Between turns, the time since the last one will count as watched.
     link.lingers_until = Some(moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP)));
+    if link.output.unconfirmed() > LEFTOVER_BYTES_MAX {
+        // Only the kernel sees whether the bytes that it holds still move, and it holds them beyond the close.
+        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    }
     core.sessions.set_timer(now.plus(LINGER), Timer::Linger(key));
 }
 
@@ -136,7 +141,8 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     }
 }
 
-/// Gives up a link that has waited long enough for the other end's close. In a drain, unread input comes first.
+/// Gives up a link that has waited long enough for the other end's close. In a drain, the client's backlog comes first:
+/// it has the time of its bytes at the least rate, and all the time that the host takes to handle them.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
     let moment = core.watch.moment();
@@ -146,9 +152,9 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     };
     let write_time = link.limits.write_time_max.max(LINGER);
     let is_stuck = link.stuck_since.is_some_and(|since| moment.watched.since(since) >= write_time);
-    let is_unread = link.is_ending()
-        && core.rotation.look(link.account, None) != Some(Looked::Empty)
-        && (link.input_end == InputEnd::Reported || moment.watched < until.plus(write_time));
+    let has_backlog = link.is_ending() && link.late_bytes < IN_FLIGHT_BYTES_MAX;
+    let is_unread = has_backlog && core.rotation.look(link.account, None) != Some(Looked::Empty);
+    let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
     if is_unread {
         core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Linger(key));
     } else if moment.watched < until && !is_stuck {
@@ -180,12 +186,35 @@ fn give_up(core: &mut Core, key: Key) {
 
 /// Closes the socket of a session that is not open.
 pub(super) fn remove(core: &mut Core, key: Key) {
-    let Some(link) = core.sessions.remove(key) else { return };
-    if link.output.unconfirmed() > LEFTOVER_BYTES_MAX {
-        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    let Some(mut link) = core.sessions.remove(key) else { return };
+    // Only a host that leaves cuts sessions that have done no wrong. A flood must not cost a serving host this time.
+    let is_counted = link.session.is_some() && !core.host_state.admits();
+    if is_counted && core.rotation.look(link.account, None) != Some(Looked::Empty) {
+        core.counters.unhandled += count_unread(&mut link, &mut core.sessions.buffers);
     }
     core.rotation.remove_lane(link.lane);
     core.io.tcp().close(link.stream);
+}
+
+/// Reads what has arrived on a socket that closes, and counts the packets in it.
+fn count_unread(link: &mut Link, buffers: &mut Buffers) -> u64 {
+    let (mut scratch, mut packets) = ([0; 4 << 10], 0);
+    for _ in 0..IN_FLIGHT_BYTES_MAX / scratch.len() as u64 {
+        loop {
+            match session::parse(link.input.bytes(), link.limits.payload_bytes_max) {
+                Ok(Some(Frame { kind, bytes, .. })) => {
+                    packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
+                    link.input.consume(bytes, buffers);
+                }
+                Ok(None) => break,
+                Err(_) => return packets,
+            }
+        }
+        let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { break };
+        let place = link.decode(&mut scratch[..bytes]);
+        link.input.tail(buffers).extend_from_slice(&scratch[place]);
+    }
+    packets
 }
 
 /// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.

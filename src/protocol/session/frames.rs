@@ -21,7 +21,8 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
         core.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
         return None;
     };
-    let state = if link.is_ending() { HostState::Draining } else { origin.state(core.host_state) };
+    let state = origin.state(core.host_state);
+    let state = if link.is_ending() && state.takes_work() { HostState::Draining } else { state };
     let (now, is_dialled) = (core.watch.moment().watched, !origin.is_listener());
     (link.heard_at, link.pings, link.unfinished_since) = (now, 0, None);
     if frame.kind != Kind::Control {

@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::accepting::REFUSALS_APART;
 use super::{closing, dialling, opening, output};
 use crate::collections::slots::Key;
 use crate::rng;
@@ -19,6 +18,9 @@ use crate::wire::session::websocket::WebSocket;
 
 /// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
 const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
+/// Some clients dial again at once if a connection was accepted, however it ended. So a refusal over TCP that soon
+/// follows another waits this long. A refusal in HTTP is a failed dial, after which clients wait by themselves.
+const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 /// How soon a time limit is checked again while input is unread.
 const UNREAD_WAIT: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "too many sessions of this address";
@@ -36,7 +38,7 @@ pub(super) fn begin(core: &mut Core, key: Key) {
 fn time_for(link: &Link, awaited: Awaited) -> Duration {
     match awaited {
         Awaited::Sign => CHECK_TIME_MAX,
-        Awaited::Refusal => REFUSALS_APART,
+        Awaited::Refusal => REFUSAL_WAIT,
         _ => link.limits.handshake_time_max,
     }
 }
@@ -71,7 +73,17 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     }
 }
 
+/// Opens a session over TCP, or refuses it, or puts its refusal off.
 fn admit(core: &mut Core, key: Key) {
+    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
+    let origin = &mut core.sessions.origins[link.origin.index()];
+    if let Some(port) = origin.refusal(core.host_state).and(origin.port()) {
+        if moment.now < port.next_refusal_at && link.stage != Stage::Opening(Awaited::Refusal) {
+            link.heard_at = moment.watched;
+            return wait_for(core, key, Awaited::Refusal);
+        }
+        port.next_refusal_at = moment.now.plus(REFUSAL_WAIT);
+    }
     if opening::is_welcome(core, key) {
         opening::open(core, key, None);
     }
@@ -89,14 +101,13 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let link = &mut core.sessions.links[key.index()];
     let Stage::Opening(awaited) = link.stage else { return true };
     let read = match awaited {
-        Awaited::Refusal => return false,
         // What follows the header may belong to TLS, so it must stay in the socket.
         Awaited::ProxyHeader => link.stream.peek(&mut scratch[..proxy::HEADER_BYTES_MAX]),
-        Awaited::Sign => link.stream.peek(&mut scratch[..1]),
+        Awaited::Sign | Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
         Awaited::Request | Awaited::Response { .. } => link.stream.read(scratch),
     };
     match (read, awaited) {
-        (Some(0), _) => return false,
+        (Some(0), _) | (Some(_), Awaited::Refusal) => return false,
         (None, Awaited::Response { .. }) => dialling::fail(core, key, Failure::Unreachable),
         (None, _) => closing::remove(core, key),
         (Some(_), Awaited::Sign) => admit(core, key),
@@ -196,7 +207,11 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
         Awaited::Sign => admit(core, key),
         Awaited::Refusal => {
             core.rotation.mark(link.lane);
-            opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
+            if link.claim == Some(Claim::Leaving) {
+                opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
+            } else {
+                admit(core, key);
+            }
         }
         Awaited::Response { .. } => dialling::fail(core, key, Failure::TimedOut),
         Awaited::Request if !link.input.is_empty() => {

@@ -40,6 +40,9 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         unfinished_since: None,
         stuck_since: None,
         lingers_until: None,
+        late_bytes: 0,
+        pongs_owed: 0,
+        has_spoken: false,
         wants_room: false,
         is_unsent_limited: false,
     })

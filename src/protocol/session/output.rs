@@ -140,20 +140,35 @@ pub(super) fn fits_in_place(core: &mut Core, key: Key, packet: &Packet<'_>) -> b
     })
 }
 
-/// Sends a ping. A queue that is always full still gets one, or a client that only answers would seem silent.
+/// Sends a ping. A queue that is always full still holds one, or a client that only answers would seem silent.
 pub(super) fn ping(core: &mut Core, key: Key) {
+    pay_pongs(core, key);
     let has_room = has_room(core, key);
-    if let Some((link, _)) =
-        core.sessions.open(key).filter(|(link, _)| has_room || !link.output.awaits_pong())
-    {
+    let Some((link, _)) = core.sessions.open(key) else { return };
+    let is_sent = has_room || !link.output.holds_ping();
+    if is_sent {
         link.output.note_ping();
+    }
+    if link.pings == 0 {
+        link.output.await_ping();
+    }
+    link.pings += 1;
+    if is_sent {
         queue(core, key, Kind::Control, &Packet::new(PING, &[]));
     }
 }
 
-/// Answers a ping. Frames that fill the queue tell the other end as much.
+/// Answers a ping, now or when the queue has room. Frames that fill it are a sign of life, too.
 pub(super) fn pong(core: &mut Core, key: Key) {
-    if has_room(core, key) {
+    if let Some((link, _)) = core.sessions.open(key) {
+        link.pongs_owed = link.pongs_owed.saturating_add(1);
+    }
+    pay_pongs(core, key);
+}
+
+fn pay_pongs(core: &mut Core, key: Key) {
+    while core.sessions.links.get(key).is_some_and(|link| link.pongs_owed > 0) && has_room(core, key) {
+        core.sessions.links[key.index()].pongs_owed -= 1;
         queue(core, key, Kind::Control, &Packet::new(PONG, &[]));
     }
 }

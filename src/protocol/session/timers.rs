@@ -119,6 +119,10 @@ fn beat(core: &mut Core, key: Key) {
         core.rotation.mark(link.lane);
     }
     let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
+    // In a rush, a login can wait long for its first share.
+    if !is_read && !link.has_spoken {
+        link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
+    }
     let (end, text) = if lasts(link.stuck_since, Some(limits.write_time_max)) {
         (SessionEnd::NotReading, "")
     } else if is_read && is_unfinished {
@@ -130,7 +134,6 @@ fn beat(core: &mut Core, key: Key) {
     } else if is_read && is_idle {
         (SessionEnd::Idle, "")
     } else {
-        link.pings += 1;
         let next = moment.now.plus(limits.ping_interval);
         core.sessions.set_timer(next, Timer::Beat(key));
         return output::ping(core, key);

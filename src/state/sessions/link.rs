@@ -1,6 +1,7 @@
 //! The connection of one session, from its first byte to its last.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::origin::{Claim, Limits};
@@ -36,7 +37,7 @@ pub(crate) enum Awaited {
     Response {
         seed: u64,
     },
-    /// The time for its refusal.
+    /// The time for its refusal, unless a place is free by then.
     Refusal,
 }
 
@@ -83,6 +84,12 @@ pub(crate) struct Link {
     pub(crate) stuck_since: Option<WatchTime>,
     /// Set when its last frames are queued: how long it waits for the other end's close.
     pub(crate) lingers_until: Option<WatchTime>,
+    /// How many bytes have arrived since then.
+    pub(crate) late_bytes: u64,
+    /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
+    pub(crate) pongs_owed: u8,
+    /// Whether a read has brought bytes since the opening.
+    pub(crate) has_spoken: bool,
     /// Whether a call was refused, and the host waits for room.
     pub(crate) wants_room: bool,
     /// Whether the kernel holds only a few unsent bytes.
@@ -94,5 +101,14 @@ impl Link {
     #[inline]
     pub(crate) fn is_ending(&self) -> bool {
         self.stage == Stage::Open && self.lingers_until.is_some()
+    }
+
+    /// Decodes what a read has brought, where it lies. Returns the place of the session's own bytes.
+    #[inline]
+    pub(crate) fn decode(&mut self, bytes: &mut [u8]) -> Range<usize> {
+        self.has_spoken |= !bytes.is_empty();
+        self.late_bytes += self.lingers_until.map_or(0, |_| bytes.len() as u64);
+        let all = 0..bytes.len();
+        self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes))
     }
 }

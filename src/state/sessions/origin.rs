@@ -122,10 +122,8 @@ pub(crate) struct Port {
     pub(crate) opening: VecDeque<Key>,
     /// How many of them are still in that stage.
     pub(crate) openings: u32,
-    /// A listener that refuses takes the waiting connections in batches: when the next one may begin, and how many
-    /// more this one may take.
-    pub(crate) next_batch_at: ClockTime,
-    pub(crate) batch_left: u32,
+    /// Until then, a refusal over TCP is put off.
+    pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
 }
 
@@ -136,8 +134,7 @@ impl Port {
             is_taken: false,
             opening: VecDeque::new(),
             openings: 0,
-            next_batch_at: ClockTime::START,
-            batch_left: 0,
+            next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
         }
     }
@@ -157,7 +154,7 @@ pub(crate) struct Addresses(HashMap<IpAddr, [u32; 2]>);
 
 impl Addresses {
     /// An address may have as many leaving connections as admitted ones, and so many more.
-    const LEAVING_BEYOND_MAX: u32 = 8;
+    const LEAVING_BEYOND_MAX: u32 = 64;
 
     /// Counts a connection with the first of these claims that has room.
     pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32, claims: &[Claim]) -> Option<Claim> {

@@ -79,6 +79,9 @@ struct Receipts {
     /// The same for the newest ping.
     newest: u64,
     unanswered: u32,
+    /// The position of a ping that the other end, at its last input, had not reached. A client that has skipped a pong
+    /// is further than the count says, so the followed ping does not serve here.
+    awaited: u64,
 }
 
 #[derive(Debug, Default)]
@@ -159,9 +162,9 @@ impl Output {
         self.backlog.splice((position - self.written) as usize, old, frame);
         self.latest[index].bytes = frame.len();
         if frame.len() != old {
-            let Receipts { followed, newest, .. } = &mut self.receipts;
+            let Receipts { followed, newest, awaited, .. } = &mut self.receipts;
             let later = self.latest.range_mut(index + 1..).map(|each| &mut each.position);
-            for each in later.chain([followed, newest]).filter(|each| **each > position) {
+            for each in later.chain([followed, newest, awaited]).filter(|each| **each > position) {
                 *each = *each - old as u64 + frame.len() as u64;
             }
         }
@@ -190,13 +193,19 @@ impl Output {
         }
     }
 
-    pub(crate) fn awaits_pong(&self) -> bool {
-        self.receipts.unanswered > 0
+    /// Returns whether a ping waits here.
+    pub(crate) fn holds_ping(&self) -> bool {
+        self.receipts.unanswered > 0 && self.receipts.newest >= self.written
     }
 
-    /// Returns how many bytes the other end may still have to read before it can send the next pong.
+    /// Notes that the newest ping is the first that was due since the other end's last input.
+    pub(crate) fn await_ping(&mut self) {
+        self.receipts.awaited = self.receipts.newest;
+    }
+
+    /// Returns how many bytes the other end may have to read before it reaches the awaited ping.
     pub(crate) fn ahead_of_ping(&self) -> u64 {
-        self.receipts.followed - self.receipts.confirmed
+        self.receipts.awaited.saturating_sub(self.receipts.confirmed)
     }
 
     /// Returns how many bytes the other end may not have read, here or beyond the socket.
@@ -246,26 +255,25 @@ mod tests {
         }
 
         #[test]
-        fn the_bytes_ahead_of_the_next_pong_are_never_underrated(
-            steps in proptest::collection::vec((0..3_u8, 1..1_000_usize), 0..200),
+        fn the_unread_bytes_are_never_underrated_even_if_pongs_are_skipped(
+            steps in proptest::collection::vec((0..4_u8, 1..1_000_usize), 0..200),
         ) {
-            let (mut output, mut pings, mut read) = (Output::default(), VecDeque::new(), 0);
+            let (mut output, mut pings, mut read, mut skipped) = (Output::default(), VecDeque::new(), 0, 0);
             for (kind, bytes) in steps {
-                match kind {
-                    0 => output.bypass(bytes),
-                    1 => {
-                        pings.push_back(output.end());
-                        output.note_ping();
-                        output.bypass(1);
-                    }
-                    _ => {
-                        read = pings.pop_front().unwrap_or(read);
-                        output.note_pong();
-                    }
+                if kind == 0 {
+                    output.bypass(bytes);
+                } else if kind == 1 {
+                    pings.push_back(output.end());
+                    output.note_ping();
+                    output.await_ping();
+                    prop_assert!(output.ahead_of_ping() >= output.end() - read);
+                    output.bypass(1);
+                } else if let Some(ping) = pings.pop_front() {
+                    read = ping;
+                    if bytes % 16 == 0 { skipped += 1 } else { output.note_pong() }
                 }
-                let ahead = pings.front().map_or(0, |next| next - read);
-                prop_assert!(output.ahead_of_ping() >= ahead && output.unconfirmed() >= output.end() - read);
-                prop_assert!(!pings.is_empty() || output.ahead_of_ping() == 0);
+                prop_assert!(output.unconfirmed() >= output.end() - read);
+                prop_assert!(!pings.is_empty() || skipped > 0 || output.unconfirmed() == output.end() - read);
             }
         }
     }

@@ -190,3 +190,44 @@ fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
         rig.until("the stop", |rig| stopped(rig) == Some(0));
     }
 }
+
+#[test]
+fn a_drain_waits_for_a_backlog_that_arrives_slowly_or_is_handled_slowly() {
+    for (wire, is_link_slow) in WIRES.into_iter().flat_map(|wire| [(wire, false), (wire, true)]) {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        rig.node.engine.drain_sessions(&channel(), None).unwrap();
+        assert_eq!(rig.frame_for(&mut client), closing(4, ""));
+        let (count, bytes) = if is_link_slow { (100, 20_000) } else { (2_000, 1) };
+        for _ in 0..count {
+            client.send(&message(&LARGEST[..bytes]));
+            rig.pass(if is_link_slow { ms(100) } else { ms(0) });
+        }
+        if wire == Wire::Tcp {
+            drop(client);
+        } else {
+            rig.write(&client.socket, &masked(0x88, b""));
+        }
+        // A share of 64 messages takes the slow host a second.
+        for _ in 0..40 {
+            let _ = rig.node.pass(s(1));
+        }
+        assert!((0..count).all(|_| rig.payload().len() == bytes));
+        assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+    }
+}
+
+#[test]
+fn the_messages_that_the_deadline_cuts_off_are_counted() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, _) = rig.join(wire);
+        (0..1_000).for_each(|_| client.send(&message(b"x")));
+        rig.node.engine.drain(rig.node.now + ms(300)).unwrap();
+        rig.pass(ms(300));
+        let handled =
+            std::iter::from_fn(|| rig.told()).filter(|it| matches!(it, Told::Message { .. })).count();
+        let unhandled = rig.node.engine.snapshot().counters.unhandled;
+        assert!(unhandled > 0 && handled as u64 + unhandled == 1_000, "{handled} {unhandled}");
+    }
+}

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use wakeful::{SessionEnd, SessionId};
-use wakeful_testkit::{channel, ms, s};
+use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful_testkit::{Node, channel, ms, s, seeded};
 
 use super::client::*;
 use super::kit::*;
@@ -48,7 +48,7 @@ fn more_clients_than_a_usual_backlog_connect_between_two_turns() {
 }
 
 #[test]
-fn a_client_that_dials_again_at_once_is_refused_once_a_second() {
+fn clients_that_dial_again_at_once_are_refused_once_a_second() {
     for (listener, is_draining) in [
         (listener(), true),
         (listener().sessions_max(1), false),
@@ -60,14 +60,17 @@ fn a_client_that_dials_again_at_once_is_refused_once_a_second() {
         if is_draining {
             rig.node.engine.drain(None).unwrap();
         }
-        let mut client = Client::connect(rig.address, Wire::Tcp, None);
-        for _ in 0..500 {
-            let _ = rig.node.pass(ms(10));
-            if client.read(usize::MAX) > 0 {
-                client = Client::connect(rig.address, Wire::Tcp, None);
+        let mut clients: Vec<_> = (0..65).map(|_| Client::connect(rig.address, Wire::Tcp, None)).collect();
+        for _ in 0..300 {
+            let _ = rig.node.pass(ms(17));
+            for client in &mut clients {
+                if client.read(usize::MAX) > 0 {
+                    *client = Client::connect(rig.address, Wire::Tcp, None);
+                }
             }
         }
-        assert!(matches!(counts(&mut rig), (1, 3..=6)), "{:?}", counts(&mut rig));
+        let (opened, refused) = counts(&mut rig);
+        assert!(opened == 1 && (3 * 65..=6 * 65).contains(&refused), "{opened} {refused}");
     }
 }
 
@@ -80,7 +83,7 @@ fn a_client_that_waits_at_a_full_listener_takes_the_next_free_place() {
     rig.is_quiet();
     drop(first);
     rig.closed();
-    rig.pass(ms(100));
+    rig.pass(ms(1_100));
     rig.opened();
     rig.answers_ping(&waiting);
 }
@@ -252,6 +255,30 @@ fn a_session_that_the_host_does_not_mark_as_logged_in_is_closed() {
         assert_eq!(play(&mut rig, &mut [&mut known], 20), [(id, SessionEnd::NotLoggedIn)]);
         assert_eq!(rig.frame_for(&mut stranger), closing(2, "no login in time"));
         assert!(!rig.outbox().mark_logged_in(id));
+    }
+}
+
+#[test]
+fn a_login_that_waits_for_its_first_share_is_not_late() {
+    let config = Config { receiving_time_max: ms(1), ..seeded() };
+    let mut rig = Rig::on(Node::with(config), listener().login_time_max(s(2)));
+    let clients: Vec<_> = (0..12).map(|_| rig.open().0).collect();
+    for client in &clients {
+        rig.write(client, &message(b"login"));
+    }
+    // Each turn has time for one session.
+    let mut logins = 0;
+    while logins < clients.len() {
+        rig.node.now += s(1);
+        let mut slow = host_fn(|event, outbox| match event {
+            Event::Session(SessionEvent::Message { session, .. }) => {
+                logins += usize::from(outbox.mark_logged_in(session.id()));
+                std::thread::sleep(ms(2));
+            }
+            Event::Session(SessionEvent::Closed { end, .. }) => assert_eq!(end, SessionEnd::Silent),
+            _ => {}
+        });
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
     }
 }
 

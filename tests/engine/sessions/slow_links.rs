@@ -37,6 +37,12 @@ fn a_client_that_downloads_3_mb_at_200_kb_a_second_and_only_answers_pings_stays(
         for listener in [wire.listener(), wire.listener().unsent_bytes_max(16 << 10)] {
             let mut rig = Rig::with(listener);
             let ((mut client, id), mut left, mut received) = (rig.join_slowly(wire), 50, 0);
+            // A pong that was skipped long before changes nothing.
+            rig.pass(s(1));
+            rig.carry(&mut client, PING.len() + if wire == Wire::Tcp { 0 } else { 2 });
+            assert_eq!(client.frame().unwrap(), PING);
+            client.send(PING);
+            assert_eq!(rig.frame_for(&mut client), PONG);
             for _ in 0..150 {
                 offer(&mut rig, id, &mut left);
                 rig.carry(&mut client, 20_000);
@@ -162,6 +168,23 @@ fn a_slow_client_gets_all_that_was_pushed_before_its_close_although_it_pings() {
         assert_eq!((received, rig.frame_for(&mut client)), (49, message(&LARGEST[..60_000])));
         assert_eq!(rig.frame_for(&mut client), closing(2, "bye"));
     }
+}
+
+#[test]
+fn pings_that_meet_a_full_queue_get_their_pongs_later() {
+    let mut rig = Rig::new();
+    let (mut client, id) = rig.join(Wire::Tcp);
+    rig.outbox().push_many([id], HI).unwrap();
+    let mut pushed = 1 + rig.fill(id);
+    for _ in 0..5 {
+        client.send(&[PING, &message(b"")].concat());
+        pushed += rig.fill(id);
+        while !matches!(rig.next(), Told::Message { .. }) {}
+    }
+    let mut frames: Vec<_> = (0..pushed).map(|_| rig.frame_for(&mut client)).collect();
+    rig.pass(s(1));
+    frames.extend((0..5).map(|_| rig.frame_for(&mut client)));
+    assert_eq!(frames.iter().filter(|frame| *frame == PONG).count(), 5);
 }
 
 #[test]
