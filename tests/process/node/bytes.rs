@@ -224,6 +224,23 @@ fn a_registry_file_names_the_servers_and_their_security_identity_counts() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+#[ignore = "takes long in real time"]
+fn a_registry_file_of_60_mb_is_read_within_1_gb() {
+    let note = r#"{"a":0},"#.repeat(7_500_000);
+    let entry = format!(r#"{{"rid": "a", "generation": 1, "endpoint": "ipc://nowhere", "note": [{note}0]}}"#);
+    let file = File::new(&format!(r#"{{"revision": 1, "servers": [{entry}]}}"#));
+    let ping =
+        command(&format!("ping --channel c --timeout 1 --transport direct --registry-file {}", file.path()));
+    let mut limited = std::process::Command::new("sh");
+    limited
+        .args(["-c", r#"ulimit -v 1000000 && exec "$0" "$@""#])
+        .arg(ping.get_program())
+        .args(ping.get_args());
+    Call::spawn(limited.stderr(std::process::Stdio::piped())).fails(1, "not ready; ipc://nowhere");
+}
+
+#[test]
 fn bad_flags_and_bad_input_are_named_before_anything_is_sent() {
     let to = "--channel c --connect ipc://nowhere";
     for (flags, code, why) in [
