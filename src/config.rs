@@ -7,6 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::rotation::{self, Caps, HoldLimits};
+use crate::tls::Tls;
 use crate::wire::credit::WINDOW_MIN;
 
 /// The most channels that one mesh node serves. A node of this engine cannot serve more. The engine refuses a
@@ -221,7 +222,7 @@ pub enum Transport {
     #[default]
     Libzmq,
     /// The engine's own sockets, without a thread. It is faster, needs less memory, and can close an accepted
-    /// connection. Bytes move only in turns and calls.
+    /// connection. Bytes move only in turns and calls. Only this transport can use TLS.
     Direct,
 }
 
@@ -234,6 +235,8 @@ pub(crate) struct Tuning {
     pub(crate) window_bytes_max: Option<u32>,
     pub(crate) window_budget_bytes: u64,
     pub(crate) spin_time_max: Duration,
+    pub(crate) tls_time_max: Duration,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl Default for Tuning {
@@ -245,6 +248,8 @@ impl Default for Tuning {
             window_bytes_max: None,
             window_budget_bytes: 256 << 20,
             spin_time_max: Duration::ZERO,
+            tls_time_max: Duration::from_millis(2),
+            tls: None,
         }
     }
 }
@@ -257,6 +262,8 @@ impl Tuning {
             self.spin_time_max.as_nanos().try_into().unwrap_or(u64::MAX),
             0..=100_000_000,
         )?;
+        let tls_time_max = self.tls_time_max.as_nanos().try_into().unwrap_or(u64::MAX);
+        bound("tls_time_max", tls_time_max, 100_000..=100_000_000)?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
 

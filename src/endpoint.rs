@@ -1,7 +1,9 @@
 //! Endpoints from outside. Parsing checks them once, and other modules trust the types. This module knows no
 //! socket.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -150,6 +152,33 @@ pub struct Endpoint {
     text: Arc<str>,
     /// Under CURVE, the public key of the peer that must listen there.
     key: Option<Arc<PublicKey>>,
+    host_name: HostName,
+}
+
+/// The name from which an address was resolved. It takes no part in comparisons.
+#[derive(Debug, Clone, Default, Eq)]
+struct HostName(Option<Arc<str>>);
+
+impl PartialEq for HostName {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Ord for HostName {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl PartialOrd for HostName {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for HostName {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// The address to listen at: an [`Endpoint`], or an address with a wildcard. Wildcards are the hosts `*`,
@@ -208,12 +237,25 @@ impl Endpoint {
     /// ```
     #[must_use]
     pub fn with_key(self, key: PublicKey) -> Self {
-        Self { text: self.text, key: Some(Arc::new(key)) }
+        Self { key: Some(Arc::new(key)), ..self }
     }
 
     /// Returns the public key of the peer that must listen there.
     pub fn key(&self) -> Option<&PublicKey> {
         self.key.as_deref()
+    }
+
+    /// Adds the host name that the address stands for, as [`resolve`](crate::resolve) does. Under TLS, the listener's
+    /// certificate must have this name in place of the address. The name is not part of the text, and endpoints that
+    /// differ only in it are equal.
+    #[must_use]
+    pub fn with_host_name(self, name: &str) -> Self {
+        Self { host_name: HostName(Some(name.into())), ..self }
+    }
+
+    /// Returns the host name that the address stands for.
+    pub fn host_name(&self) -> Option<&str> {
+        self.host_name.0.as_deref()
     }
 
     /// Returns true if both endpoints have the same address. The keys may differ.
@@ -229,7 +271,7 @@ impl Endpoint {
                 if address.ip().is_unicast_link_local() && dialled.scope_id() != 0 =>
             {
                 address.set_scope_id(dialled.scope_id());
-                Self { text: format!("tcp://{address}").into(), key: self.key.clone() }
+                Self { text: format!("tcp://{address}").into(), ..self.clone() }
             }
             _ => self.clone(),
         }
@@ -397,7 +439,7 @@ impl TryFrom<&BindEndpoint> for Endpoint {
         if bound.wildcard {
             Err(EndpointError::Wildcard)
         } else {
-            Ok(Self { text: bound.text.clone(), key: None })
+            Ok(Self { text: bound.text.clone(), key: None, host_name: HostName::default() })
         }
     }
 }

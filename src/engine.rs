@@ -1,6 +1,8 @@
 //! The engine: registration, turns and shutdown. Every call only delegates.
 
 mod builder;
+#[cfg(feature = "tls")]
+mod tls;
 mod verbs;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};

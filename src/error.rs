@@ -231,7 +231,9 @@ pub enum RegisterError {
     #[error("sessions need an IP address and a port, without a key")]
     NotPlainTcp,
     /// Only sessions have the schemes `ws://`, `tls://` and `wss://`.
-    #[error("only sessions have ws://, tls:// and wss://; other registrations need tcp:// or ipc://")]
+    #[error(
+        "only sessions have ws://, tls:// and wss://; other registrations need tcp:// or ipc://, also under TLS"
+    )]
     SchemeOfSessions,
     /// The path of a session dialler is not valid, or its endpoint is none of WebSocket.
     #[error(
@@ -256,9 +258,26 @@ pub enum RegisterError {
     NotApplicable,
     /// Keys were given, but the direct transport does not encrypt. The engine never sends unencrypted instead.
     #[error(
-        "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`), or use a secret"
+        "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`), or use a secret or TLS"
     )]
     KeysNeedLibzmq,
+    /// TLS was asked for, but libzmq has none. The engine never sends unencrypted instead.
+    #[error("libzmq cannot use TLS: choose the direct transport (`Transport::Direct`, `--transport direct`)")]
+    TlsNeedsDirect,
+    /// The registration listens under TLS, and its settings have no certificate.
+    #[error("an end that listens under TLS needs a certificate and its key")]
+    TlsCertificateMissing,
+    /// The registration dials under TLS or requires RIDs in certificates, and its settings have no authorities.
+    #[error(
+        "an end that dials under TLS, or that checks its peers' RIDs, needs the authorities that it trusts"
+    )]
+    TlsAuthoritiesMissing,
+    /// The engine or the registration began without TLS, so there is nothing to replace.
+    #[error("what began without TLS cannot get it; register again with TLS")]
+    WithoutTls,
+    /// Sessions have settings of TLS, and an endpoint that would not use them.
+    #[error("sessions under TLS need a tls:// or wss:// endpoint")]
+    SchemeWithoutTls,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

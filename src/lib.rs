@@ -181,6 +181,7 @@ mod rotation;
 mod secret;
 mod snapshot;
 mod state;
+mod tls;
 mod turn;
 mod wire;
 
@@ -223,6 +224,9 @@ pub use state::session_view::{Session, SessionEnd, SessionId};
 pub use state::topology::allowed::AllowedKey;
 pub use state::topology::registry::Descriptors;
 pub use state::topology::routing::{Balancing, Target};
+pub use tls::TlsFailure;
+#[cfg(feature = "tls")]
+pub use tls::{PeerCertificate, Tls, TlsError};
 pub use turn::{DueReason, NextDue, Report, StopReason};
 pub use wire::numbered::{TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};

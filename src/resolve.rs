@@ -70,7 +70,8 @@ pub fn resolve(text: &str) -> Result<Vec<Endpoint>, ResolveError> {
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for endpoint in answers.filter_map(|address| endpoint(scheme, address)) {
         if !endpoints.contains(&endpoint) && endpoints.len() < ADDRESSES_MAX {
-            endpoints.push(endpoint);
+            // A link-local address with the name of its interface is no host name.
+            endpoints.push(if host.contains('%') { endpoint } else { endpoint.with_host_name(host) });
         }
     }
     if endpoints.is_empty() {

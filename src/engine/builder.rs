@@ -96,6 +96,28 @@ impl EngineBuilder {
         self
     }
 
+    /// Puts all servers, clients, mesh nodes, publishers and subscribers under TLS. A registration can
+    /// [have its own](crate::Server::tls) settings, and sessions always have. Their endpoints stay `tcp://` or `ipc://`.
+    ///
+    /// This needs [`Transport::Direct`]. On libzmq, each of these registrations fails as
+    /// [`TlsNeedsDirect`](crate::RegisterError::TlsNeedsDirect).
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: crate::tls::Tls) -> Self {
+        self.tuning.tls = Some(tls);
+        self
+    }
+
+    /// Sets how long one turn works on handshakes of TLS. Default 2 ms; 100 µs to 100 ms. A step that has begun is
+    /// finished, and takes about as long as one signature.
+    ///
+    /// If a turn has left handshakes waiting, the next gets a tenth of the time between the two, if that is more.
+    /// [`Engine::turn_for`] gives handshakes at most half of its remaining budget in each turn.
+    #[cfg(feature = "tls")]
+    pub fn tls_time_max(mut self, time: Duration) -> Self {
+        self.tuning.tls_time_max = time;
+        self
+    }
+
     /// Makes an engine with nothing registered.
     ///
     /// # Errors

@@ -2,11 +2,13 @@
 //! This module must not know a socket.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::collections::slots::Key;
 use crate::keys::{KeyPair, PublicKey};
 use crate::secret::Secret;
+use crate::tls::{PeerCertificate, TlsFailure};
 
 /// The time that an orderly close gives the last records to leave.
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
@@ -154,6 +156,8 @@ pub(crate) enum Handshake {
     WrongType,
     /// The other side sent something that is not a ZeroMQ handshake.
     Broken,
+    /// The handshake of TLS failed, which comes first, or only one side uses TLS.
+    Tls(TlsFailure),
 }
 
 /// A connection that a listener has accepted, with a lane of its own. Its first record has arrived, or the beginning
@@ -167,8 +171,9 @@ pub(crate) struct Arrival {
 }
 
 /// What a publisher knows of one subscriber.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct SubscriberCounts {
+    pub(crate) certificate: Option<Arc<PeerCertificate>>,
     pub(crate) remote: Option<IpAddr>,
     pub(crate) filters: usize,
     pub(crate) queued: usize,

@@ -15,6 +15,7 @@
 //!   [`Io::poll`] checks before it sleeps.
 
 mod block;
+mod budget;
 mod calls;
 mod direct;
 mod error;
@@ -32,13 +33,16 @@ pub(crate) mod tcp;
 use std::collections::VecDeque;
 use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::sync::Arc;
 use std::time::Duration;
 
+use self::budget::HandshakeBudget;
 use self::direct::Direct;
 use self::libzmq::Libzmq;
 use self::poller::Poller;
 use crate::clock::{Clock, ClockTime, Moment, RealTime};
 use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::tls::{PeerCertificate, Side, Tls};
 
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
@@ -58,6 +62,7 @@ pub(crate) struct Io {
     lanes: Lanes,
     /// Wake-ups of the sockets of sessions that the caller has not taken yet.
     tcp_wakeups: VecDeque<tcp::Wakeup>,
+    pub(crate) handshakes: HandshakeBudget,
 }
 
 #[expect(clippy::large_enum_variant, reason = "an engine has one, and uses it for every record")]
@@ -89,7 +94,12 @@ impl Io {
     }
 
     fn of(lanes: Lanes) -> Result<Self, IoError> {
-        Ok(Self { poller: Poller::new()?, lanes, tcp_wakeups: VecDeque::new() })
+        Ok(Self {
+            poller: Poller::new()?,
+            lanes,
+            tcp_wakeups: VecDeque::new(),
+            handshakes: HandshakeBudget::default(),
+        })
     }
 
     /// Opens a new lane and starts to connect it. A [`LaneEvent`] reports the result. `owner` is the number
@@ -131,7 +141,7 @@ impl Io {
 
     /// Does the same as [`Io::poll`], but input that was found before this call does not end the wait.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let Self { poller, lanes, tcp_wakeups } = self;
+        let Self { poller, lanes, tcp_wakeups, .. } = self;
         let polled = poller.wait(timeout, |registry, event| match (tcp::Wakeup::of(event), &mut *lanes) {
             (Some(wakeup), _) => tcp_wakeups.push_back(wakeup),
             (None, Lanes::Libzmq(lanes)) => lanes.woken(registry, event.token()),
@@ -364,10 +374,43 @@ impl Io {
 
     /// Does a bounded part of the work for which there is no thread. Call this at the beginning of each turn.
     #[inline]
-    pub(crate) fn advance(&mut self, moment: &Moment) {
-        if let Lanes::Direct(lanes) = &mut self.lanes {
-            lanes.advance(self.poller.registry(), moment);
+    pub(crate) fn advance(&mut self, moment: &Moment, clock: Clock, begun: RealTime) {
+        let Lanes::Direct(lanes) = &mut self.lanes else { return };
+        lanes.advance(self.poller.registry(), moment);
+        if lanes.has_costly_work() {
+            lanes.shake_tls(self.poller.registry(), begun.plus(self.handshakes.for_lanes()));
+            self.handshakes.spend(clock.now().since(begun));
         }
+        self.handshakes.lanes_wait = lanes.has_costly_work();
+    }
+
+    /// Returns whether lanes can use TLS.
+    pub(crate) fn takes_tls(&self) -> bool {
+        self.own().is_some()
+    }
+
+    /// Puts a lane that was just dialled under TLS, or all further connections of a listener. Call this before the
+    /// next turn, and only if the transport [takes TLS](Self::takes_tls).
+    pub(crate) fn secure(&mut self, lane: LaneId, tls: &Tls, side: Side<'_>) {
+        let Lanes::Direct(lanes) = &mut self.lanes else { unreachable!("the registration has refused TLS") };
+        lanes.secure(self.poller.registry(), lane, tls, side);
+    }
+
+    /// Returns what the peer of a lane has shown under TLS.
+    pub(crate) fn certificate(&self, lane: LaneId) -> Option<Arc<PeerCertificate>> {
+        self.own()?.certificate(lane)
+    }
+
+    /// Returns whether these settings, which may be newer than the lane, trust its peer.
+    pub(crate) fn is_trusted(&self, lane: LaneId, tls: &Tls) -> bool {
+        self.own().is_none_or(|lanes| lanes.is_trusted(lane, tls))
+    }
+
+    /// Closes the accepted connections without a lane whose peers are no longer trusted. Returns how many of them were
+    /// subscribers.
+    pub(crate) fn close_untrusted(&mut self) -> usize {
+        let Lanes::Direct(lanes) = &mut self.lanes else { return 0 };
+        lanes.close_untrusted(self.poller.registry())
     }
 
     /// Writes the published records and the changes of filters that have gathered.

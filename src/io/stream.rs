@@ -2,11 +2,13 @@
 //! bytes mean.
 //!
 //! The sockets are edge-triggered. After a wake-up, the caller reads until the socket is empty, and writes until it
-//! is full.
+//! is full. A [`Stream`] under TLS behaves in the same way, once [`Stream::shake`] has completed its handshake.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
+use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::SocketAddr as UnixAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -14,6 +16,7 @@ use mio::{Interest, Registry, Token};
 use socket2::{SockRef, TcpKeepalive};
 
 use super::lane::KEEP_ALIVE;
+use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 
 /// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of
 /// a process reconnect at once, and they wait here for the host's next turn.
@@ -40,9 +43,21 @@ pub(crate) enum Listener {
 }
 
 #[derive(Debug)]
-pub(crate) enum Stream {
+enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
+}
+
+#[derive(Debug)]
+pub(crate) struct Stream {
+    socket: Socket,
+    tls: Option<Box<Layer>>,
+}
+
+impl From<Socket> for Stream {
+    fn from(socket: Socket) -> Self {
+        Self { socket, tls: None }
+    }
 }
 
 /// The result of one attempt to accept. `A` is the address of the other end.
@@ -82,9 +97,9 @@ impl Listener {
     pub(super) fn accept(&self) -> Accept<Option<SocketAddr>> {
         accept_with(|| match self {
             Self::Tcp(listener) => {
-                listener.accept().map(|(stream, remote)| (Stream::Tcp(stream), Some(remote)))
+                listener.accept().map(|(stream, remote)| (Socket::Tcp(stream).into(), Some(remote)))
             }
-            Self::Unix(listener) => listener.accept().map(|(stream, _)| (Stream::Unix(stream), None)),
+            Self::Unix(listener) => listener.accept().map(|(stream, _)| (Socket::Unix(stream).into(), None)),
         })
     }
 
@@ -100,21 +115,21 @@ impl Listener {
 impl Stream {
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
     pub(super) fn to_port(to: SocketAddr) -> io::Result<Self> {
-        TcpStream::connect(to).map(Self::Tcp)
+        TcpStream::connect(to).map(|stream| Socket::Tcp(stream).into())
     }
 
     pub(super) fn to_path(path: &str) -> io::Result<Self> {
-        UnixStream::connect_addr(&unix_address(path)?).map(Self::Unix)
+        UnixStream::connect_addr(&unix_address(path)?).map(|stream| Socket::Unix(stream).into())
     }
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
     pub(super) fn watch(&mut self, registry: &Registry, token: Token, wants_room: bool) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => {
+        match &mut self.socket {
+            Socket::Tcp(stream) => {
                 stream.set_nodelay(true)?;
                 registry.register(stream, token, interest(wants_room))
             }
-            Self::Unix(stream) => registry.register(stream, token, interest(wants_room)),
+            Socket::Unix(stream) => registry.register(stream, token, interest(wants_room)),
         }
     }
 
@@ -125,17 +140,17 @@ impl Stream {
         token: Token,
         wants_room: bool,
     ) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => registry.reregister(stream, token, interest(wants_room)),
-            Self::Unix(stream) => registry.reregister(stream, token, interest(wants_room)),
+        match &mut self.socket {
+            Socket::Tcp(stream) => registry.reregister(stream, token, interest(wants_room)),
+            Socket::Unix(stream) => registry.reregister(stream, token, interest(wants_room)),
         }
     }
 
     /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket. The engine bases no decision on either, so a
     /// refusal does not matter.
     pub(super) fn set_options(&self) {
-        let Self::Tcp(stream) = self else {
-            let _ = self.socket().set_send_buffer_size(UNIX_BUFFER_BYTES);
+        let Socket::Tcp(stream) = &self.socket else {
+            let _ = self.socket.as_ref().set_send_buffer_size(UNIX_BUFFER_BYTES);
             return;
         };
         let (idle, interval, tries) = KEEP_ALIVE;
@@ -146,9 +161,9 @@ impl Stream {
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
-        let _ = match &mut self {
-            Self::Tcp(stream) => registry.deregister(stream),
-            Self::Unix(stream) => registry.deregister(stream),
+        let _ = match &mut self.socket {
+            Socket::Tcp(stream) => registry.deregister(stream),
+            Socket::Unix(stream) => registry.deregister(stream),
         };
     }
 
@@ -156,48 +171,56 @@ impl Stream {
     /// port can meet itself, which is a failure.
     pub(crate) fn is_connected(&self) -> Option<bool> {
         // A Unix socket connects at once or not at all.
-        let Self::Tcp(stream) = self else { return Some(true) };
+        let Socket::Tcp(stream) = &self.socket else { return Some(true) };
         if !matches!(stream.take_error(), Ok(None)) {
             return Some(false);
         }
         stream.peer_addr().ok().map(|peer| stream.local_addr().is_ok_and(|own| own != peer))
     }
 
-    /// Returns how many bytes were read, which may be none. Returns `None` at the end of the input.
+    /// Returns how many bytes were read, which may be none. Returns `None` at the end of the input. A read that does
+    /// not fill `into` has emptied the stream, unless it [holds input](Self::holds_input).
     #[inline]
     pub(crate) fn read(&mut self, into: &mut [u8]) -> Option<usize> {
-        transfer(|| match self {
-            Self::Tcp(stream) => stream.read(into),
-            Self::Unix(stream) => stream.read(into),
-        })
+        match &mut self.tls {
+            None => self.socket.read(into),
+            Some(tls) => tls.read(&mut self.socket, into),
+        }
     }
 
-    /// Returns how many bytes were written, which may be none. Returns `None` if the connection has ended.
+    /// Returns how many bytes were written, which may be none. Returns `None` if the connection has ended. After a
+    /// part was written, the next write must go on behind it.
     #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
-        transfer(|| self.socket().send_with_flags(bytes, NO_SIGNAL))
+        match &mut self.tls {
+            None => transfer(|| self.socket.as_ref().send_with_flags(bytes, NO_SIGNAL)),
+            Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
+        }
     }
 
     /// Does the same as [`Stream::write`] for several slices, in one call of the system.
     pub(super) fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
-        transfer(|| self.socket().send_vectored_with_flags(slices, NO_SIGNAL))
+        match &mut self.tls {
+            None => self.socket.write_slices(slices),
+            Some(tls) => tls.write(&mut self.socket, slices),
+        }
     }
 
-    /// Does the same as [`Stream::read`] on a TCP socket, but leaves the bytes there.
+    /// Does the same as [`Stream::read`] on a TCP socket without TLS, but leaves the bytes there.
     pub(crate) fn peek(&self, into: &mut [u8]) -> Option<usize> {
-        let Self::Tcp(stream) = self else { return None };
+        let Socket::Tcp(stream) = &self.socket else { return None };
         transfer(|| stream.peek(into))
     }
 
     /// Returns whether a read of a TCP socket would bring bytes or the end of the input.
     pub(crate) fn has_input(&self) -> bool {
-        self.peek(&mut [0]) != Some(0)
+        self.holds_input() || self.socket.peek() != Some(0)
     }
 
     /// Lets the kernel take no more while about this many bytes wait unsent. Only Linux has the option.
     pub(crate) fn limit_unsent(&self, bytes: u32) {
         #[cfg(any(target_os = "linux", target_os = "android"))]
-        let _ = self.socket().set_tcp_notsent_lowat(bytes);
+        let _ = self.socket.as_ref().set_tcp_notsent_lowat(bytes);
         let _ = (self, bytes);
     }
 
@@ -205,23 +228,107 @@ impl Stream {
     /// close resets the connection. Only Linux has other times.
     pub(crate) fn limit_leftovers(&self, time: Duration) {
         if time.is_zero() {
-            let _ = self.socket().set_linger(Some(time));
+            let _ = self.socket.as_ref().set_linger(Some(time));
         } else {
             #[cfg(any(target_os = "linux", target_os = "android"))]
-            let _ = self.socket().set_tcp_user_timeout(Some(time));
+            let _ = self.socket.as_ref().set_tcp_user_timeout(Some(time));
         }
     }
 
-    pub(crate) fn end_writing(&self) {
-        let _ = self.socket().shutdown(Shutdown::Write);
+    pub(crate) fn end_writing(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.end_writing(&mut self.socket);
+        }
+        let _ = self.socket.as_ref().shutdown(Shutdown::Write);
+    }
+}
+
+/// What concerns TLS.
+impl Stream {
+    /// Puts all further bytes under TLS. At most `batch_bytes` of them wait here for a full socket.
+    pub(crate) fn secure(&mut self, tls: &Tls, side: Side<'_>, batch_bytes: usize) -> Result<(), TlsFailure> {
+        tls.layer(side, batch_bytes).map(|layer| self.tls = Some(Box::new(layer)))
+    }
+
+    /// Takes a step of the handshake, which can take a millisecond. Returns whether the handshake is complete.
+    /// Otherwise the next step is due at a wake-up, or at once if the stream [holds input](Self::holds_input).
+    pub(crate) fn shake(&mut self) -> Result<bool, TlsFailure> {
+        self.tls.as_mut().map_or(Ok(true), |tls| tls.shake(&mut self.socket))
     }
 
     #[inline]
-    fn socket(&self) -> SockRef<'_> {
+    pub(crate) fn is_shaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_shaking())
+    }
+
+    pub(crate) fn is_secured(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Returns whether this dialler was asked for a certificate, which the listener may still refuse.
+    pub(crate) fn was_asked(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.was_asked())
+    }
+
+    /// Returns whether encrypted output waits for room. The first byte of the next write may be part of it.
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.has_output())
+    }
+
+    /// Returns whether there is input that the poller will not report.
+    #[inline]
+    pub(crate) fn holds_input(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.holds_input())
+    }
+
+    /// Returns the failure of TLS that has ended the input.
+    pub(crate) fn failure(&self) -> Option<TlsFailure> {
+        self.tls.as_ref()?.failure()
+    }
+
+    pub(crate) fn certificate(&self) -> Option<Arc<PeerCertificate>> {
+        self.tls.as_ref()?.certificate().cloned()
+    }
+
+    /// Returns whether these settings, which may be newer than the connection, trust its peer.
+    pub(crate) fn is_trusted_by(&self, settings: &Tls) -> bool {
+        self.tls.as_ref().is_none_or(|tls| tls.is_trusted_by(settings))
+    }
+}
+
+impl Socket {
+    #[inline]
+    fn as_ref(&self) -> SockRef<'_> {
         match self {
             Self::Tcp(stream) => SockRef::from(stream),
             Self::Unix(stream) => SockRef::from(stream),
         }
+    }
+}
+
+impl Wire for Socket {
+    #[inline]
+    fn read(&mut self, into: &mut [u8]) -> Option<usize> {
+        transfer(|| match self {
+            Self::Tcp(stream) => stream.read(into),
+            Self::Unix(stream) => stream.read(into),
+        })
+    }
+
+    fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
+        transfer(|| self.as_ref().send_vectored_with_flags(slices, NO_SIGNAL))
+    }
+
+    fn peek(&self) -> Option<usize> {
+        transfer(|| match self {
+            Self::Tcp(stream) => stream.peek(&mut [0]),
+            Self::Unix(_) => self.as_ref().peek(&mut [MaybeUninit::uninit()]),
+        })
+    }
+
+    fn end_reading(&self) {
+        let _ = self.as_ref().shutdown(Shutdown::Read);
     }
 }
 

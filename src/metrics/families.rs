@@ -303,7 +303,7 @@ pub(super) static FAMILIES: &[Family] = &[
     topology(
         counter("wakeful_connect_failures", "Failed attempts to connect, by reason"),
         dials,
-        |row, emit| kinds(emit, "reason", row.totals.failed.iter()),
+        |row, emit| kinds(emit, "reason", row.totals.failed.iter().chain(row.totals.tls_failed.iter())),
     ),
     topology(
         counter("wakeful_connections_refused", "Connections that this host refused, by reason"),
@@ -461,6 +461,11 @@ pub(super) static FAMILIES: &[Family] = &[
         counter("wakeful_secrets_refused", "Connection attempts with a wrong secret, or without one"),
         |all, emit| count(emit, all.snapshot.counters.secrets_refused),
     ),
+    topology(
+        counter("wakeful_tls_failures", "Accepted connections whose TLS handshake failed, by reason"),
+        |end| !matches!(end, Registration::Client(_) | Registration::Subscriber(_)),
+        |row, emit| kinds(emit, "reason", row.totals.tls_refused.iter()),
+    ),
     sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
     sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
         count(emit, group.opened);
@@ -468,6 +473,13 @@ pub(super) static FAMILIES: &[Family] = &[
     sessions(
         counter("wakeful_sessions_failed", "Connections that were refused, or attempts that failed"),
         |group, emit| count(emit, group.failed),
+    ),
+    sessions(
+        counter(
+            "wakeful_session_tls_failures",
+            "Connections or attempts whose TLS handshake failed, by reason",
+        ),
+        |group, emit| kinds(emit, "reason", group.tls_failed.iter()),
     ),
     sessions(counter("wakeful_sessions_closed", "Sessions that ended, by reason"), |group, emit| {
         kinds(emit, "reason", group.closed.iter());

@@ -1,5 +1,5 @@
 //! Authentication: decides which public keys may connect, and which RID and security identity the owner of a
-//! key may claim (contract §5). A refused client takes no place in the table. The engine counts it, and logs its
+//! key or a certificate may claim (contract §5). A refused client takes no place in the table. The engine counts it, and logs its
 //! key at `Debug`.
 
 use std::time::Duration;
@@ -63,4 +63,22 @@ pub(crate) fn judge_key(
     // Every connection under keys has a key. If libzmq ever fails to report it, refuse the peer.
     let key = connection.key.as_ref().ok_or(RejectReason::SecurityIdentityMismatch)?;
     topology.allowed.as_ref().map_or(Ok(()), |list| list.judge(key, admission))
+}
+
+/// Checks that the owner of a connection's certificate may have this RID.
+pub(crate) fn judge_certificate(
+    core: &Core,
+    connection: &Connection,
+    rid: &[u8],
+) -> Result<(), RejectReason> {
+    let tls = core.topologies.get(connection.topology).tls();
+    let is_allowed = tls.is_none_or(|tls| tls.allows_rid(core.certificate(connection).as_deref(), rid));
+    if is_allowed { Ok(()) } else { Err(RejectReason::IdentityMismatch) }
+}
+
+/// Does the same for the publisher of a subscriber's connection. It names no RID, but its descriptor may.
+pub(crate) fn judge_publisher(core: &Core, connection: &Connection) -> Result<(), RejectReason> {
+    let intent = connection.intent().filter(|_| core.topologies.get(connection.topology).body.is_none());
+    let rid = intent.and_then(|intent| core.table.intent(intent).expected.rid.as_ref());
+    rid.map_or(Ok(()), |rid| judge_certificate(core, connection, rid.as_bytes()))
 }

@@ -28,6 +28,7 @@ pub(crate) fn judge_hello(
         return Err(RejectReason::IdentityMismatch);
     }
     authentication::judge_key(core, connection, hello)?;
+    authentication::judge_certificate(core, connection, hello.rid())?;
     credit::judge_hello(topology, hello)?;
     if !core.state_in(connection.topology).admits() || hello.state() == HostState::Stopped {
         return Err(RejectReason::RuntimeNotServing);
@@ -61,6 +62,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     if topology.is_own(admit.rid()) {
         return Err(RejectReason::IdentityMismatch);
     }
+    authentication::judge_certificate(core, connection, admit.rid())?;
     if admit.state() == HostState::Stopped {
         return Err(RejectReason::RuntimeNotServing);
     }

@@ -15,6 +15,7 @@ use crate::state::ids::{ConnectionIx, IntentIx};
 use crate::state::peer::Failure;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::TopologyEnd;
+use crate::tls;
 use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason, limit};
 
 /// How an attempt ends if the peer has another connection to this node already.
@@ -67,7 +68,10 @@ fn failed(core: &mut Core, intent: IntentIx, failure: Failure) {
     let is_new = entry.outage.failed(failure, now);
     let (attempt, endpoint) = (entry.outage.attempts, entry.endpoint.clone());
     let topology = core.topologies.get_mut(entry.topology);
-    topology.totals.failed.count(failure.name());
+    match failure {
+        Failure::Tls(failure) => topology.totals.tls_failed.count(failure),
+        _ => topology.totals.failed.count(failure.name()),
+    }
     if is_new {
         let topology = topology.name.clone();
         core.tell(HostEvent::Failed { topology, endpoint, failure, attempt });
@@ -325,6 +329,10 @@ fn dial_lane(
             return None;
         }
     };
+    // The expected name comes from the intent, too.
+    if let Some(tls) = registered.tls() {
+        core.io.secure(lane_id, tls, tls::Side::dialling(&core.table.intent(intent).endpoint));
+    }
     let id = core.table.next_id();
     let (lane_key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
     let attached = Attached::Dialled { connection: id.index() };

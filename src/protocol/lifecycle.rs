@@ -96,6 +96,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
         generation,
         endpoint,
         key,
+        certificate: core.certificate(connection),
         remote: connection.remote,
         account: None,
     });
@@ -201,7 +202,7 @@ pub(super) fn fence(connection: &mut Connection) {
 /// Makes a publisher ready at its first valid record, and starts its deadline.
 pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
-    let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(connection) = core.table.get(index) else { return };
     let Side::Dialled { intent } = connection.side else { return };
     let TopologyName::Fanout(channel) = &core.topologies.get(connection.topology).name else { return };
     let wanted = core.table.intent(intent);
@@ -210,6 +211,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         endpoint: wanted.endpoint.clone(),
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
+        certificate: core.certificate(connection),
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };

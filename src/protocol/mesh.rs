@@ -68,6 +68,7 @@ fn judge_node(
         return Err(RejectReason::ResourceLimit);
     }
     authentication::judge_key(core, connection, admission)?;
+    authentication::judge_certificate(core, connection, admission.rid())?;
     if sender == Sender::Dialler {
         credit::judge_hello(own, admission)?;
     }
@@ -263,8 +264,9 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 /// Handles the admit of a completion lane that we dialled. The pair is now complete.
 pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Admission<'_>) {
     let application = core.table.application_lane_of(index);
-    let Some(first) = core.table.get(application) else { return };
+    let Some((first, second)) = core.table.get(application).zip(core.table.get(index)) else { return };
     let judged = judge_node(core, first, admit, PairLane::Completion, Sender::Acceptor)
+        .and_then(|()| authentication::judge_certificate(core, second, admit.rid()))
         .and_then(|()| completes(first, admit));
     if let Err(reason) = judged {
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));

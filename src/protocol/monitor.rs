@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::publishing;
-use super::{dialling, lifecycle};
+use super::{authentication, dialling, lifecycle};
 use crate::io::{Handshake, LaneEvent};
 use crate::logs::{About, Level};
 use crate::state::Core;
@@ -13,6 +13,7 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
+use crate::tls::TlsFailure;
 
 /// Separates two causes of a handshake that was cut off. A peer that rejects our greeting closes the
 /// connection at once. If the connection ends only after this time, no answer came, because the peer's host
@@ -59,7 +60,14 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
 
 fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
     match event {
-        LaneEvent::Connected => lifecycle::connected(core, connection),
+        LaneEvent::Connected => {
+            match core.table.get(connection).map(|it| authentication::judge_publisher(core, it)) {
+                Some(Err(reason)) => {
+                    lifecycle::end_as(core, connection, LostReason::Untrusted, Failure::Unexpected(reason));
+                }
+                _ => lifecycle::connected(core, connection),
+            }
+        }
         LaneEvent::HandshakeFailed(how) => {
             let Some(dialled) = core.table.get(connection) else { return };
             let now = core.watch.moment().now;
@@ -86,7 +94,10 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
 /// Translates a failed ZMTP handshake into a failure of the attempt. `took` is the time since the dial.
 fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
     match (how, has_key) {
-        (Handshake::CutOff, _) if took >= CUT_OFF_AT_ONCE => Failure::TimedOut,
+        (Handshake::CutOff | Handshake::Tls(TlsFailure::CutOff), _) if took >= CUT_OFF_AT_ONCE => {
+            Failure::TimedOut
+        }
+        (Handshake::Tls(failure), _) => Failure::Tls(failure),
         (Handshake::WrongType, _) => Failure::Unreachable,
         (Handshake::KeyRefused, true) => Failure::KeyRefused,
         (Handshake::CutOff, true) => Failure::WrongKey,
@@ -130,6 +141,19 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             core.counters.failed_handshakes += 1;
             core.counters.secrets_refused +=
                 u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));
+        }
+        LaneEvent::HandshakeFailed(Handshake::Tls(failure)) => {
+            core.counters.failed_handshakes += 1;
+            core.counters.tls_failures += 1;
+            if let Some(topology) = core.topologies.listening_on_mut(lane) {
+                topology.totals.tls_refused.count(failure);
+                core.logs.line(
+                    core.watch.moment().now,
+                    About::Connection,
+                    Level::Debug,
+                    format_args!("{}: an accepted connection fails: {failure}", topology.name),
+                );
+            }
         }
         // The authentication in `authentication.rs` has already counted a refused key.
         LaneEvent::HandshakeFailed(Handshake::KeyRefused)

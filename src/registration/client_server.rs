@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::keys::ClientKind;
 use super::queues::{FrameBound, sizes_its_queues};
+use super::tls::{self, Duties, takes_tls};
 use super::{intents, keys, registry};
 use crate::config::{MESSAGE_BYTES_MIN, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint};
@@ -25,6 +26,7 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Balancing;
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
+use crate::tls::Tls;
 use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
@@ -83,13 +85,22 @@ struct Node {
     bytes_max: u32,
     keys: Option<KeyPair>,
     secret: Option<Secret>,
+    tls: Option<Tls>,
 }
 
 impl Node {
     fn new(rid: Rid) -> Self {
         // The draw is zero once in 2^64 times. Zero is not a valid generation, so `FIRST` replaces it.
         let generation = Generation::new(random()).unwrap_or(Generation::FIRST);
-        Self { rid, generation, security: SecurityId::default(), bytes_max: 0, keys: None, secret: None }
+        Self {
+            rid,
+            generation,
+            security: SecurityId::default(),
+            bytes_max: 0,
+            keys: None,
+            secret: None,
+            tls: None,
+        }
     }
 }
 
@@ -141,6 +152,8 @@ says_of_itself!(Server);
 says_of_itself!(Client);
 sizes_its_queues!(Server);
 sizes_its_queues!(Client);
+takes_tls!(Server, node.tls);
+takes_tls!(Client, node.tls);
 
 impl Server {
     /// Creates a server that listens at `bind`. It has weight 100, a random generation, and no limit on
@@ -284,6 +297,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     }
     let topology = core.topologies.client_server(&channel)?;
     keys::check_schemes(advertised.iter().map(Endpoint::as_str))?;
+    let secured = tls::settle(core, node.tls.as_ref(), Duties::LISTENS)?;
     let keys = keys::settle_listener(core, node.keys.clone(), std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
@@ -312,6 +326,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     core.add_topology(index, Topology { policy, ..topology });
     let attached = Attached::Listener(Listener::new(index));
     core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application }, None);
+    tls::apply(core, index, secured);
     Ok(bound)
 }
 
@@ -332,6 +347,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     };
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
+    let secured = tls::settle(core, node.tls.as_ref(), Duties::DIALS)?;
     let keys = keys::settle(core, node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
@@ -346,6 +362,7 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
             ..Topology::new(topology, body, bytes_max, registry, end).under(keys, node.secret)
         },
     );
+    tls::apply(core, index, secured);
     replace_servers(core, index, wanted, is_described);
     Ok(())
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::keys::ClientKind;
+use super::tls::{self, Duties, takes_tls};
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
 use crate::config::{MESSAGE_BYTES_MIN, bound};
@@ -25,6 +26,7 @@ use crate::state::topology::publishing::{Numbers, Publishing};
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
+use crate::tls::Tls;
 use crate::wire::numbered::{BATCH_BYTES_MAX, Source, channel_id};
 use crate::wire::{HostState, RESERVED_TOPIC};
 
@@ -60,6 +62,7 @@ pub struct Publisher {
     bind: BindEndpoint,
     keys: Option<KeyPair>,
     secret: Option<Secret>,
+    tls: Option<Tls>,
     allowed: Option<Vec<AllowedKey>>,
     queue: Queue,
     filters_queued_max: u32,
@@ -75,6 +78,7 @@ impl Publisher {
             bind,
             keys: None,
             secret: None,
+            tls: None,
             allowed: None,
             queue: Queue::default(),
             filters_queued_max: 16,
@@ -143,6 +147,7 @@ pub struct Subscriber {
     queue: Queue,
     keys: Option<KeyPair>,
     secret: Option<Secret>,
+    tls: Option<Tls>,
 }
 
 impl Subscriber {
@@ -158,6 +163,7 @@ impl Subscriber {
             queue: Queue::default(),
             keys: None,
             secret: None,
+            tls: None,
         }
     }
 
@@ -270,11 +276,23 @@ macro_rules! queues {
 }
 
 queues!(Publisher Subscriber);
+takes_tls!(Publisher, tls);
+takes_tls!(Subscriber, tls);
 
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-    let Publisher { channel, bind, secret, keys, allowed, queue, filters_queued_max, filters_max, reports } =
-        publisher;
+    let Publisher {
+        channel,
+        bind,
+        secret,
+        keys,
+        tls,
+        allowed,
+        queue,
+        filters_queued_max,
+        filters_max,
+        reports,
+    } = publisher;
     bound("filters_max", filters_max.into(), 1..=1 << 24)?;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
@@ -286,6 +304,7 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
         return Err(RegisterError::SecondPublisher { channel });
     }
     let topology = core.topologies.fanout(&channel)?;
+    let secured = tls::settle(core, tls.as_ref(), Duties::LISTENS)?;
     let keys = keys::settle_listener(core, keys, std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
@@ -321,13 +340,14 @@ pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEnd
             .under(keys, secret)
             .with_allowed(allowed),
     );
+    tls::apply(core, index, secured);
     publishing::beacon(core, index);
     Ok(bound)
 }
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret } = subscriber;
+    let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret, tls } = subscriber;
     if core.host_state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
@@ -344,6 +364,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let manual = endpoints.into_iter().map(|endpoint| (endpoint, Expected::default()));
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
+    let secured = tls::settle(core, tls.as_ref(), Duties::DIALS)?;
     let keys = keys::settle(core, keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
@@ -359,6 +380,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
     core.add_topology(index, Topology::new(topology, None, bytes_max, registry, end).under(keys, secret));
+    tls::apply(core, index, secured);
     intents::replace(core, index, wanted, is_described);
     Ok(())
 }

@@ -102,8 +102,17 @@ pub(crate) fn replace(core: &mut Core, topology: TopologyIx, wanted: Vec<Wanted>
         .filter(|(_, intent)| !wanted.iter().any(|new| stays(intent, new)))
         .map(|(number, _)| number)
         .collect();
-    let mut coming: Vec<Wanted> =
-        wanted.into_iter().filter(|new| !intents().any(|(_, intent)| stays(intent, new))).collect();
+    let (mut coming, mut staying) = (Vec::new(), Vec::new());
+    for new in wanted {
+        match intents().find(|(_, intent)| stays(intent, &new)) {
+            Some((intent, _)) => staying.push((intent, new.0)),
+            None => coming.push(new),
+        }
+    }
+    // An equal endpoint may have another host name, which the next attempt expects under TLS.
+    for (intent, endpoint) in staying {
+        core.table.intent_mut(intent).endpoint = endpoint;
+    }
     // Entries that match an old intent by its endpoint choose first. Entries that match only by RID choose
     // after them.
     coming.sort_by_cached_key(|new| predecessor(core, &going, new, has_endpoint).is_none());

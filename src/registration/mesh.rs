@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::keys::ClientKind;
 use super::queues::{FrameBound, sizes_its_queues};
+use super::tls::{self, Duties, takes_tls};
 use super::{client_server, intents, keys, registry, verify};
 use crate::config::{SERVES_MAX, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
@@ -31,6 +32,7 @@ use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::routing::Balancing;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
+use crate::tls::Tls;
 use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
@@ -77,6 +79,7 @@ pub struct MeshNode {
     peers: Vec<NodeEndpoint>,
     keys: Option<KeyPair>,
     secret: Option<Secret>,
+    tls: Option<Tls>,
     allowed: Option<Vec<AllowedKey>>,
     policy: Policy,
     bytes_max: u32,
@@ -92,6 +95,7 @@ pub struct NodeEndpoint {
 }
 
 sizes_its_queues!(MeshNode);
+takes_tls!(MeshNode, tls);
 
 impl MeshNode {
     /// Creates a node with a random generation. It does not listen, serves no channel, dials no peer, and has
@@ -111,6 +115,7 @@ impl MeshNode {
             peers: Vec::new(),
             keys: None,
             secret: None,
+            tls: None,
             allowed: None,
             policy: Policy::default(),
             bytes_max: 0,
@@ -254,6 +259,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let name = TopologyName::RouteMesh(node.mesh.clone());
     let wanted = wanted_of(&name, &node.rid, &node.peers)?;
     keys::check_schemes(node.advertised.iter().flat_map(Lanes::as_array).map(Endpoint::as_str))?;
+    let secured = tls::settle(core, node.tls.as_ref(), Duties { listens: node.bind.is_some(), dials: true })?;
     let own = keys::settle_listener(core, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
     let keys = keys::settle(core, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
@@ -300,6 +306,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         .under(keys, node.secret)
         .with_allowed(allowed);
     core.add_topology(index, Topology { policy: node.policy, ..topology });
+    tls::apply(core, index, secured);
     core.loopback.set_node(loopback, core.is_paused(index));
     core.add_intents(index, wanted, false);
     Ok(bound)
@@ -396,6 +403,7 @@ fn loopback_connection(
         generation,
         endpoint: None,
         key: None,
+        certificate: None,
         remote: None,
         account: None,
     });

@@ -9,6 +9,7 @@ pub(crate) mod mesh;
 mod queues;
 pub(crate) mod registry;
 pub(crate) mod session;
+pub(crate) mod tls;
 mod verify;
 
 use crate::clock::ClockTime;
@@ -49,6 +50,16 @@ pub(crate) fn set_keys(core: &mut Core, end: &Registration, own: KeyPair) -> Res
 pub(crate) fn set_secret(core: &mut Core, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
     let index = registered(core, end)?;
     keys::set_secret(core, index, secret)
+}
+
+#[cfg(feature = "tls")]
+pub(crate) fn set_tls(
+    core: &mut Core,
+    end: &Registration,
+    settings: crate::tls::Tls,
+) -> Result<(), RegisterError> {
+    let index = registered(core, end)?;
+    tls::replace(core, index, settings)
 }
 
 pub(crate) fn set_pressure(

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::tls::Duties;
 use crate::clock::ClockTime;
 use crate::config::{ConfigError, bound};
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
@@ -14,6 +15,7 @@ use crate::protocol::session::{accepting, closing, draining};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
 use crate::state::sessions::{Limits, Origin, Port, Role, SessionTotals};
+use crate::tls::Tls;
 use crate::wire::HostState;
 use crate::wire::session::http;
 
@@ -36,7 +38,8 @@ const DEFAULTS: Limits = Limits {
     has_tcp_checks: false,
 };
 
-/// Accepts the clients of end users: at a `tcp://` endpoint, or with the feature `websocket` at a `ws://` one.
+/// Accepts the clients of end users: at a `tcp://` endpoint, or with the feature `websocket` at a `ws://` one. With
+/// the feature `tls`, they have the encrypted forms `tls://` and `wss://`.
 ///
 /// ```
 /// use wakeful::{Config, Engine, Event, SessionEvent, SessionListener, host_fn};
@@ -56,6 +59,7 @@ pub struct SessionListener {
     channel: ChannelName,
     bind: BindEndpoint,
     limits: Limits,
+    tls: Option<Tls>,
 }
 
 /// Keeps one session to a [`SessionListener`], and dials again after each end.
@@ -66,12 +70,13 @@ pub struct SessionDialler {
     endpoint: Endpoint,
     target: Box<str>,
     limits: Limits,
+    tls: Option<Tls>,
 }
 
 impl SessionListener {
     /// Describes a listener. The name appears in events and metrics, and not on the wire.
     pub fn new(channel: ChannelName, bind: BindEndpoint) -> Self {
-        Self { channel, bind, limits: DEFAULTS }
+        Self { channel, bind, limits: DEFAULTS, tls: None }
     }
 
     /// Sets the most open sessions. A further client is refused. Default 16,384, 1 to 1,000,000.
@@ -130,7 +135,7 @@ impl SessionListener {
 impl SessionDialler {
     /// Describes a dialler. The name appears in events and metrics, and not on the wire.
     pub fn new(channel: ChannelName, endpoint: Endpoint) -> Self {
-        Self { channel, endpoint, target: "/".into(), limits: DEFAULTS }
+        Self { channel, endpoint, target: "/".into(), limits: DEFAULTS, tls: None }
     }
 
     /// Sets the path and the query of a `ws://` endpoint, percent-encoded: `/game?room=7`. Default `/`.
@@ -143,6 +148,14 @@ impl SessionDialler {
 macro_rules! limits {
     ($($end:ident)+) => {$(
         impl $end {
+            /// Sets the certificate and the authorities of a `tls://` or `wss://` endpoint, on either transport. A
+            /// listener for players has no authorities, because they would make it demand a certificate of each.
+            #[cfg(feature = "tls")]
+            pub fn tls(mut self, tls: Tls) -> Self {
+                self.tls = Some(tls);
+                self
+            }
+
             /// Sets the largest payload in each direction. Default 64 KiB, 1 KiB to 16 MiB. A session holds at
             /// most one unfinished frame and 16 KiB of input.
             pub fn payload_bytes_max(mut self, bytes: u32) -> Self {
@@ -173,7 +186,7 @@ macro_rules! limits {
                 self
             }
 
-            /// Sets the watched time for all that comes before a session: the PROXY header and the HTTP upgrade.
+            /// Sets the watched time for all that comes before a session: the PROXY header, TLS and the HTTP upgrade.
             /// Default 5 s, 10 ms to a day.
             pub fn handshake_time_max(mut self, time: Duration) -> Self {
                 self.limits.handshake_time_max = time;
@@ -207,30 +220,32 @@ macro_rules! limits {
 limits!(SessionListener SessionDialler);
 
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
-    let SessionListener { channel, bind, limits } = listener;
+    let SessionListener { channel, bind, limits, tls } = listener;
     check(core, &channel, &limits, true)?;
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
-    check_scheme(scheme)?;
+    check_scheme(scheme, tls.as_ref(), Duties::LISTENS)?;
     let (socket, bound) = core
         .io
         .tcp()
         .listen(address, core.sessions.origins.next_key().index())
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
-    add(core, channel, (scheme, bound), Role::Listener(Port::new(socket)), &limits);
+    add(core, channel, (scheme, bound), Role::Listener(Port::new(socket)), &limits, tls);
     Ok(BindEndpoint::at(scheme, bound))
 }
 
 pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), RegisterError> {
-    let SessionDialler { channel, endpoint, target, limits } = dialler;
+    let SessionDialler { channel, endpoint, target, limits, tls } = dialler;
     check(core, &channel, &limits, false)?;
     let (scheme, address) =
         endpoint.port().filter(|_| endpoint.key().is_none()).ok_or(RegisterError::NotPlainTcp)?;
-    check_scheme(scheme)?;
+    check_scheme(scheme, tls.as_ref(), Duties::DIALS)?;
     if !http::is_target(&target) || !scheme.is_websocket() && *target != *"/" {
         return Err(RegisterError::UrlPath);
     }
     let backoff = Backoff::new(core.config.retry_wait_max, core.draw());
-    add(core, channel, (scheme, address), Role::Dialler { backoff, has_failed: false, target }, &limits);
+    let role =
+        Role::Dialler { backoff, has_failed: false, target, host_name: endpoint.host_name().map(Box::from) };
+    add(core, channel, (scheme, address), role, &limits, tls);
     Ok(())
 }
 
@@ -272,31 +287,61 @@ fn add(
     (scheme, address): (Scheme, SocketAddr),
     role: Role,
     limits: &Limits,
+    tls: Option<Tls>,
 ) {
+    let mut totals = SessionTotals::default();
+    totals.tls_failed.is_under_tls = tls.is_some();
     core.log(About::Topology, Level::Info, format_args!("sessions {channel}: registered"));
     let key = core.sessions.origins.insert(Origin {
         channel,
         scheme,
         address,
         role,
+        tls,
         limits: Arc::new(*limits),
         open: 0,
         queue_memory: 0,
         is_due: false,
-        totals: SessionTotals::default(),
+        totals,
         is_draining: false,
     });
     core.sessions.wake_origin(key, core.watch.moment().now);
 }
 
-fn check_scheme(scheme: Scheme) -> Result<(), RegisterError> {
-    if scheme.is_tls() {
+/// Replaces the settings of the listener and the dialler of this name, as far as they have some.
+#[cfg(feature = "tls")]
+pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Result<(), RegisterError> {
+    if core.host_state == HostState::Stopped {
+        return Err(RegisterError::ShuttingDown);
+    }
+    let named = || core.sessions.origins.iter().filter(|(_, it)| it.channel == *channel);
+    named().next().ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
+    let mut keys = Vec::new();
+    for (key, origin) in named().filter(|(_, it)| it.tls.is_some()) {
+        if origin.is_listener() { Duties::LISTENS } else { Duties::DIALS }.check(&tls)?;
+        keys.push(key);
+    }
+    keys.first().ok_or(RegisterError::WithoutTls)?;
+    for (key, tls) in keys.into_iter().zip(std::iter::repeat(tls)) {
+        core.sessions.origins[key.index()].tls = Some(tls);
+    }
+    Ok(())
+}
+
+fn check_scheme(scheme: Scheme, tls: Option<&Tls>, duties: Duties) -> Result<(), RegisterError> {
+    if scheme.is_tls() && !cfg!(feature = "tls") {
         return Err(RegisterError::FeatureMissing { feature: "tls" });
     }
     if scheme.is_websocket() && !cfg!(feature = "websocket") {
         return Err(RegisterError::FeatureMissing { feature: "websocket" });
     }
-    Ok(())
+    match (tls, scheme.is_tls()) {
+        (None, false) => Ok(()),
+        (Some(_), false) => Err(RegisterError::SchemeWithoutTls),
+        (Some(tls), true) => duties.check(tls),
+        (None, true) if duties.listens => Err(RegisterError::TlsCertificateMissing),
+        (None, true) => Err(RegisterError::TlsAuthoritiesMissing),
+    }
 }
 
 fn check(core: &Core, channel: &ChannelName, limits: &Limits, listens: bool) -> Result<(), RegisterError> {

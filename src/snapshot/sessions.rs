@@ -10,7 +10,7 @@ use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::session_view::{Session, SessionEnd};
 use crate::state::sessions::Stage;
-use crate::state::stats::totals::Tally;
+use crate::state::stats::totals::{Tally, TlsTally};
 
 /// A listener or a dialler of sessions, with its counts since it was registered.
 #[derive(Debug, Clone)]
@@ -39,6 +39,7 @@ pub struct SessionGroupStatus {
     /// The memory of the queues that wait for a full socket, in bytes. `queue_budget_bytes` bounds it.
     pub queue_memory: u64,
     pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
+    pub(crate) tls_failed: TlsTally,
 }
 
 /// An open session.
@@ -78,6 +79,7 @@ impl Snapshot {
                 replaced: totals.replaced,
                 queue_memory: origin.queue_memory,
                 closed: totals.closed.clone(),
+                tls_failed: totals.tls_failed.clone(),
             }
         }));
         self.sessions.clear();

@@ -2,12 +2,14 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::Snapshot;
 use crate::io::SubscriberCounts;
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
 use crate::state::topology::TopologyEnd;
+use crate::tls::PeerCertificate;
 
 /// A subscriber of one of this host's publishers. On a numbered channel, the counts are of batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +25,15 @@ pub struct SubscriberStatus {
     pub queued: usize,
     /// The records that the publisher has dropped for it, because its queue was full, too.
     pub dropped: u64,
+    certificate: Option<Arc<PeerCertificate>>,
+}
+
+#[cfg(feature = "tls")]
+impl SubscriberStatus {
+    /// Returns its verified certificate; `None` without TLS, or if the publisher did not get one.
+    pub fn certificate(&self) -> Option<&PeerCertificate> {
+        self.certificate.as_deref()
+    }
 }
 
 /// Whom a record of one topic would reach now. A host that publishes at most the length of a queue while `queued`
@@ -74,12 +85,19 @@ impl Snapshot {
             if let Some(place) = self.place_of(index) {
                 self.topologies[place].dropped = Some(dropped);
             }
-            for SubscriberCounts { remote, filters, queued, dropped } in all {
+            for SubscriberCounts { remote, filters, queued, dropped, certificate } in all {
                 if self.subscribers.len() == limit {
                     self.left_out.subscribers += 1;
                 } else {
                     let topology = topology.name.clone();
-                    self.subscribers.push(SubscriberStatus { topology, remote, filters, queued, dropped });
+                    self.subscribers.push(SubscriberStatus {
+                        topology,
+                        remote,
+                        filters,
+                        queued,
+                        dropped,
+                        certificate,
+                    });
                 }
             }
         }
@@ -88,7 +106,7 @@ impl Snapshot {
 
 impl fmt::Display for SubscriberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topology, remote, filters, queued, dropped } = self;
+        let Self { topology, remote, filters, queued, dropped, .. } = self;
         write!(f, "{topology}: subscriber")?;
         remote.map_or(Ok(()), |remote| write!(f, " at {remote}"))?;
         write!(f, ": {filters} filters, {queued} queued, {dropped} dropped")

@@ -197,6 +197,9 @@ pub struct Counters {
     /// Messages, requests and replies that the host never got, because their connection ended first: the sum of
     /// [`Peer::unhandled`], the calls of mesh nodes to themselves, and what sessions sent after their close.
     pub unhandled: u64,
+    /// Accepted connections whose handshake of TLS failed, or of which only one side used TLS. Those of sessions count,
+    /// too. The metrics have the causes.
+    pub tls_failures: u64,
 }
 
 impl Counters {

@@ -31,6 +31,7 @@ use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
 use crate::rng::{Draws, random};
 use crate::rotation::{AccountCounters, Rotation};
+use crate::tls::PeerCertificate;
 use crate::wire::{AdmissionBody, HostState};
 use connection::Connection;
 use connection::loopback::Loopback;
@@ -287,6 +288,11 @@ impl Core {
         self.table.insert(connection)
     }
 
+    /// Returns what the peer of a connection has shown under TLS.
+    pub(crate) fn certificate(&self, connection: &Connection) -> Option<Arc<PeerCertificate>> {
+        self.io.certificate(self.table.lane(connection.lane)?.id)
+    }
+
     /// Returns the index for the next topology.
     pub(crate) fn next_topology(&self) -> TopologyIx {
         self.topologies.next(|index| !self.table.belongs_to(index))
@@ -439,6 +445,7 @@ impl Core {
             || self.sending.is_deferred
             || !self.sending.cancelling.is_empty()
             || !self.sessions.draining.is_empty()
+            || !self.sessions.costly.is_empty()
             || self.handlers == Handlers::JustPrepared
             || !self.events.is_empty()
             || !self.closing.is_empty()

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::ids::ConnectionIx;
 use crate::collections::slots::{EngineNumber, Key};
@@ -10,6 +11,7 @@ use crate::flow::{Confirmed, Delivery};
 use crate::keys::PublicKey;
 use crate::liveness::Silence;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
+use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::RejectReason;
 
 /// The id of one physical connection of one engine. After the end of that connection, no other connection
@@ -60,6 +62,8 @@ pub struct Peer {
     pub(crate) generation: Generation,
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) key: Option<PublicKey>,
+    #[cfg_attr(not(feature = "tls"), allow(dead_code))]
+    pub(crate) certificate: Option<Arc<PeerCertificate>>,
     pub(crate) remote: Option<IpAddr>,
     pub(crate) account: Option<FinalAccount>,
 }
@@ -104,6 +108,12 @@ impl Peer {
     /// secret key.
     pub fn key(&self) -> Option<&PublicKey> {
         self.key.as_ref()
+    }
+
+    /// Returns the peer's verified certificate; `None` without TLS, or if this listener did not get one.
+    #[cfg(feature = "tls")]
+    pub fn certificate(&self) -> Option<&PeerCertificate> {
+        self.certificate.as_deref()
     }
 
     /// Returns the IP address of the peer, or `None` over `ipc://`. ZeroMQ does not report an accepted peer's port.
@@ -180,6 +190,8 @@ pub enum LostReason {
     Unregistered,
     /// This host stopped.
     Stopped,
+    /// This host no longer trusts the peer's certificate.
+    Untrusted,
 }
 
 /// Why an attempt to connect failed. It says nothing about an earlier connection that was ready.
@@ -234,11 +246,13 @@ pub enum Failure {
     NoSecret,
     /// A WebSocket server answered a session dialler with this HTTP status.
     HttpStatus(u16),
+    /// The handshake of TLS failed, or only one side uses TLS.
+    Tls(TlsFailure),
 }
 
 impl LostReason {
     /// The names of all reasons.
-    pub(crate) const NAMES: [&'static str; 17] = [
+    pub(crate) const NAMES: [&'static str; 18] = [
         "orderly",
         "transport",
         "noAnswer",
@@ -256,6 +270,7 @@ impl LostReason {
         "retired",
         "unregistered",
         "stopped",
+        "untrusted",
     ];
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
@@ -278,6 +293,7 @@ impl LostReason {
             Self::Retired => "retired",
             Self::Unregistered => "unregistered",
             Self::Stopped => "stopped",
+            Self::Untrusted => "untrusted",
         }
     }
 
@@ -296,7 +312,8 @@ impl LostReason {
             | Self::Rejected(_)
             | Self::NeverReady
             | Self::Unverified
-            | Self::KeyRevoked => false,
+            | Self::KeyRevoked
+            | Self::Untrusted => false,
         }
     }
 }
@@ -319,6 +336,7 @@ impl fmt::Display for LostReason {
             Self::Retired => "this host's endpoints and descriptors no longer name the peer",
             Self::Unregistered => "unregistered by this host",
             Self::Stopped => "this host stopped",
+            Self::Untrusted => "this host no longer trusts the peer's certificate",
         })
     }
 }
@@ -337,7 +355,7 @@ impl Failure {
         }
     }
 
-    /// The names of all failures.
+    /// The names of all failures but those of TLS.
     pub(crate) const NAMES: [&'static str; 14] = [
         "unreachable",
         "notZeroMq",
@@ -373,6 +391,7 @@ impl Failure {
             Self::HttpStatus(_) => "httpStatus",
             Self::SecretRefused => "secretRefused",
             Self::NotNumbered => "notNumbered",
+            Self::Tls(failure) => failure.name(),
         }
     }
 }
@@ -396,6 +415,7 @@ impl fmt::Display for Failure {
             Self::SecretRefused => "the other side does not accept this side's secret",
             Self::NoSecret => "this side has a secret, and the other side takes none",
             Self::HttpStatus(status) => return write!(f, "the other side answered with HTTP status {status}"),
+            Self::Tls(failure) => return failure.fmt(f),
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }
@@ -408,6 +428,7 @@ pub struct PublisherInfo {
     pub(crate) endpoint: Endpoint,
     pub(crate) rid: Option<Rid>,
     pub(crate) generation: Option<Generation>,
+    pub(crate) certificate: Option<Arc<PeerCertificate>>,
 }
 
 impl fmt::Display for PublisherInfo {
@@ -426,6 +447,12 @@ impl PublisherInfo {
     /// Returns the endpoint at which the publisher publishes.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
+    }
+
+    /// Returns the publisher's verified certificate; `None` without TLS.
+    #[cfg(feature = "tls")]
+    pub fn certificate(&self) -> Option<&PeerCertificate> {
+        self.certificate.as_deref()
     }
 
     /// Returns the publisher's RID, if a descriptor named it.

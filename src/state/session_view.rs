@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::collections::slots::{EngineNumber, Key};
 use crate::name::ChannelName;
+use crate::tls::PeerCertificate;
 use crate::wire::session::CloseReason;
 
 /// Identifies one session of one engine. After its end, the id never means another session.
@@ -23,6 +24,7 @@ pub struct Session {
     pub(crate) remote: SocketAddr,
     pub(crate) is_dialled: bool,
     pub(crate) request: Option<Arc<HttpRequest>>,
+    pub(crate) certificate: Option<Arc<PeerCertificate>>,
 }
 
 /// What a WebSocket client has asked for.
@@ -67,6 +69,12 @@ impl Session {
     /// Returns whether this engine has dialled.
     pub fn is_dialled(&self) -> bool {
         self.is_dialled
+    }
+
+    /// Returns the other end's verified certificate; `None` without TLS, or if this listener did not get one.
+    #[cfg(feature = "tls")]
+    pub fn certificate(&self) -> Option<&PeerCertificate> {
+        self.certificate.as_deref()
     }
 
     /// Returns the path of a WebSocket session's URL, as the client wrote it: `/game`. Other sessions have none.
@@ -118,10 +126,12 @@ pub enum SessionEnd {
     NotLoggedIn,
     /// It sent no packet for `idle_time_max`.
     Idle,
+    /// This host no longer trusts the other end's certificate.
+    Untrusted,
 }
 
 impl SessionEnd {
-    pub(crate) const NAMES: [&'static str; 11] = [
+    pub(crate) const NAMES: [&'static str; 12] = [
         "closed",
         "peerClosed",
         "disconnected",
@@ -133,6 +143,7 @@ impl SessionEnd {
         "stopped",
         "notLoggedIn",
         "idle",
+        "untrusted",
     ];
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
@@ -149,6 +160,7 @@ impl SessionEnd {
             Self::Stopped => 8,
             Self::NotLoggedIn => 9,
             Self::Idle => 10,
+            Self::Untrusted => 11,
         }]
     }
 }
@@ -167,6 +179,7 @@ impl fmt::Display for SessionEnd {
             Self::Stopped => "this host stopped",
             Self::NotLoggedIn => "it did not log in",
             Self::Idle => "it was not used",
+            Self::Untrusted => "this host no longer trusts its certificate",
         })
     }
 }

@@ -147,7 +147,8 @@ pub(crate) fn run<H: Host + ?Sized>(
     if core.sending.is_deferred {
         flushing::flush_open(core);
     }
-    core.io.advance(&moment);
+    core.io.handshakes.begin(core.tuning.tls_time_max, moment.gap, end.map(|end| end.since(begun)));
+    core.io.advance(&moment, core.clock, begun);
     monitor::drain_events(core);
     newcomers::take_arrivals(core);
     session::timers::take_wakeups(core);

@@ -7,7 +7,7 @@ use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::intake::step_done;
 use crate::protocol::session::frames::{self, Step};
-use crate::protocol::session::{calls, closing, handshake, output};
+use crate::protocol::session::{calls, closing, handshake, output, securing};
 use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
@@ -90,7 +90,7 @@ fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (u
         closing::input_ended(core, key);
         return (0, 0..0);
     };
-    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown;
+    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown && !link.stream.holds_input();
     let (place, websocket) = (link.decode(&mut into[..bytes]), link.websocket.as_deref());
     *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());
     let owes_pong = websocket.is_some_and(WebSocket::owes_pong);
@@ -131,6 +131,7 @@ fn handle_frames<H: Host + ?Sized>(
                 step_done(core);
             }
             Err(text) => {
+                securing::note_unwanted(core, key, &input[used..]);
                 frames::broken(core, key, text);
                 return input.len();
             }

@@ -22,4 +22,5 @@ mod packs;
 mod requests;
 mod secret;
 mod sessions;
+mod tls;
 mod wakeups;

@@ -14,12 +14,13 @@ use source::{File, code_lines, house, item_end, rust_files, test_modules};
 
 /// The top-level modules, lowest first. A module imports only from itself and from modules listed before it.
 /// `error` comes after `io` because it wraps the errors of `io`.
-const ROOMS: [&str; 26] = [
+const ROOMS: [&str; 27] = [
     "name",
     "keys",
     "secret",
     "endpoint",
     "resolve",
+    "tls",
     "rng",
     "clock",
     "logs",
@@ -53,6 +54,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
             &["calls"],
             &["lane"],
             &["poller"],
+            &["budget"],
             &["block"],
             &["parts"],
             &["framed"],
@@ -103,8 +105,8 @@ const FILES: [(&str, &[&[&str]]); 4] = [
             &["fanout"],
             &["replacement"],
             &["dialling"],
-            &["monitor"],
             &["authentication"],
+            &["monitor"],
             &["client_server"],
             &["mesh"],
             &["newcomers"],
@@ -119,7 +121,7 @@ const FILES: [(&str, &[&[&str]]); 4] = [
         "registration",
         &[
             &["intents", "queues", "registry", "verify"],
-            &["keys"],
+            &["keys", "tls"],
             &["client_server"],
             &["mesh"],
             &["fanout"],

@@ -35,7 +35,7 @@ impl RawClient {
         let socket = context.socket(zmq::DEALER).unwrap();
         socket.set_linger(0).unwrap();
         socket.set_sndhwm(0).unwrap();
-        socket.connect(&server.to_string()).unwrap();
+        socket.connect(crate::tls::through(server).as_str()).unwrap();
         Self { socket }
     }
 

@@ -9,6 +9,7 @@ use wakeful::{
     SourceStatus, Subscriber,
 };
 
+use crate::tls::{self, Front};
 use crate::{Node, ms, s};
 
 /// The beacon's topic frame and its only payload frame.
@@ -36,6 +37,7 @@ pub struct RawPublisher {
     pub endpoint: Endpoint,
     /// All subscriptions (byte 1, then the prefix) and unsubscriptions (byte 0, then the prefix).
     pub asked: Record,
+    _front: Option<Front>,
 }
 
 impl RawPublisher {
@@ -57,12 +59,12 @@ impl RawPublisher {
         socket.set_linger(0).unwrap();
         socket.set_xpub_verbose(true).unwrap();
         let begin = Instant::now();
-        while let Err(error) = socket.bind(endpoint) {
+        while let Err(error) = socket.bind(&tls::behind(endpoint)) {
             assert!(begin.elapsed() < s(10), "{endpoint}: {error}");
             std::thread::yield_now();
         }
-        let endpoint = socket.get_last_endpoint().unwrap().unwrap().parse().unwrap();
-        Self { socket, endpoint, asked: Vec::new() }
+        let (endpoint, front) = tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap());
+        Self { socket, endpoint, asked: Vec::new(), _front: front }
     }
 
     /// Returns a reader of the monitor events for this publisher's connections.
@@ -126,7 +128,7 @@ impl RawSubscriber {
         for filter in filters {
             socket.set_subscribe(filter).unwrap();
         }
-        socket.connect(endpoint.as_str()).unwrap();
+        socket.connect(tls::through(endpoint).as_str()).unwrap();
         Self(socket)
     }
 

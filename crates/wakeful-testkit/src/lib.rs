@@ -19,6 +19,7 @@ pub mod raw_mesh;
 pub mod scene;
 pub mod steps;
 pub mod stream;
+pub mod tls;
 pub mod transport;
 pub mod zmtp;
 

@@ -9,6 +9,7 @@ use std::time::Instant;
 use wakeful::Endpoint;
 
 use super::{CHANNEL, Node, ms, s};
+use crate::tls::{self, Front};
 
 pub const HELLO: u8 = 1;
 pub const ADMIT: u8 = 2;
@@ -226,7 +227,7 @@ pub fn dial(socket: &zmq::Socket, server: &Endpoint) {
         socket.set_curve_publickey(&own.public_key).unwrap();
         socket.set_curve_secretkey(&own.secret_key).unwrap();
     }
-    socket.connect(server.as_str()).unwrap();
+    socket.connect(tls::through(server).as_str()).unwrap();
 }
 
 /// A raw peer, client or server.
@@ -248,6 +249,7 @@ pub struct Raw {
     /// The received records that no test has taken yet, oldest first.
     pub seen: Vec<Seen>,
     next_probe: u64,
+    front: Option<Front>,
 }
 
 impl Raw {
@@ -270,28 +272,28 @@ impl Raw {
         socket.set_identity(b"A").unwrap();
         socket.set_router_mandatory(true).unwrap();
         let begin = Instant::now();
-        while let Err(error) = socket.bind(endpoint) {
+        while let Err(error) = socket.bind(&tls::behind(endpoint)) {
             assert!(begin.elapsed() < s(10), "{endpoint}: {error}");
             std::thread::yield_now();
         }
-        let endpoint: Endpoint = socket.get_last_endpoint().unwrap().unwrap().parse().unwrap();
+        let (endpoint, front) = tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap());
         let admission = Admission::server(rid, endpoint.as_str(), 0);
-        Self::new(socket, monitor, endpoint, admission)
+        Self { front, ..Self::new(socket, monitor, endpoint, admission) }
     }
 
     /// Opens a publisher that listens at a free port. Subscriptions appear in `seen` as records of one frame.
     pub fn publisher() -> Self {
         let (socket, monitor) = open(zmq::XPUB);
         socket.bind("tcp://127.0.0.1:*").unwrap();
-        let endpoint: Endpoint = socket.get_last_endpoint().unwrap().unwrap().parse().unwrap();
-        Self::new(socket, monitor, endpoint, Admission::client("publisher"))
+        let (endpoint, front) = tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap());
+        Self { front, ..Self::new(socket, monitor, endpoint, Admission::client("publisher")) }
     }
 
     /// Opens a subscriber to everything that `publisher` sends.
     pub fn subscriber(publisher: &Endpoint) -> Self {
         let (socket, monitor) = open(zmq::SUB);
         socket.set_subscribe(b"").unwrap();
-        socket.connect(publisher.as_str()).unwrap();
+        socket.connect(tls::through(publisher).as_str()).unwrap();
         Self::new(socket, monitor, publisher.clone(), Admission::client("subscriber"))
     }
 
@@ -351,6 +353,7 @@ impl Raw {
             route: Vec::new(),
             admission,
             seen: Vec::new(),
+            front: None,
             next_probe: 1 << 40,
         }
     }
@@ -437,7 +440,7 @@ impl Raw {
 
     /// Closes the socket without an orderly close.
     pub fn kill(&mut self) {
-        self.socket = None;
+        (self.socket, self.front) = (None, None);
     }
 }
 

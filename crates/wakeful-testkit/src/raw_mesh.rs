@@ -9,6 +9,7 @@ use wakeful::{Endpoint, MeshNode};
 use super::mesh::{MESH, listening, plain};
 use super::raw::{self, ACK, ADMIT, Admission, HELLO, PROBE, REPLY, Seen, UPDATE, head, probe, reply};
 use super::{Node, ms, s, transport};
+use crate::tls::{self, Front};
 
 pub const APPLICATION: usize = 0;
 pub const COMPLETION: usize = 1;
@@ -47,6 +48,7 @@ pub struct RawLane {
     pub route: Vec<u8>,
     /// The received records that no test has taken yet, oldest first.
     pub seen: Vec<Seen>,
+    front: Option<Front>,
 }
 
 impl RawLane {
@@ -54,8 +56,10 @@ impl RawLane {
         let (socket, monitor) = open(zmq::ROUTER);
         socket.set_identity(BOUND[leg]).unwrap();
         socket.bind("tcp://127.0.0.1:*").unwrap();
-        let endpoint: Endpoint = socket.get_last_endpoint().unwrap().unwrap().parse().unwrap();
-        Self::new(socket, monitor, endpoint, Vec::new())
+        let (endpoint, front) = tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap());
+        let mut lane = Self::new(socket, monitor, endpoint, Vec::new());
+        lane.front = front;
+        lane
     }
 
     pub fn dial(leg: usize, endpoint: &Endpoint) -> Self {
@@ -63,14 +67,24 @@ impl RawLane {
         let (kind, route) =
             if transport::has_direct() { (zmq::DEALER, &[][..]) } else { (zmq::ROUTER, BOUND[leg]) };
         let (socket, monitor) = open(kind);
-        socket.connect(endpoint.as_str()).unwrap();
+        socket.connect(tls::through(endpoint).as_str()).unwrap();
         Self::new(socket, monitor, endpoint.clone(), route.to_vec())
     }
 
     fn new(socket: zmq::Socket, monitor: zmq::Socket, endpoint: Endpoint, route: Vec<u8>) -> Self {
         let (stopped, accepted, disconnected) = (false, 0, 0);
         let socket = Some(socket);
-        Self { socket, monitor, stopped, accepted, disconnected, endpoint, route, seen: Vec::new() }
+        Self {
+            socket,
+            monitor,
+            stopped,
+            accepted,
+            disconnected,
+            endpoint,
+            route,
+            seen: Vec::new(),
+            front: None,
+        }
     }
 
     /// Sends one record. Returns whether libzmq took it.
@@ -130,7 +144,7 @@ impl RawLane {
 
     /// Closes the socket without an orderly close.
     pub fn close(&mut self) {
-        self.socket = None;
+        (self.socket, self.front) = (None, None);
     }
 }
 
@@ -138,7 +152,7 @@ impl Drop for RawLane {
     /// Closes the socket first, then reads the monitor to its end, for at most 1 s. If the reader closed
     /// before its socket, it would block the context that all lanes of a test share.
     fn drop(&mut self) {
-        self.socket = None;
+        (self.socket, self.front) = (None, None);
         let begin = Instant::now();
         while !self.stopped && begin.elapsed() < s(1) {
             self.poll();
@@ -289,6 +303,14 @@ impl RawNode {
     /// Sends a probe and waits for its ACK. Everything that either end sent before on the application lane
     /// has then arrived.
     pub fn sync(&mut self, node: &mut Node) {
+        // Through two terminators, the probe could overtake the admit on the other lane.
+        if transport::is_under_tls() {
+            let is_this =
+                |each: &wakeful::ConnectionStatus| *each.peer.rid() == crate::rid(&self.admission.rid);
+            crate::until(&mut [node], "admitted", |nodes| {
+                nodes[0].engine.snapshot().connections.iter().any(is_this)
+            });
+        }
         self.next_probe += 1;
         let id = self.next_probe;
         self.send(APPLICATION, &probe(id), &[]);

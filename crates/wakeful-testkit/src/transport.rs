@@ -4,11 +4,14 @@
 //! |---|---|
 //! | none, or `libzmq` | all on libzmq |
 //! | `direct` | all on the direct transport |
+//! | `tls` | the same under TLS, with a terminator in front of each raw peer |
 //! | `direct-first`, `libzmq-first` | on both in turn, in the order in which a test makes them |
 
 use std::cell::Cell;
 
 use wakeful::{Config, Engine, EngineBuilder, Transport};
+
+use crate::tls::USUAL;
 
 pub const TRANSPORT: &str = "TRANSPORT";
 pub const BOTH: [Transport; 2] = [Transport::Libzmq, Transport::Direct];
@@ -29,6 +32,11 @@ pub fn only_libzmq(_why: &str) {
     pin(Transport::Libzmq);
 }
 
+/// Returns whether the engines of this test use TLS, because the whole run does.
+pub fn is_under_tls() -> bool {
+    PINNED.get().is_none() && std::env::var(TRANSPORT).is_ok_and(|name| name == "tls")
+}
+
 /// Returns whether this test has made an engine that shakes hands only in its turns.
 pub fn has_direct() -> bool {
     HAS_DIRECT.get()
@@ -39,7 +47,7 @@ pub fn next() -> Transport {
     let made = MADE.replace(MADE.get() + 1);
     let transport = PINNED.get().unwrap_or_else(|| match std::env::var(TRANSPORT).as_deref() {
         Err(_) | Ok("libzmq") => Transport::Libzmq,
-        Ok("direct") => Transport::Direct,
+        Ok("direct" | "tls") => Transport::Direct,
         Ok("libzmq-first") => BOTH[made % 2],
         Ok("direct-first") => BOTH[1 - made % 2],
         Ok(other) => panic!("{TRANSPORT} is {other}, which is no transport"),
@@ -54,7 +62,8 @@ pub fn name(transport: Transport) -> &'static str {
 }
 
 pub fn builder(config: Config) -> EngineBuilder {
-    Engine::builder(config).transport(next())
+    let builder = Engine::builder(config).transport(next());
+    if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }
 
 pub fn engine(config: Config) -> Engine {

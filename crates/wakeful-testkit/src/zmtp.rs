@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 
 use wakeful::Endpoint;
 
+use crate::tls::{self, Front};
 use crate::{Node, ms, s, until};
 
 /// Builds the greeting of either side: ZMTP 3.0, without security.
@@ -93,21 +94,22 @@ pub fn is_closed(stream: &mut TcpStream) -> bool {
 
 /// Connects to an engine's endpoint.
 pub fn connect(endpoint: &Endpoint) -> TcpStream {
-    TcpStream::connect(endpoint.as_str().strip_prefix("tcp://").unwrap()).unwrap()
+    TcpStream::connect(tls::address(&tls::through(endpoint))).unwrap()
 }
 
 /// A bare TCP listener at a free port, for an engine to dial.
 pub struct Trap {
     listener: TcpListener,
     pub endpoint: Endpoint,
+    _front: Option<Front>,
 }
 
 impl Trap {
     pub fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        let endpoint = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
-        Self { listener, endpoint }
+        let (endpoint, front) = tls::front(listener.local_addr().unwrap().try_into().unwrap());
+        Self { listener, endpoint, _front: front }
     }
 
     /// Accepts the next connection. Virtual time passes for the engine until it dials.

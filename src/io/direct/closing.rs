@@ -17,6 +17,8 @@ use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, Linger};
+use crate::io::stream::Stream;
+use crate::tls::TlsFailure;
 
 /// The most input that one step of a closing link discards.
 const DISCARDED_BYTES_MAX: usize = 64 << 10;
@@ -29,7 +31,10 @@ impl Direct {
     #[cold]
     pub(super) fn end(&mut self, registry: &Registry, index: u32, failure: Failure) {
         let Some(key) = self.links.all.key_at(index) else { return };
-        let Link { stage, owner, listener, .. } = &self.links.all[index];
+        let link @ Link { stage, owner, listener, .. } = &self.links.all[index];
+        let of_tls =
+            link.stream().and_then(Stream::failure).or(link.is_securing().then_some(TlsFailure::CutOff));
+        let failure = of_tls.map_or(failure, Failure::Tls);
         let event = match stage {
             Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => LaneEvent::Unreachable,
             Stage::Shaking(_) => LaneEvent::HandshakeFailed(failure),
@@ -47,7 +52,7 @@ impl Direct {
     }
 
     /// Frees a link. The caller gets the last event of a dialled one.
-    fn remove(&mut self, registry: &Registry, index: u32) {
+    pub(super) fn remove(&mut self, registry: &Registry, index: u32) {
         self.opened(index);
         if let Stage::Closing { writing: Writing::Waiting, .. } = self.links.all[index].stage {
             self.refused -= 1;
@@ -145,7 +150,7 @@ impl Direct {
             (&mut link.stage, is_drained)
         {
             *writing = Writing::Shut;
-            link.stream().inspect(|stream| stream.end_writing());
+            link.stream_mut().map(Stream::end_writing);
         }
         match self.discard_input(index) {
             Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.attend(index),

@@ -2,6 +2,7 @@
 
 use crate::io::lane::Handshake as Failure;
 use crate::secret::Secret;
+use crate::tls::{self, TlsFailure};
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
 const USER: &[u8] = b"wakeful";
@@ -21,6 +22,8 @@ pub(super) struct Own {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Awaited {
     Connection,
+    /// The end of the handshake of TLS.
+    Tls,
     Greeting,
     Hello,
     /// The engine's decision about the password in the HELLO.
@@ -77,6 +80,7 @@ impl Handshake {
             Ok(Some(greeting)) => greeting,
             Ok(None) => return Ok(false),
             Err(zmtp::Fault::Mechanism) => return Err(Failure::Mechanism),
+            Err(_) if tls::begins(input) => return Err(Failure::Tls(TlsFailure::TlsWanted)),
             Err(_) => return Err(Failure::Broken),
         };
         self.awaited = match (&self.secret, self.own.listens) {

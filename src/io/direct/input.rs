@@ -17,6 +17,7 @@ const HEADERS_BYTES: usize = 256;
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Filled {
+    /// Bytes have come. The number is what the read has cost, which under TLS can be more than their count.
     Bytes(usize),
     Empty,
     /// No more input will come, or there is no memory for it.
@@ -115,13 +116,15 @@ impl Input {
         let read = stream.read(&mut buffer[self.end..limit]);
         self.end += read.unwrap_or(0);
         // A short read has emptied the socket. That saves the read which would only say so.
-        if self.end < limit && self.unread == Unread::Maybe {
+        let is_cut_short = self.end < limit && stream.holds_input();
+        if self.end < limit && !is_cut_short && self.unread == Unread::Maybe {
             self.unread = Unread::Nothing;
         }
         self.consume(0, pool);
         match read {
             Some(0) if self.unread == Unread::Nothing => Filled::Empty,
             None | Some(0) => Filled::Ended,
+            Some(_) if is_cut_short => Filled::Bytes(size_min),
             Some(bytes) => Filled::Bytes(bytes),
         }
     }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::mem;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use mio::{Registry, Token};
 
@@ -15,6 +16,7 @@ use crate::collections::slots::{Key, Slots};
 use crate::io::block::Block;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
+use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
 
 /// A frame up to this size is copied behind its header. That costs less than a slice of its own in the write.
@@ -86,6 +88,8 @@ pub(super) struct Link {
     /// Its place among the subscribers of that listener.
     pub(super) subscriber: Option<u32>,
     pub(super) remote: Option<IpAddr>,
+    /// What the peer has shown under TLS. It outlasts the socket.
+    pub(super) certificate: Option<Arc<PeerCertificate>>,
     /// Whether it counts among the handshakes of its listener.
     pub(super) is_opening: bool,
     pub(super) listing: Listing,
@@ -107,6 +111,7 @@ impl Link {
             listener: None,
             subscriber: None,
             remote: None,
+            certificate: None,
             is_opening: false,
             listing: Listing::Quiet,
             is_busy: false,
@@ -116,6 +121,15 @@ impl Link {
 
     pub(super) fn stream(&self) -> Option<&Stream> {
         self.stream.as_ref()
+    }
+
+    pub(super) fn stream_mut(&mut self) -> Option<&mut Stream> {
+        self.stream.as_mut()
+    }
+
+    /// Returns whether its handshake of TLS is still to be completed.
+    pub(super) fn is_securing(&self) -> bool {
+        self.stream().is_some_and(Stream::is_shaking)
     }
 
     #[inline]
@@ -137,6 +151,15 @@ impl Link {
     }
 }
 
+/// A piece of work that counts against the time for handshakes of TLS.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Costly {
+    /// A step of the link with this index, which may be out of date.
+    Step(u32),
+    /// Some new connections of this listener.
+    Accept(Key),
+}
+
 pub(super) struct Links {
     pub(super) all: Slots<Link>,
     pub(super) pool: Pool,
@@ -146,6 +169,8 @@ pub(super) struct Links {
     pub(super) listed: VecDeque<u32>,
     /// Other links with work for the next turn. An index may be out of date.
     pub(super) busy: VecDeque<u32>,
+    /// The same for links whose handshake of TLS runs.
+    pub(super) costly: VecDeque<Costly>,
     /// The only link that may keep a large buffer for few bytes.
     last_reader: u32,
 }
@@ -162,6 +187,7 @@ impl Links {
             out: Vec::new(),
             listed: VecDeque::new(),
             busy: VecDeque::new(),
+            costly: VecDeque::new(),
             last_reader: 0,
         }
     }
@@ -183,7 +209,7 @@ impl Links {
     /// Closes the socket of a link, and frees its buffers.
     pub(super) fn disconnect(&mut self, registry: &Registry, index: u32) {
         let link = &mut self.all[index];
-        if let Some(stream) = link.stream.take() {
+        if let Some(mut stream) = link.stream.take() {
             // A forked child may have a copy of the socket. The peer must see the end all the same.
             stream.end_writing();
             stream.close(registry);
@@ -204,6 +230,10 @@ impl Links {
             }
             Stage::Open(_) | Stage::Spoiled(_) | Stage::Ended => {}
             _ if link.is_busy => {}
+            _ if link.is_securing() => {
+                link.is_busy = true;
+                self.costly.push_back(Costly::Step(index));
+            }
             _ => {
                 link.is_busy = true;
                 self.busy.push_back(index);

@@ -10,6 +10,7 @@ use crate::clock::WatchTime;
 use crate::collections::slots::Key;
 use crate::io::ipc::TemporaryPath;
 use crate::io::stream;
+use crate::tls::Tls;
 
 /// The watched time in which an accepted connection must complete ZeroMQ's handshake and, unless it leads to a
 /// subscriber, bring its first record.
@@ -46,6 +47,10 @@ pub(super) struct Listener {
     pub(super) publisher: Option<Publisher>,
     /// Whether it is on the list of listeners that each turn looks at.
     pub(super) is_attended: bool,
+    /// The settings for the next connections.
+    pub(super) tls: Option<Tls>,
+    /// Whether it waits among the handshakes of TLS for its time to accept.
+    pub(super) is_queued: bool,
 }
 
 impl Listener {

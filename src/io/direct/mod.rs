@@ -2,7 +2,8 @@
 //! accepted connection is a *link*, with one socket. This module must not know libzmq.
 //!
 //! The caller reads the records of open links. All other work happens in [`Direct::advance`], once in each turn and
-//! within a bound: accepting, handshakes, filters and the ends of closed links.
+//! within a bound: accepting, handshakes, filters and the ends of closed links. Handshakes of TLS cost far more, and
+//! have a bound of their own in [`Direct::shake_tls`].
 
 mod closing;
 mod filters;
@@ -13,6 +14,7 @@ mod listener;
 mod opening;
 mod pool;
 mod publisher;
+mod securing;
 mod store;
 mod transfer;
 
@@ -182,6 +184,9 @@ impl Direct {
     /// Takes the next step of a link that is not open.
     fn step(&mut self, registry: &Registry, index: u32, left: &mut usize) {
         *left = left.saturating_sub(STEP_WORK);
+        if self.links.all[index].is_securing() {
+            return self.links.attend(index);
+        }
         self.links.turn_to(index);
         if let Stage::Shaking(_) = self.links.all[index].stage {
             self.shake(registry, index);
@@ -221,6 +226,7 @@ impl Direct {
     pub(super) fn has_work(&mut self) -> bool {
         self.settle()
             || self.has_new_room
+            || self.has_costly_work()
             || !(self.links.busy.is_empty() && self.heard.is_empty() && self.arrivals.is_empty())
             || !(self.undecided.is_empty() && self.unflushed.is_empty())
             || self.listeners_due_at().is_some_and(|at| at <= self.moment.watched)

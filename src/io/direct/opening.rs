@@ -10,6 +10,7 @@ use super::input::Filled;
 use super::link::{Link, Stage};
 use super::listener::{Backlog, Listener, OPENINGS_MAX, REST};
 use super::publisher::Publisher;
+use super::securing::BATCH_BYTES;
 use super::{ACCEPT_WORK, Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener};
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
@@ -20,6 +21,7 @@ use crate::io::lane::{
 };
 use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::io::stream::{self, Accept, Stream};
+use crate::tls::Side;
 use crate::wire::HEAD_BYTES_MAX;
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
 
@@ -121,6 +123,8 @@ impl Direct {
             opening: 0,
             publisher,
             is_attended: false,
+            tls: None,
+            is_queued: false,
         });
         Ok((id_of_listener(key), bound))
     }
@@ -141,7 +145,9 @@ impl Direct {
                 break;
             }
         }
-        self.accept(registry, key, left);
+        if !self.queue_accept(key) {
+            self.accept(registry, key, left);
+        }
         let Some(Listener { publisher: Some(publisher), socket: Some(_), .. }) = self.listeners.get_mut(key)
         else {
             return;
@@ -160,13 +166,13 @@ impl Direct {
             .is_some_and(|link| matches!(link.stage, Stage::Open(_)) && link.owner.is_none())
     }
 
-    fn accept(&mut self, registry: &Registry, key: Key, left: &mut usize) {
+    pub(super) fn accept(&mut self, registry: &Registry, key: Key, left: &mut usize) {
         let (now, mut has_tried) = (self.moment.watched, false);
         while let Some(listener) = self.listeners.get_mut(key).filter(|_| *left > 0) {
             let is_due = listener.accepts_at(&self.links, now).is_some_and(|at| at <= now);
             let Some(socket) = listener.socket.as_ref().filter(|_| is_due) else { break };
             *left = left.saturating_sub(ACCEPT_WORK);
-            let (stream, remote) = match socket.accept() {
+            let (mut stream, remote) = match socket.accept() {
                 Accept::Stream(stream, remote) => (stream, remote),
                 Accept::Gone => continue,
                 Accept::Empty => {
@@ -180,7 +186,13 @@ impl Direct {
             };
             has_tried = true;
             let mut handshake = Handshake::new(listener.own, None);
-            handshake.begin(&mut self.links.out);
+            match &listener.tls {
+                None => handshake.begin(&mut self.links.out),
+                Some(tls) if stream.secure(tls, Side::Listener, BATCH_BYTES).is_ok() => {
+                    handshake.awaited = Awaited::Tls;
+                }
+                Some(_) => continue,
+            }
             // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
             let mut link =
                 Link::new(Stage::Shaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
@@ -191,6 +203,9 @@ impl Direct {
                 continue;
             };
             self.links.put(registry, link.index());
+            if listener.tls.is_some() {
+                self.links.attend(link.index());
+            }
             listener.note_opening(&self.links, link, now);
             if let Some((_, oldest)) =
                 listener.oldest(&self.links).filter(|_| listener.opening > OPENINGS_MAX)
@@ -234,7 +249,7 @@ impl Direct {
                 return Ok(None);
             };
             let needed = match handshake.awaited {
-                Awaited::Connection | Awaited::Decision => return Ok(None),
+                Awaited::Connection | Awaited::Tls | Awaited::Decision => return Ok(None),
                 Awaited::Greeting => {
                     if handshake.greet(input.bytes(), &mut self.links.out)? {
                         self.links.consume(index, GREETING_BYTES);

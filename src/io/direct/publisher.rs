@@ -202,6 +202,7 @@ impl Publisher {
             let Subscriber { link, filters, queue, dropped, .. } = subscriber;
             let filters = filters.len() - usize::from(filters.contains(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
+                certificate: links.all[(*link)?].certificate.clone(),
                 remote: links.all[(*link)?].remote,
                 filters,
                 queued: queue.len(),

@@ -90,15 +90,16 @@ impl Direct {
     /// in its kernel. Any answer to the first record would then reset the connection, and destroy them.
     #[cold]
     fn catch_up(&mut self, index: u32) {
-        let mut filled = Filled::Bytes(0);
+        let (mut filled, mut cost) = (Filled::Bytes(0), 0);
         while filled != Filled::Empty {
             // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
             let input = &mut self.links.all[index].input;
             input.unread = input.unread.max(Unread::Maybe);
-            if filled == Filled::Ended || input.bytes().len() >= CATCH_UP_BYTES {
+            if filled == Filled::Ended || input.bytes().len().max(cost) >= CATCH_UP_BYTES {
                 return;
             }
             filled = self.links.read(index, 1, CATCH_UP_BYTES);
+            cost += if let Filled::Bytes(bytes) = filled { bytes } else { 0 };
         }
     }
 

@@ -11,6 +11,7 @@ use crate::state::sessions::{Origin, Role};
 
 /// The most connections that a listener accepts in one turn.
 const ACCEPTS_PER_TURN_MAX: usize = 64;
+const ACCEPTS_UNDER_TLS_MAX: usize = 16;
 /// How long a listener rests before it tries again.
 const REST: Duration = Duration::from_millis(100);
 /// Connections that are no sessions yet may take the free places of sessions, and so many more.
@@ -28,10 +29,11 @@ pub(crate) fn wake_listeners(core: &mut Core) {
 pub(super) fn run(core: &mut Core, key: Key) -> bool {
     let origin = &core.sessions.origins[key.index()];
     let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host_state).takes_work();
+    let most = if origin.tls.is_some() && is_wanted { ACCEPTS_UNDER_TLS_MAX } else { ACCEPTS_PER_TURN_MAX };
     if is_wanted {
         reopen(core, key);
     }
-    let has_more = (0..ACCEPTS_PER_TURN_MAX).all(|_| accept(core, key));
+    let has_more = (0..most).all(|_| accept(core, key));
     let port = core.sessions.origins[key.index()].port();
     if let Some(socket) = port.filter(|_| !is_wanted).and_then(|port| port.socket.take()) {
         core.io.tcp().close_listener(socket);

@@ -37,7 +37,7 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         return false;
     };
     let (end, text) = match end {
-        SessionEnd::Closed(_) => (end, text),
+        SessionEnd::Closed(_) | SessionEnd::Untrusted => (end, text),
         _ if has_notice => (SessionEnd::Drained, "".into()),
         _ => (end, text),
     };
@@ -78,6 +78,7 @@ fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
     match end {
         SessionEnd::Closed(reason) => Some(reason),
         SessionEnd::PeerClosed(_) | SessionEnd::Disconnected | SessionEnd::NotReading => None,
+        SessionEnd::Untrusted => Some(CloseReason::TransportError),
         SessionEnd::Silent => Some(CloseReason::Heartbeat),
         SessionEnd::Protocol | SessionEnd::UnfinishedFrame => Some(CloseReason::ProtocolError),
         SessionEnd::NotLoggedIn | SessionEnd::Idle => Some(CloseReason::Idle),
@@ -170,7 +171,11 @@ pub(crate) fn input_ended(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.input_end = InputEnd::Read;
     let is_flushed = link.output.is_empty();
-    if !close(core, key, SessionEnd::Disconnected, "".into()) && is_flushed {
+    let (end, text) = match link.stream.failure() {
+        Some(failure) => (SessionEnd::Protocol, failure.to_string().into()),
+        None => (SessionEnd::Disconnected, "".into()),
+    };
+    if !close(core, key, end, text) && is_flushed {
         remove(core, key);
     }
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{closing, opening, output};
+use super::{closing, handshake, opening, output, securing};
 use crate::collections::slots::Key;
 use crate::rng;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
 use crate::state::sessions::{Awaited, Origin, Role, Stage, Timer};
-use crate::wire::session::http;
+use crate::wire::session::{Kind, PING, Packet, http};
 
 /// The time limit of one attempt to connect.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -30,6 +30,10 @@ pub(super) fn dial(core: &mut Core, key: Key) {
 pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
     let Some(link) = core.sessions.links.get(key) else { return };
     match link.stream.is_connected() {
+        Some(true) if core.sessions.origins[link.origin.index()].tls.is_some() => {
+            core.sessions.links[key.index()].heard_at = core.watch.moment().watched;
+            securing::begin(core, key, false);
+        }
         Some(true) => connected(core, key),
         Some(false) => fail(core, key, Failure::Unreachable),
         None if is_late => fail(core, key, Failure::TimedOut),
@@ -37,14 +41,27 @@ pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
     }
 }
 
-fn connected(core: &mut Core, key: Key) {
+/// Goes on when the link can carry the bytes of a session.
+pub(super) fn connected(core: &mut Core, key: Key) {
     let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
     let origin = &core.sessions.origins[link.origin.index()];
-    let (true, Role::Dialler { target, .. }) = (origin.scheme.is_websocket(), &origin.role) else {
+    let (true, Role::Dialler { target, host_name, .. }) = (origin.scheme.is_websocket(), &origin.role) else {
+        if link.stream.was_asked() {
+            link.output.note_ping();
+            output::queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+            output::flush(core, key);
+            return handshake::wait_for(core, key, Awaited::Answer);
+        }
         return opening::open(core, key, None);
     };
     let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
-    http::emit_request(origin.address, target, seed, link.output.tail(&mut core.sessions.buffers));
+    http::emit_request(
+        origin.address,
+        host_name.as_deref(),
+        target,
+        seed,
+        link.output.tail(&mut core.sessions.buffers),
+    );
     link.heard_at = moment.watched;
     core.sessions.set_stage(key, Stage::Opening(Awaited::Response { seed }));
     core.sessions.set_timer(at, Timer::Opening(key));
@@ -58,13 +75,16 @@ pub(super) fn fail(core: &mut Core, key: Key, failure: Failure) {
     closing::remove(core, key);
 }
 
-fn failed(core: &mut Core, key: Key, failure: Failure) {
+pub(super) fn failed(core: &mut Core, key: Key, failure: Failure) {
     let Some(Origin { role: Role::Dialler { backoff, has_failed, .. }, channel, totals, .. }) =
         core.sessions.origins.get_mut(key)
     else {
         return;
     };
     totals.failed += 1;
+    if let Failure::Tls(failure) = failure {
+        totals.tls_failed.count(failure);
+    }
     let at = backoff.next_attempt(core.watch.moment().now);
     if !std::mem::replace(has_failed, true) {
         let news = SessionNews::Failed(channel.clone(), failure);

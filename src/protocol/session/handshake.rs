@@ -1,10 +1,10 @@
-//! What comes between a connection and its session: the PROXY header, the limit of an address, health checks, and
-//! the upgrade to WebSocket. The host hears of none of it, and a health check costs no allocation.
+//! What comes between a connection and its session: the PROXY header, the limit of an address, TLS, health checks,
+//! and the upgrade to WebSocket. The host hears of none of it, and a health check costs no allocation.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{closing, dialling, opening, output};
+use super::{closing, dialling, opening, output, securing};
 use crate::collections::slots::Key;
 use crate::rng;
 use crate::rotation::Looked;
@@ -12,6 +12,7 @@ use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
 use crate::state::sessions::{Awaited, Claim, InputEnd, Link, Role, Stage, Timer};
+use crate::tls::{self, TlsFailure};
 use crate::wire::session::http::{self, Request, Status};
 use crate::wire::session::proxy;
 use crate::wire::session::websocket::WebSocket;
@@ -43,7 +44,7 @@ fn time_for(link: &Link, awaited: Awaited) -> Duration {
     }
 }
 
-fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
+pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
     let (link, moment) = (&core.sessions.links[key.index()], core.watch.moment());
     let at = moment.watches(link.heard_at.plus(time_for(link, awaited)));
     core.sessions.set_stage(key, Stage::Opening(awaited));
@@ -62,13 +63,22 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
             return drop_bad(core, key);
         }
     }
+    if origin.tls.is_some() {
+        securing::begin(core, key, client.is_none())
+    } else {
+        go_on(core, key, client.is_none())
+    }
+}
+
+/// Goes on when an accepted link can carry the bytes of a session.
+pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
+    let link = &core.sessions.links[key.index()];
+    let origin = &core.sessions.origins[link.origin.index()];
     match (link.claim == Some(Claim::Leaving), origin.scheme.is_websocket()) {
         (true, true) => opening::refuse(core, key, Status::TooManyRequests, TOO_MANY),
         (true, false) => wait_for(core, key, Awaited::Refusal),
         (false, true) => wait_for(core, key, Awaited::Request),
-        (false, false) if link.limits.has_tcp_checks || client.is_none() => {
-            wait_for(core, key, Awaited::Sign);
-        }
+        (false, false) if link.limits.has_tcp_checks || is_check => wait_for(core, key, Awaited::Sign),
         (false, false) => admit(core, key),
     }
 }
@@ -101,16 +111,31 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let link = &mut core.sessions.links[key.index()];
     let Stage::Opening(awaited) = link.stage else { return true };
     let read = match awaited {
+        Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
+        Awaited::Tls { .. } => {
+            securing::queue(core, key);
+            return false;
+        }
         // What follows the header may belong to TLS, so it must stay in the socket.
         Awaited::ProxyHeader => link.stream.peek(&mut scratch[..proxy::HEADER_BYTES_MAX]),
-        Awaited::Sign | Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
-        Awaited::Request | Awaited::Response { .. } => link.stream.read(scratch),
+        Awaited::Sign if !link.stream.is_secured() => link.stream.peek(&mut scratch[..1]),
+        Awaited::Sign | Awaited::Answer | Awaited::Request | Awaited::Response { .. } => {
+            link.stream.read(scratch)
+        }
     };
     match (read, awaited) {
         (Some(0), _) | (Some(_), Awaited::Refusal) => return false,
-        (None, Awaited::Response { .. }) => dialling::fail(core, key, Failure::Unreachable),
+        (None, Awaited::Response { .. } | Awaited::Answer) => {
+            let failure = link.stream.failure().map_or(Failure::Unreachable, Failure::Tls);
+            dialling::fail(core, key, failure);
+        }
         (None, _) => closing::remove(core, key),
-        (Some(_), Awaited::Sign) => admit(core, key),
+        (Some(bytes), Awaited::Sign | Awaited::Answer) => {
+            if link.stream.is_secured() {
+                link.input.tail(&mut core.sessions.buffers).extend_from_slice(&scratch[..bytes]);
+            }
+            if awaited == Awaited::Sign { admit(core, key) } else { opening::open(core, key, None) }
+        }
         (Some(bytes), Awaited::ProxyHeader) => match proxy::parse(&scratch[..bytes]) {
             Ok(Some(header)) => {
                 link.stream.read(&mut scratch[..header.bytes]);
@@ -154,7 +179,10 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
 fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
     match http::parse_request(head) {
         Ok(None) => {}
-        Err((status, text)) => opening::refuse(core, key, status, text),
+        Err((status, text)) => {
+            securing::note_unwanted(core, key, head);
+            opening::refuse(core, key, status, text);
+        }
         Ok(Some((Request::Check { wants_body }, _))) => {
             let origin = core.sessions.links[key.index()].origin;
             let is_serving = core.sessions.origins[origin.index()].state(core.host_state).takes_work();
@@ -180,8 +208,9 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
 /// Returns the length of the response if it has opened the session.
 fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<usize> {
     let parsed = http::parse_response(head, seed);
+    let otherwise = if tls::begins(head) { Failure::Tls(TlsFailure::TlsWanted) } else { Failure::Protocol };
     let failed = |status: &Option<u16>| {
-        dialling::fail(core, key, status.map_or(Failure::Protocol, Failure::HttpStatus));
+        dialling::fail(core, key, status.map_or(otherwise, Failure::HttpStatus));
     };
     let length = parsed.inspect_err(failed).ok()??;
     let link = &mut core.sessions.links[key.index()];
@@ -200,7 +229,8 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     if moment.watched < until {
         return core.sessions.set_timer(moment.watches(until), Timer::Opening(key));
     }
-    if core.rotation.look(link.account, None) != Some(Looked::Empty) {
+    let has_step = link.is_queued && moment.watched < until.plus(link.limits.handshake_time_max);
+    if has_step || core.rotation.look(link.account, None) != Some(Looked::Empty) {
         return core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Opening(key));
     }
     match awaited {
@@ -213,7 +243,8 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
                 admit(core, key);
             }
         }
-        Awaited::Response { .. } => dialling::fail(core, key, Failure::TimedOut),
+        Awaited::Response { .. } | Awaited::Answer => dialling::fail(core, key, Failure::TimedOut),
+        Awaited::Tls { .. } => securing::time_out(core, key),
         Awaited::Request if !link.input.is_empty() => {
             opening::refuse(core, key, Status::RequestTimeout, "the request stayed unfinished");
         }

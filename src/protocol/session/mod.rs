@@ -10,4 +10,5 @@ pub(crate) mod frames;
 pub(crate) mod handshake;
 mod opening;
 pub(crate) mod output;
+pub(crate) mod securing;
 pub(crate) mod timers;

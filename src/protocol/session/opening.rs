@@ -45,6 +45,7 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         has_spoken: false,
         wants_room: false,
         is_unsent_limited: false,
+        is_queued: false,
     })
 }
 
@@ -79,6 +80,7 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         remote: link.remote,
         is_dialled: !origin.is_listener(),
         request: request.map(Arc::new),
+        certificate: link.stream.certificate(),
     });
     (link.opened_at, link.heard_at, link.used_at) = (moment.now, moment.watched, moment.watched);
     (link.session, link.anonymous_since) = (Some(session.clone()), Some(moment.watched));

@@ -215,6 +215,9 @@ pub(super) fn flush(core: &mut Core, key: Key) {
         });
         if written == 0 {
             link.stuck_since.get_or_insert(moment.watched);
+            if link.stream.has_output() {
+                link.output.pin_first();
+            }
             break;
         }
         link.stuck_since = None;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{accepting, closing, dialling, draining, handshake, output};
+use super::{accepting, closing, dialling, draining, handshake, output, securing};
 use crate::clock::{ClockTime, WATCH_AGAIN, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Wakeup;
@@ -13,7 +13,7 @@ use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Stage, Timer};
+use crate::state::sessions::{Costly, InputEnd, Stage, Timer};
 
 /// The most timers, and the most time-outs of requests, that one turn handles.
 const PER_TURN_MAX: usize = 256;
@@ -41,7 +41,8 @@ pub(crate) fn take_wakeups(core: &mut Core) {
                 if has_ended {
                     link.input_end = link.input_end.max(InputEnd::Reported);
                 }
-                if is_readable {
+                // A handshake of TLS may wait for room, too.
+                if is_readable || link.stream.is_shaking() {
                     core.rotation.mark(link.lane);
                 }
                 output::flush(core, key);
@@ -76,6 +77,7 @@ pub(crate) fn run(core: &mut Core) {
     for key in busy {
         core.sessions.wake_origin(key, ClockTime::START);
     }
+    securing::run(core);
     for _ in 0..PER_TURN_MAX {
         let Some((request, _)) = core.sessions.requests.next_expired(now) else { break };
         core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
@@ -87,6 +89,10 @@ pub(crate) fn run(core: &mut Core) {
 /// Lets a listener accept, or a dialler dial. Returns whether more connections may wait.
 fn act(core: &mut Core, key: Key) -> bool {
     let Some(origin) = core.sessions.origins.get_mut(key) else { return false };
+    if origin.is_listener() && origin.tls.is_some() {
+        core.sessions.costly.push_back(Costly::Accept(key));
+        return false;
+    }
     origin.is_due = false;
     if origin.is_listener() {
         return accepting::run(core, key);

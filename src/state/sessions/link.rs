@@ -29,6 +29,12 @@ pub(crate) enum Stage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Awaited {
     ProxyHeader,
+    /// The end of the handshake of TLS. A load balancer's own connection is a health check.
+    Tls {
+        is_check: bool,
+    },
+    /// The first bytes of a listener that has asked this dialler for a certificate. They show that it was accepted.
+    Answer,
     /// Input, or a little time. A health check over TCP ends before both.
     Sign,
     /// The HTTP request of a WebSocket client.
@@ -94,6 +100,8 @@ pub(crate) struct Link {
     pub(crate) wants_room: bool,
     /// Whether the kernel holds only a few unsent bytes.
     pub(crate) is_unsent_limited: bool,
+    /// Whether a step of its handshake of TLS waits for its time.
+    pub(crate) is_queued: bool,
 }
 
 impl Link {

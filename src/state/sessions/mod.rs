@@ -5,7 +5,7 @@ mod origin;
 mod output;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 
 pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
 pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
@@ -41,6 +41,13 @@ pub(crate) enum Timer {
     Origin(Key),
 }
 
+/// A piece of work that counts against the time for handshakes of TLS. It can outlive its link or listener.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Costly {
+    Step(Key),
+    Accept(Key),
+}
+
 #[derive(Debug)]
 pub(crate) struct Sessions {
     pub(crate) origins: Slots<Origin>,
@@ -53,6 +60,7 @@ pub(crate) struct Sessions {
     pub(crate) replies: Replies,
     /// An entry can outlive its session.
     pub(crate) timers: BinaryHeap<Reverse<(ClockTime, Timer)>>,
+    pub(crate) costly: VecDeque<Costly>,
     /// Sessions whose output will be written soon.
     pub(crate) unflushed: Vec<Key>,
     /// Sessions that a leaving host closes now, unless they have an open request or unread input.
@@ -75,6 +83,7 @@ impl Sessions {
             requests: Requests::new(config.requests_max, engine),
             replies: Replies::new(config.replies_max, engine),
             timers: BinaryHeap::new(),
+            costly: VecDeque::new(),
             unflushed: Vec::new(),
             draining: BTreeSet::new(),
             drains: Vec::new(),

@@ -12,8 +12,9 @@ use crate::io::tcp::Listener;
 use crate::name::ChannelName;
 use crate::state::dial::backoff::Backoff;
 use crate::state::session_view::SessionEnd;
-use crate::state::stats::totals::Tally;
+use crate::state::stats::totals::{Tally, TlsTally};
 use crate::state::stats::traffic::Sent;
+use crate::tls::Tls;
 use crate::wire::HostState;
 
 /// So few bytes ahead of a ping need no time of their own.
@@ -61,6 +62,8 @@ pub(crate) struct Origin {
     /// The address that it listens at, or dials.
     pub(crate) address: SocketAddr,
     pub(crate) role: Role,
+    /// The settings for its next connections, if its scheme has TLS.
+    pub(crate) tls: Option<Tls>,
     /// Its links share them, because a closing link can outlive its origin.
     pub(crate) limits: Arc<Limits>,
     /// Its sessions that are open.
@@ -108,6 +111,7 @@ pub(crate) enum Role {
         has_failed: bool,
         /// The path and query that it asks a WebSocket server for.
         target: Box<str>,
+        host_name: Option<Box<str>>,
     },
 }
 
@@ -193,6 +197,7 @@ pub(crate) struct SessionTotals {
     pub(crate) received: Sent,
     pub(crate) sent: Sent,
     pub(crate) replaced: u64,
+    pub(crate) tls_failed: TlsTally,
 }
 
 impl Default for SessionTotals {
@@ -204,6 +209,7 @@ impl Default for SessionTotals {
             received: Sent::default(),
             sent: Sent::default(),
             replaced: 0,
+            tls_failed: TlsTally::default(),
         }
     }
 }

@@ -143,6 +143,13 @@ impl Output {
         }
     }
 
+    /// Keeps the first byte as it is, because it is encrypted already.
+    pub(crate) fn pin_first(&mut self) {
+        if self.latest.front().is_some_and(|first| first.position == self.written) {
+            self.latest.pop_front();
+        }
+    }
+
     /// Appends a push that a later one of its name may replace.
     pub(crate) fn append_latest(&mut self, name: &str, frame: &[u8], buffers: &mut Buffers) {
         let name = SmallVec::from_slice(name.as_bytes());

@@ -5,6 +5,7 @@ use crate::collections::histogram::Histogram;
 use crate::rotation::AccountCounters;
 use crate::state::events::Unanswered;
 use crate::state::peer::{Failure, LostReason};
+use crate::tls::TlsFailure;
 use crate::wire::RejectReason;
 
 /// The totals of one topology since it was registered. A connection counts its own traffic while it exists.
@@ -15,9 +16,12 @@ pub(crate) struct Totals {
     pub(crate) opened: u64,
     /// Warnings to the host that a probe stayed unanswered for a whole interval.
     pub(crate) missed: u64,
-    pub(crate) lost: Tally<17>,
+    pub(crate) lost: Tally<{ LostReason::NAMES.len() }>,
     /// Failed attempts to connect.
     pub(crate) failed: Tally<{ Failure::NAMES.len() }>,
+    /// Failed handshakes of TLS: of attempts to connect, and of accepted connections.
+    pub(crate) tls_failed: TlsTally,
+    pub(crate) tls_refused: TlsTally,
     /// Refused hellos.
     pub(crate) refused: Tally<15>,
     /// Completed requests of this host.
@@ -37,6 +41,25 @@ pub(crate) struct Totals {
 #[derive(Debug, Clone)]
 pub(crate) struct Tally<const KINDS: usize>([(&'static str, u64); KINDS]);
 
+/// Failures of TLS by kind.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TlsTally {
+    counts: [u64; TlsFailure::NAMES.len()],
+    pub(crate) is_under_tls: bool,
+}
+
+impl TlsTally {
+    pub(crate) fn count(&mut self, failure: TlsFailure) {
+        self.counts[failure as usize] += 1;
+    }
+
+    /// Returns each kind that can occur, with its count. An end without TLS has only one.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let all = TlsFailure::NAMES.into_iter().zip(self.counts);
+        all.filter(|(name, _)| self.is_under_tls || *name == TlsFailure::TlsWanted.name())
+    }
+}
+
 /// The names for a request that the peer answered. [`Unanswered`] has the names of all other ends.
 pub(crate) const REPLIED: &str = "replied";
 pub(crate) const DECLINED: &str = "declined";
@@ -51,6 +74,8 @@ impl Totals {
             missed_records: 0,
             lost: Tally::of(LostReason::NAMES),
             failed: Tally::of(Failure::NAMES),
+            tls_failed: TlsTally::default(),
+            tls_refused: TlsTally::default(),
             refused: Tally::of(RejectReason::NAMES),
             completed: Tally::of([
                 REPLIED,

@@ -31,6 +31,7 @@ use crate::keys::{KeyPair, PublicKey};
 use crate::liveness::CheckKey;
 use crate::name::{ChannelName, MeshName, Registration, TopologyName};
 use crate::secret::Secret;
+use crate::tls::Tls;
 use crate::wire::{AdmissionBody, Name, PairLane, Revision};
 
 /// A registered topology: a server, a client, a publisher, a subscriber, or a mesh node.
@@ -54,12 +55,21 @@ pub(crate) struct Topology {
     pub(crate) policy: Policy,
     /// A topology with keys has none.
     pub(crate) secret: Option<Secret>,
+    pub(crate) tls: Option<Secured>,
     /// The pressure that the host has set for this registration alone.
     pub(crate) pressure: Pressure,
     /// Set while the host drains this registration alone.
     pub(crate) drain: Option<Drain>,
     /// The keyed calls of each channel, if their order is kept.
     pub(crate) handovers: BTreeMap<ChannelName, Handover>,
+}
+
+/// The settings of a topology under TLS.
+#[derive(Debug)]
+pub(crate) struct Secured {
+    pub(crate) settings: Tls,
+    /// Whether they are the engine's, and change with them.
+    pub(crate) is_shared: bool,
 }
 
 /// The drain of one registration.
@@ -104,6 +114,7 @@ impl Topology {
             allowed: None,
             policy: Policy::default(),
             secret: None,
+            tls: None,
             pressure: Pressure::Running,
             drain: None,
             handovers: BTreeMap::new(),
@@ -138,6 +149,10 @@ impl Topology {
             (None, None) => Some(self.secret.as_ref().map_or(Mechanism::Null, Mechanism::PlainDialler)),
             _ => None,
         }
+    }
+
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref().map(|secured| &secured.settings)
     }
 
     /// Notes that records of a peer will not reach the host.
@@ -406,6 +421,10 @@ impl Topologies {
     /// Returns the topology that listens or publishes on a lane.
     pub(crate) fn listening_on(&self, lane: LaneIx) -> Option<&Topology> {
         self.list.iter().find(|topology| topology.end.listening().contains(&Some(lane)))
+    }
+
+    pub(crate) fn listening_on_mut(&mut self, lane: LaneIx) -> Option<&mut Topology> {
+        self.list.iter_mut().find(|topology| topology.end.listening().contains(&Some(lane)))
     }
 
     /// Returns a topology. A topology keeps its index while anything is left of it.

@@ -159,8 +159,12 @@ pub(crate) fn is_target(target: &str) -> bool {
 }
 
 /// Appends a dialler's request. Its key follows from the seed.
-pub(crate) fn emit_request(to: SocketAddr, target: &str, seed: u64, out: &mut Vec<u8>) {
-    let host = SocketAddr::new(to.ip(), to.port());
+pub(crate) fn emit_request(to: SocketAddr, name: Option<&str>, target: &str, seed: u64, out: &mut Vec<u8>) {
+    let name = name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()));
+    let host = name.map_or_else(
+        || SocketAddr::new(to.ip(), to.port()).to_string(),
+        |name| format!("{name}:{}", to.port()),
+    );
     let _ = write!(
         out,
         "GET {target} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\

@@ -50,7 +50,9 @@ fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
 #[test]
 fn an_orderly_close_before_a_pair_is_ready_takes_effect_at_once() {
     for is_whole in [false, true] {
-        let (mut node, at) = Node::listens(host("node"));
+        // A share that ends by time would add an early report of the end.
+        let (mut node, bound) = Node::join_with(wakeful_testkit::unhurried(), host("node"));
+        let at = wakeful_testkit::mesh::application(&bound.unwrap());
         let mut raw = RawNode::dialling("raw", &at);
         raw.open_application(&mut node);
         if is_whole {

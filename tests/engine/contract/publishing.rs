@@ -117,7 +117,7 @@ fn a_publisher_ignores_what_its_subscribers_send() {
     let (mut node, endpoint, subscriber) = publisher();
     let chatter = zmq::Context::new().socket(zmq::XSUB).unwrap();
     chatter.set_linger(0).unwrap();
-    chatter.connect(endpoint.as_str()).unwrap();
+    wakeful_testkit::raw::dial(&chatter, &endpoint);
     for said in [&b"\x01"[..], b"\x02hello", b"ZM\x01\x05\x00", b""] {
         chatter.send(said, 0).unwrap();
     }

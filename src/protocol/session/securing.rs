@@ -1,0 +1,152 @@
+//! Sessions under TLS: their handshakes within the time of a turn, and whether their other ends are still trusted.
+//!
+//! Steps of handshakes wait in one queue, and so does a listener that wants to accept. So a listener takes new
+//! connections only as fast as their handshakes get on. The rest of a crowd waits in the kernel, where its time does
+//! not run.
+
+use super::{accepting, closing, dialling, handshake};
+use crate::clock::ClockTime;
+use crate::collections::slots::Key;
+use crate::logs::{About, Level};
+use crate::state::Core;
+use crate::state::peer::Failure;
+use crate::state::session_view::SessionEnd;
+use crate::state::sessions::{Awaited, Costly, Link, Role, Stage};
+use crate::tls::{self, Side, TlsFailure};
+
+/// The most plain text that is encrypted before the socket has taken the earlier: one record. Later pushes stay in the
+/// queue, where they can be replaced.
+const BATCH_BYTES: usize = 16 << 10;
+
+pub(super) fn begin(core: &mut Core, key: Key, is_check: bool) {
+    handshake::wait_for(core, key, Awaited::Tls { is_check });
+    queue(core, key);
+}
+
+pub(super) fn queue(core: &mut Core, key: Key) {
+    if !std::mem::replace(&mut core.sessions.links[key.index()].is_queued, true) {
+        core.sessions.costly.push_back(Costly::Step(key));
+    }
+}
+
+/// Works on the handshakes for the time that is left of this turn, but takes at least one step.
+#[inline]
+pub(super) fn run(core: &mut Core) {
+    if !core.sessions.costly.is_empty() {
+        let end = core.clock.now().plus(core.io.handshakes.left());
+        while let Some(work) = core.sessions.costly.pop_front() {
+            match work {
+                Costly::Step(key) => step(core, key),
+                Costly::Accept(key) => accept(core, key),
+            }
+            if core.clock.now() >= end {
+                break;
+            }
+        }
+    }
+    core.io.handshakes.sessions_wait = !core.sessions.costly.is_empty();
+}
+
+fn accept(core: &mut Core, key: Key) {
+    let Some(origin) = core.sessions.origins.get_mut(key) else { return };
+    origin.is_due = false;
+    if accepting::run(core, key) {
+        core.sessions.wake_origin(key, ClockTime::START);
+    }
+}
+
+fn step(core: &mut Core, key: Key) {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    link.is_queued = false;
+    let (Stage::Opening(Awaited::Tls { is_check }), Some(origin)) =
+        (link.stage, core.sessions.origins.get(link.origin))
+    else {
+        return;
+    };
+    let mut secured = Ok(());
+    if let Some(tls) = origin.tls.as_ref().filter(|_| !link.stream.is_secured()) {
+        let side = match (&origin.role, link.stream.peek(&mut [0])) {
+            (Role::Dialler { host_name, .. }, _) => {
+                Side::Dialler { host: host_name.as_deref(), address: Some(origin.address.ip()) }
+            }
+            (Role::Listener(_), Some(0)) => return,
+            // A connection that ends without a byte is a health check.
+            (Role::Listener(_), None) => return closing::remove(core, key),
+            (Role::Listener(_), Some(_)) => Side::Listener,
+        };
+        secured = link.stream.secure(tls, side, BATCH_BYTES);
+    }
+    match secured.and_then(|()| link.stream.shake()) {
+        Ok(false) if link.stream.holds_input() => queue(core, key),
+        Ok(false) => {}
+        Ok(true) => {
+            // Input may have come with the end of the handshake.
+            core.rotation.mark(link.lane);
+            if origin.is_listener() {
+                handshake::go_on(core, key, is_check)
+            } else {
+                dialling::connected(core, key)
+            }
+        }
+        Err(failure) if origin.is_listener() => refuse(core, key, failure),
+        Err(failure) => dialling::fail(core, key, Failure::Tls(failure)),
+    }
+}
+
+pub(super) fn time_out(core: &mut Core, key: Key) {
+    if core.sessions.origins[core.sessions.links[key.index()].origin.index()].is_listener() {
+        refuse(core, key, TlsFailure::CutOff);
+    } else {
+        dialling::fail(core, key, Failure::TimedOut);
+    }
+}
+
+fn refuse(core: &mut Core, key: Key, failure: TlsFailure) {
+    let origin = core.sessions.links[key.index()].origin;
+    core.sessions.origins[origin.index()].totals.failed += 1;
+    count(core, origin, failure);
+    closing::remove(core, key);
+}
+
+fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
+    let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[origin.index()]);
+    origin.totals.tls_failed.count(failure);
+    core.counters.tls_failures += 1;
+    let channel = &origin.channel;
+    core.logs.line(
+        now,
+        About::Session,
+        Level::Debug,
+        format_args!("sessions {channel}: a connection fails: {failure}"),
+    );
+}
+
+/// Counts or reports that the other end uses TLS and this end does not, if these malformed bytes show that.
+pub(crate) fn note_unwanted(core: &mut Core, key: Key, bytes: &[u8]) {
+    let link = core.sessions.links.get(key).filter(|link| tls::begins(bytes) && !link.stream.is_secured());
+    match link.and_then(|link| Some((link.origin, core.sessions.origins.get(link.origin)?.is_listener()))) {
+        Some((origin, true)) => count(core, origin, TlsFailure::TlsWanted),
+        Some((origin, false)) => dialling::failed(core, origin, Failure::Tls(TlsFailure::TlsWanted)),
+        None => {}
+    }
+}
+
+/// Ends every link that the present settings would not let in. Returns how many of them were sessions.
+#[cfg_attr(not(feature = "tls"), allow(dead_code))]
+pub(crate) fn close_untrusted(core: &mut Core) -> usize {
+    let is_untrusted = |link: &Link| {
+        let tls = core.sessions.origins.get(link.origin).and_then(|origin| origin.tls.as_ref());
+        link.stage != Stage::Closing && tls.is_some_and(|tls| !link.stream.is_trusted_by(tls))
+    };
+    let untrusted = core.sessions.links.iter().filter(|(_, link)| is_untrusted(link));
+    let mut count = 0;
+    for (key, origin) in untrusted.map(|(key, link)| (key, link.origin)).collect::<Vec<_>>() {
+        if closing::close(core, key, SessionEnd::Untrusted, "the certificate is no longer trusted".into()) {
+            count += 1;
+        } else {
+            closing::remove(core, key);
+            core.sessions.wake_origin(origin, core.watch.moment().now);
+        }
+    }
+    count
+}

@@ -1,0 +1,48 @@
+//! The types of a build without the feature `tls`. None has a value.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use super::{Side, TlsFailure, Wire};
+
+#[derive(Debug, Clone)]
+pub(crate) enum Tls {}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum PeerCertificate {}
+
+#[derive(Debug)]
+pub(crate) enum Layer {}
+
+/// Defines methods that nobody can call.
+macro_rules! absent {
+    ($owner:ident { $(fn $name:ident($($argument:ty),*) -> $result:ty;)+ }) => {
+        impl $owner {
+            $(pub(crate) fn $name(&self $(, _: $argument)*) -> $result {
+                match *self {}
+            })+
+        }
+    };
+}
+
+absent!(Tls {
+    fn has_certificate() -> bool;
+    fn lacks_authorities(bool) -> bool;
+    fn allows_rid(Option<&PeerCertificate>, &[u8]) -> bool;
+    fn trusts(&PeerCertificate) -> bool;
+    fn layer(Side<'_>, usize) -> Result<Layer, TlsFailure>;
+});
+
+absent!(Layer {
+    fn shake(&mut impl Wire) -> Result<bool, TlsFailure>;
+    fn read(&mut impl Wire, &mut [u8]) -> Option<usize>;
+    fn write(&mut impl Wire, &[IoSlice<'_>]) -> Option<usize>;
+    fn end_writing(&mut impl Wire) -> ();
+    fn is_shaking() -> bool;
+    fn was_asked() -> bool;
+    fn has_output() -> bool;
+    fn holds_input() -> bool;
+    fn failure() -> Option<TlsFailure>;
+    fn certificate() -> Option<&Arc<PeerCertificate>>;
+    fn is_trusted_by(&Tls) -> bool;
+});

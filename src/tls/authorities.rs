@@ -1,0 +1,181 @@
+//! The authorities that one end trusts, and the check of a chain against them. webpki does the checking. This module
+//! must not know a connection.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+
+use super::certificate::{Fields, PeerCertificate};
+use super::error::TlsError;
+use super::pem;
+
+const FILE: &str = "authorities";
+
+#[derive(Debug)]
+pub(super) struct Authorities {
+    /// In the order of `roots`.
+    certificates: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+    of_diallers: Arc<dyn ClientCertVerifier>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Authorities {
+    pub(super) fn read(text: &[u8], provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
+        let pem::Contents { certificates, has_revocations, .. } = pem::read(text, FILE)?;
+        if has_revocations {
+            return Err(TlsError::RevocationList);
+        }
+        let mut roots = RootCertStore::empty();
+        for (at, certificate) in certificates.iter().enumerate() {
+            roots.add(certificate.clone()).map_err(|_| TlsError::Damaged { file: FILE, block: at + 1 })?;
+        }
+        let (roots, algorithms) = (Arc::new(roots), provider.signature_verification_algorithms);
+        let of_diallers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build();
+        let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
+        Ok(Self { certificates, roots, of_diallers, algorithms })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.certificates.len()
+    }
+
+    pub(super) fn include(&self, others: &Self) -> bool {
+        std::ptr::eq(self, others)
+            || others.certificates.iter().all(|other| self.certificates.contains(other))
+    }
+
+    /// Describes a chain that these authorities have verified.
+    pub(super) fn describe(
+        &self,
+        chain: &[CertificateDer<'static>],
+        is_of_listener: bool,
+    ) -> Option<PeerCertificate> {
+        let fields = chain.iter().filter_map(|certificate| Fields::of(certificate));
+        let named: Vec<&[u8]> = fields.flat_map(|fields| [fields.issuer, fields.subject]).collect();
+        let all = self.certificates.iter().zip(&self.roots.roots);
+        let anchors = all.filter(|(_, root)| named.contains(&root.subject.as_ref()));
+        PeerCertificate::new(chain, anchors.map(|(anchor, _)| anchor.clone()).collect(), is_of_listener)
+    }
+
+    /// Returns whether these authorities vouch for a peer that other ones have verified. A signature is checked only
+    /// if one of the peer's authorities is gone, so thousands of peers take little time.
+    pub(super) fn trust(&self, peer: &PeerCertificate) -> bool {
+        !peer.anchors.is_empty() && peer.anchors.iter().all(|anchor| self.certificates.contains(anchor))
+            || self.verify(&peer.chain[0], &peer.chain[1..], peer.is_of_listener, UnixTime::now()).is_ok()
+    }
+
+    fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        is_of_listener: bool,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let verified = if is_of_listener {
+            let own = ParsedCertificate::try_from(own)?;
+            verify_server_cert_signed_by_trust_anchor(&own, &self.roots, others, now, self.algorithms.all)
+        } else {
+            self.of_diallers.verify_client_cert(own, others, now).map(drop)
+        };
+        let Err(Error::InvalidCertificate(error)) = &verified else { return verified };
+        match error {
+            // `openssl req -x509` marks a self-signed certificate as an authority. webpki reports that only of one
+            // that is valid now. If this very certificate is trusted, its owner could issue any other.
+            CertificateError::Other(other)
+                if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
+            {
+                let is_trusted = self.certificates.iter().any(|trusted| trusted == own);
+                if is_trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+            }
+            // The issuer has the name of one of these authorities, but another key.
+            CertificateError::BadSignature
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Err(CertificateError::UnknownIssuer.into())
+            }
+            _ => verified,
+        }
+    }
+}
+
+/// Checks the peers of one end, in either direction.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    pub(super) authorities: Arc<Authorities>,
+    pub(super) allows_anonymous: bool,
+}
+
+/// Defines the checks of a handshake's signature, which are the same in both directions.
+macro_rules! checks_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signature, &self.authorities.algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &self.authorities.algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.authorities.algorithms.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.authorities.verify(own, others, true, now)?;
+        verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    checks_signatures!();
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.allows_anonymous
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.authorities.of_diallers.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.authorities.verify(own, others, false, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    checks_signatures!();
+}

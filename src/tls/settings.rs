@@ -1,0 +1,281 @@
+//! What one end shows and whom it trusts, and the configurations of rustls that follow from that.
+
+use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::ServerName;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection, SignatureScheme,
+};
+
+use super::authorities::{Authorities, Verifier};
+use super::certificate::PeerCertificate;
+use super::error::TlsError;
+use super::{Side, TlsFailure, pem};
+
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but builds in seconds with a C compiler"
+)]
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
+const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
+
+/// The certificate that an end shows, and the authorities that it trusts. Needs the feature `tls`.
+///
+/// An end that listens needs a [certificate](Self::certificate), and an end that dials needs
+/// [authorities](Self::authorities). **A listener with authorities demands a certificate of each dialler.** Nothing
+/// falls back to plain text, or to no verification. A clone is cheap, and `Debug` shows no key.
+///
+/// ```no_run
+/// use std::fs::read;
+/// use wakeful::{Config, Engine, Tls, Transport};
+/// let tls = Tls::new().certificate(read("orders.pem")?, read("orders.key")?)?.authorities(read("ca.pem")?)?;
+/// let engine = Engine::builder(Config::default()).transport(Transport::Direct).tls(tls).build()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Default)]
+#[must_use = "it does nothing until an engine or a registration has it"]
+pub struct Tls(Arc<Configured>);
+
+// Nothing in it changes after it is made.
+impl UnwindSafe for Tls {}
+impl RefUnwindSafe for Tls {}
+
+#[derive(Clone, Default)]
+struct Settings {
+    own: Option<Arc<CertifiedKey>>,
+    authorities: Option<Arc<Authorities>>,
+    name: Option<ServerName<'static>>,
+    allows_anonymous: bool,
+    requires_rid: bool,
+}
+
+#[derive(Default)]
+struct Configured {
+    settings: Settings,
+    listener: Option<Arc<ServerConfig>>,
+    dialler: Option<ClientConfig>,
+}
+
+impl Tls {
+    /// Returns settings without a certificate and without authorities.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets this end's certificate and its key, from the contents of PEM files. `chain` also has the intermediate
+    /// certificates. The key may be PKCS#8, PKCS#1 or SEC1. If one file has both, pass it twice.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be used, or the key does not belong to the certificate. The dates of the certificate are not
+    /// checked here; its peers do that.
+    pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
+        let own = Arc::new(read_own(chain.as_ref(), key.as_ref())?);
+        Ok(self.with(|settings| settings.own = Some(own)))
+    }
+
+    /// Sets the authorities that this end trusts, from the contents of a PEM file. No other is trusted, not even
+    /// those of the system. A peer's self-signed certificate can be its own authority.
+    ///
+    /// # Errors
+    ///
+    /// The file has no certificate, a damaged one, or a revocation list.
+    pub fn authorities(self, certificates: impl AsRef<[u8]>) -> Result<Self, TlsError> {
+        let authorities = Arc::new(Authorities::read(certificates.as_ref(), PROVIDER.clone())?);
+        Ok(self.with(|settings| settings.authorities = Some(authorities)))
+    }
+
+    /// Sets the name that the certificate of each dialled listener must have.
+    ///
+    /// By default that is the [host name](crate::Endpoint::host_name) of the endpoint. Without one it is the
+    /// endpoint's IP address, and `localhost` for a path.
+    ///
+    /// # Errors
+    ///
+    /// The text is neither a DNS name nor an IP address.
+    pub fn server_name(self, name: &str) -> Result<Self, TlsError> {
+        let name = ServerName::try_from(name.trim()).map_err(|_| TlsError::Name)?.to_owned();
+        Ok(self.with(|settings| settings.name = Some(name)))
+    }
+
+    /// Lets a listener with authorities admit diallers without a certificate, too. One that is shown must be valid.
+    pub fn allow_anonymous(self) -> Self {
+        self.with(|settings| settings.allows_anonymous = true)
+    }
+
+    /// Requires that the RID of each peer is one of the [names](PeerCertificate::names) of its certificate, byte for
+    /// byte, whichever side dials. Any other peer is refused as `IdentityMismatch`.
+    ///
+    /// Subscribers and sessions have no RID, and a publisher has one only in a descriptor.
+    pub fn require_rid(self) -> Self {
+        self.with(|settings| settings.requires_rid = true)
+    }
+
+    fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = self.0.settings.clone();
+        change(&mut settings);
+        Self(Arc::new(Configured {
+            listener: settings.of_listener(),
+            dialler: settings.of_dialler(),
+            settings,
+        }))
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.0.settings.own.is_some()
+    }
+
+    /// Returns whether this end needs authorities and has none.
+    pub(crate) fn lacks_authorities(&self, dials: bool) -> bool {
+        (dials || self.0.settings.requires_rid) && self.0.settings.authorities.is_none()
+    }
+
+    /// Returns whether the owner of a certificate may have this RID.
+    pub(crate) fn allows_rid(&self, peer: Option<&PeerCertificate>, rid: &[u8]) -> bool {
+        !self.0.settings.requires_rid
+            || peer.is_some_and(|peer| peer.names().any(|name| name.as_bytes() == rid))
+    }
+
+    /// Returns whether a peer that earlier settings have verified would still be let in.
+    pub(crate) fn trusts(&self, peer: &PeerCertificate) -> bool {
+        self.0.settings.authorities.as_ref().is_none_or(|authorities| authorities.trust(peer))
+    }
+
+    pub(super) fn demands_certificates(&self) -> bool {
+        self.0.settings.authorities.is_some() && !self.0.settings.allows_anonymous
+    }
+
+    /// Returns whether these settings trust every peer that `earlier` ones let in.
+    pub(super) fn trusts_all_of(&self, earlier: &Self) -> bool {
+        let has_authorities = match (self.trusted(), earlier.trusted()) {
+            (Some(now), Some(earlier)) => now.include(earlier),
+            _ => true,
+        };
+        has_authorities && (earlier.demands_certificates() || !self.demands_certificates())
+    }
+
+    pub(super) fn trusted(&self) -> Option<&Authorities> {
+        self.0.settings.authorities.as_deref()
+    }
+
+    /// Begins a connection. A dialler also gets what tells whether it is asked for a certificate.
+    pub(super) fn connection(&self, side: Side<'_>) -> Result<(Connection, Option<Arc<Offer>>), TlsFailure> {
+        let mut offer = None;
+        let connection = match side {
+            Side::Listener => {
+                ServerConnection::new(self.0.listener.clone().ok_or(TlsFailure::NoCertificate)?)
+                    .map(Connection::from)
+            }
+            Side::Dialler { host, address } => {
+                let name = match (&self.0.settings.name, host, address) {
+                    (Some(name), ..) => name.clone(),
+                    (None, None, Some(address)) => address.to_canonical().into(),
+                    (None, host, _) => {
+                        let host = ServerName::try_from(host.unwrap_or("localhost"));
+                        host.map_err(|_| TlsFailure::WrongName)?.to_owned()
+                    }
+                };
+                let mut config = self.0.dialler.clone().ok_or(TlsFailure::UnknownAuthority)?;
+                let own = Offer { own: self.0.settings.own.clone(), is_asked: AtomicBool::new(false) };
+                config.client_auth_cert_resolver = offer.insert(Arc::new(own)).clone();
+                ClientConnection::new(Arc::new(config), name).map(Connection::from)
+            }
+        };
+        connection.map(|connection| (connection, offer)).map_err(|_| TlsFailure::Protocol)
+    }
+}
+
+/// No session is resumed, because a resumed one would escape a change of the authorities.
+impl Settings {
+    fn verifier(&self) -> Option<Arc<Verifier>> {
+        Some(Arc::new(Verifier {
+            authorities: self.authorities.clone()?,
+            allows_anonymous: self.allows_anonymous,
+        }))
+    }
+
+    fn of_listener(&self) -> Option<Arc<ServerConfig>> {
+        let own = Arc::new(SingleCertAndKey::from(self.own.clone()?));
+        let builder = ServerConfig::builder_with_provider(PROVIDER.clone());
+        let builder = builder.with_safe_default_protocol_versions().expect(HAS_VERSIONS);
+        let mut config = match self.verifier() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier).with_cert_resolver(own),
+            None => builder.with_no_client_auth().with_cert_resolver(own),
+        };
+        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        Some(Arc::new(config))
+    }
+
+    fn of_dialler(&self) -> Option<ClientConfig> {
+        let builder = ClientConfig::builder_with_provider(PROVIDER.clone());
+        let builder = builder.with_safe_default_protocol_versions().expect(HAS_VERSIONS);
+        let builder = builder.dangerous().with_custom_certificate_verifier(self.verifier()?);
+        let mut config = builder.with_no_client_auth();
+        config.resumption = Resumption::disabled();
+        Some(config)
+    }
+}
+
+/// The certificate of one dialled connection, if there is one.
+#[derive(Debug)]
+pub(super) struct Offer {
+    own: Option<Arc<CertifiedKey>>,
+    pub(super) is_asked: AtomicBool,
+}
+
+impl ResolvesClientCert for Offer {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.is_asked.store(true, Ordering::Relaxed);
+        self.own.clone()
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+fn read_own(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, TlsError> {
+    let (first, mut second) = (pem::read(chain, "certificate")?, pem::read(key, "key")?);
+    if first.certificates.is_empty() {
+        let is_swapped = !first.keys.is_empty() && !second.certificates.is_empty();
+        return Err(if is_swapped {
+            TlsError::Swapped
+        } else {
+            TlsError::NoCertificate { file: "certificate" }
+        });
+    }
+    let key = second.keys.pop().ok_or(TlsError::NoKey)??;
+    if !second.keys.is_empty() {
+        return Err(TlsError::SeveralKeys);
+    }
+    let key = PROVIDER.key_provider.load_private_key(key).map_err(|_| TlsError::UnsupportedKey)?;
+    // Some tools put the authority first. TLS wants the end's own certificate there.
+    let mut chain = first.certificates;
+    let fits = |at: usize| CertifiedKey::new(vec![chain[at].clone()], key.clone()).keys_match();
+    let Some(own) = (0..chain.len()).find(|at| fits(*at).is_ok()) else {
+        let is_readable = matches!(fits(0), Err(Error::InconsistentKeys(_)));
+        return Err(if is_readable { TlsError::KeyMismatch } else { TlsError::UnsupportedCertificate });
+    };
+    chain[..=own].reverse();
+    Ok(CertifiedKey::new(chain, key))
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = &self.0.settings;
+        f.debug_struct("Tls")
+            .field("has_certificate", &self.has_certificate())
+            .field("authorities", &self.trusted().map_or(0, Authorities::len))
+            .field("server_name", &settings.name.as_ref().map(ServerName::to_str))
+            .field("allows_anonymous", &settings.allows_anonymous)
+            .field("requires_rid", &settings.requires_rid)
+            .finish()
+    }
+}

@@ -1,0 +1,102 @@
+//! Crowds and strangers at a listener under TLS.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use rustls::ClientConnection;
+use wakeful::{Endpoint, Failure, TlsFailure};
+use wakeful_testkit::steps::texts;
+use wakeful_testkit::tls::{Authority, address};
+use wakeful_testkit::zmtp::is_closed;
+use wakeful_testkit::{Node, mute, s, seeded, until, until_ready};
+
+use super::{builder, client, metric, outcome, serving, under};
+
+/// Connects, and sends the first flight of a handshake.
+pub(super) fn hello(authority: &Authority, at: &Endpoint) -> TcpStream {
+    let config = authority.dialler(&authority.issue(&["crowd"]));
+    let (mut connection, mut stream) = (
+        ClientConnection::new(config, address(at).ip().into()).unwrap(),
+        TcpStream::connect(address(at)).unwrap(),
+    );
+    connection.write_tls(&mut stream).unwrap();
+    stream.set_nonblocking(true).unwrap();
+    stream
+}
+
+pub(super) fn answered(crowd: &[TcpStream]) -> usize {
+    crowd.iter().filter(|stream| stream.peek(&mut [0]).is_ok()).count()
+}
+
+#[test]
+fn a_crowd_shakes_hands_over_many_turns_and_a_ready_peer_is_served_meanwhile() {
+    let ours = Authority::new("ours");
+    // No processor signs and exchanges keys five times in 100 µs.
+    let engine = builder(seeded()).tls(ours.member("server")).tls_time_max(Duration::from_micros(100));
+    let (mut server, at) = serving(Node::of(engine.build().unwrap()));
+    let mut ready = client("ready", &ours.member("ready"), &at);
+    until_ready(&mut [&mut server, &mut ready], 1);
+    let crowd: Vec<_> = (0..100).map(|_| hello(&ours, &at)).collect();
+    let (mut done, mut served) = (0, 0);
+    while done < crowd.len() {
+        ready.send("meanwhile");
+        let report = server.turn();
+        let _ = ready.turn();
+        served += usize::from(!texts(&server.events()).is_empty());
+        let before = std::mem::replace(&mut done, answered(&crowd));
+        assert!(done - before < 5 && (report.work_left || done == crowd.len()), "{before}, then {done}");
+        // The rest of the crowd waits in the kernel.
+        assert!(server.engine.snapshot().silent <= done + 16);
+    }
+    assert!(served >= 20, "served in {served} turns");
+}
+
+#[test]
+fn a_handshake_that_stands_still_ends_after_20_s_of_watched_time() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = serving(under(&ours.member("server")));
+    let mut strangers = [hello(&ours, &at), TcpStream::connect(address(&at)).unwrap()];
+    strangers[1].write_all(&[0x16, 3, 1, 0x20]).unwrap();
+    until(&mut [&mut server], "accepted", |nodes| nodes[0].engine.snapshot().silent == 2);
+    for _ in 0..19 {
+        let _ = server.pass(s(60));
+    }
+    assert_eq!(server.engine.snapshot().silent, 2);
+    let _ = server.pass(s(1));
+    until(&mut [&mut server], "ended", |nodes| nodes[0].engine.snapshot().silent == 0);
+    assert_eq!(metric(&server, "wakeful_tls_failures_total", "tlsCutOff"), 2);
+    assert!(strangers.iter_mut().all(|stream| stream.set_nonblocking(false).is_ok() && is_closed(stream)));
+}
+
+#[test]
+fn a_dialler_whose_listener_never_answers_times_out_and_sleeps_meanwhile() {
+    let (_listener, at) = mute();
+    let mut dialler = client("client", &Authority::new("ours").trusted(), &at);
+    until(&mut [&mut dialler], "no work", |nodes| !nodes[0].turn().work_left);
+    for _ in 0..20 {
+        let _ = dialler.pass(s(1));
+    }
+    assert_eq!(outcome(&mut super::plain(), &mut dialler), Err(Failure::TimedOut));
+}
+
+#[test]
+fn what_is_no_handshake_ends_only_its_own_connection() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = serving(under(&ours.member("server")));
+    let endless = [&[0x16, 3, 1, 0x40, 0, 1, 0xFF, 0xFF, 0xFF][..], &[0; 0x4000]].concat();
+    for (count, (bytes, failure)) in (1..).zip([
+        (&b"GET / HTTP/1.1\r\n\r\n"[..], TlsFailure::NoTls),
+        (&[0x16, 3, 1, 0, 4, 1, 0, 0, 0], TlsFailure::Protocol),
+        (&[0x16, 3, 1, 0xFF, 0xFF], TlsFailure::Protocol),
+        (&endless, TlsFailure::Protocol),
+    ]) {
+        let mut stream = TcpStream::connect(address(&at)).unwrap();
+        stream.write_all(bytes).unwrap();
+        until(&mut [&mut server], "a count", |nodes| {
+            nodes[0].engine.snapshot().counters.tls_failures == count
+        });
+        assert!(metric(&server, "wakeful_tls_failures_total", failure.name()) > 0 && is_closed(&mut stream));
+    }
+    assert_eq!(outcome(&mut server, &mut client("client", &ours.member("client"), &at)), Ok(()));
+}

@@ -1,0 +1,97 @@
+//! PEM files as people have them.
+
+use wakeful::{Tls, TlsError};
+use wakeful_testkit::tls::{Authority, Issued};
+
+use super::{client, outcome, serving, under};
+
+fn utf16(text: &str) -> Vec<u8> {
+    "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn what_editors_and_tools_do_to_a_file_changes_nothing() {
+    let (root, other) = (Authority::new("root"), Authority::new("other"));
+    let middle = root.intermediate("middle");
+    let own = middle.issue(&["127.0.0.1"]);
+    let (all, authorities) =
+        ([&*own.key, &own.chain, &middle.pem].concat(), [&*other.pem, &root.pem].concat());
+    let changes: [fn(&str) -> Vec<u8>; 11] = [
+        |text| text.into(),
+        |text| text.replace('\n', "\r\n").into(),
+        |text| text.replace('\n', "\r").into(),
+        |text| text.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
+        |text| {
+            text.replace("-----BEGIN", "Bag Attributes\n  friendlyName: Zoë\nsubject=CN = x\n-----BEGIN")
+                .into()
+        },
+        |text| text.replace('\n', " \t\n\n    ").into(),
+        |text| text.replace('\n', "").into(),
+        |text| format!("\"{}\"", text.replace('\n', "\\n")).into(),
+        |text| {
+            format!("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n{text}")
+                .into()
+        },
+        |text| text.repeat(2).into(),
+        utf16,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let tls = Tls::new()
+            .certificate(change(&all), change(&all))
+            .and_then(|it| it.authorities(change(&authorities)));
+        let tls = tls.unwrap_or_else(|error| panic!("change {number}: {error}"));
+        let (mut server, at) = serving(under(&tls));
+        assert_eq!(outcome(&mut server, &mut client("client", &tls, &at)), Ok(()), "change {number}");
+    }
+}
+
+#[test]
+fn an_authority_that_is_commented_out_does_not_count() {
+    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let text = format!("# {}\n{}", old.pem.replace('\n', "\n# "), new.pem);
+    for bytes in [text.clone().into_bytes(), format!("\u{feff}{text}").into(), utf16(&text)] {
+        assert!(format!("{:?}", Tls::new().authorities(bytes).unwrap()).contains("authorities: 1,"));
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_used_is_refused_with_its_cause() {
+    let ours = Authority::new("ours");
+    let (Issued { chain, key }, other) = (ours.issue(&["own"]), ours.issue(&["other"]));
+    let refused = |chain: &str, key: &str| Tls::new().certificate(chain, key).unwrap_err();
+    let legacy = key.replace("PRIVATE KEY", "EC PRIVATE KEY");
+    let legacy = legacy.replacen('\n', "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n", 1);
+    assert_eq!(refused(&key, &chain), TlsError::Swapped);
+    assert_eq!(refused(&chain, &other.key), TlsError::KeyMismatch);
+    assert_eq!(refused(&chain, &chain), TlsError::NoKey);
+    assert_eq!(refused(&chain, &key.replace("PRIVATE", "PUBLIC")), TlsError::NoKey);
+    assert_eq!(refused(&chain, &key.replace("PRIVATE", "ENCRYPTED PRIVATE")), TlsError::EncryptedKey);
+    assert_eq!(refused(&chain, &legacy), TlsError::EncryptedKey);
+    assert_eq!(refused(&chain, &key.replace("PRIVATE", "OPENSSH PRIVATE")), TlsError::UnsupportedKey);
+    assert_eq!(refused(&chain, &[&*key, &other.key].concat()), TlsError::SeveralKeys);
+    for empty in ["", &key, &chain.replace("CERTIFICATE", "CERTIFICATE REQUEST")] {
+        assert!(matches!(refused(empty, &key), TlsError::NoCertificate { file: "certificate", .. }));
+        assert!(matches!(
+            Tls::new().authorities(empty),
+            Err(TlsError::NoCertificate { file: "authorities", .. })
+        ));
+    }
+    let second_line = chain.lines().nth(2).unwrap();
+    for damaged in
+        [&chain[..200], &chain[200..], &chain.replace(second_line, ""), &chain.replacen('M', "!", 1)]
+    {
+        for text in [[&*ours.pem, damaged].concat(), [&*ours.pem, damaged, &other.chain].concat()] {
+            assert!(
+                matches!(refused(&text, &key), TlsError::Damaged { file: "certificate", block: 2, .. }),
+                "{text}"
+            );
+        }
+    }
+    let binary = Tls::new().certificate(&chain, rcgen::KeyPair::generate().unwrap().serialize_der());
+    assert!(matches!(binary, Err(TlsError::NotPem { file: "key", .. })));
+    let revocations = [&*ours.pem, &chain.replace("CERTIFICATE", "X509 CRL")].concat();
+    assert_eq!(Tls::new().authorities(revocations).err(), Some(TlsError::RevocationList));
+    for name in ["", "orders:5555", "tcp://orders", "*.internal"] {
+        assert_eq!(Tls::new().server_name(name).err(), Some(TlsError::Name));
+    }
+}

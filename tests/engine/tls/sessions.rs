@@ -1,0 +1,299 @@
+//! Sessions over `tls://` and `wss://`.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use rustls::{ClientConnection, StreamOwned};
+use wakeful::{
+    Endpoint, Engine, Failure, OwnedEvent, OwnedSessionEvent as Told, Packet, RegisterError, Session,
+    SessionDialler, SessionEnd, SessionListener, Tls, TlsFailure,
+};
+use wakeful_testkit::tls::{Authority, address, expired, named};
+use wakeful_testkit::{Node, channel, ms, mute, s, seeded, until};
+
+use super::fairness::{answered, hello};
+use super::{builder, metric, names};
+
+const SCHEMES: [(&str, &str); 2] = [("tls", "tcp"), ("wss", "ws")];
+const MESSAGE: &[u8] = b"\0\x06\0\0\0\x02\xF2\x01\0\0\x01mhi";
+const FAILURES: &str = "wakeful_session_tls_failures_total";
+
+fn listener(scheme: &str) -> SessionListener {
+    SessionListener::new(channel(), format!("{scheme}://127.0.0.1:0").parse().unwrap())
+}
+
+/// Sessions have TLS on the default transport, too.
+fn listening(listener: SessionListener) -> (Node, Endpoint) {
+    let mut node = Node::of(Engine::new(seeded()).unwrap());
+    let bound = node.engine.listen_sessions(listener).unwrap();
+    node.now = std::time::Instant::now();
+    (node, Endpoint::try_from(&bound).unwrap())
+}
+
+fn dialling(at: &Endpoint, tls: Option<Tls>) -> Node {
+    let mut node = Node::of(Engine::new(seeded()).unwrap());
+    let dialler = tls.into_iter().fold(SessionDialler::new(channel(), at.clone()), SessionDialler::tls);
+    node.engine.dial_session(dialler).unwrap();
+    node
+}
+
+/// Turns all nodes until the first has an event, and takes it.
+fn next(nodes: &mut [&mut Node]) -> Told {
+    until(nodes, "an event", |nodes| !nodes[0].inbox.events.is_empty());
+    let OwnedEvent::Session(told) = nodes[0].inbox.events.remove(0) else { panic!("no event of a session") };
+    told
+}
+
+#[track_caller]
+fn opened(nodes: &mut [&mut Node]) -> Session {
+    match next(nodes) {
+        Told::Opened { session, .. } => Session::clone(&session),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn payload(nodes: &mut [&mut Node]) -> Vec<u8> {
+    match next(nodes) {
+        Told::Message { packet, .. } => packet.as_packet().payload().to_vec(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Completes a handshake as a bare client, behind `header`. `first` leaves together with its last flight.
+fn bare(
+    node: &mut Node,
+    at: &Endpoint,
+    ours: &Authority,
+    [header, first]: [&[u8]; 2],
+) -> StreamOwned<ClientConnection, TcpStream> {
+    let mut socket = TcpStream::connect(address(at)).unwrap();
+    socket
+        .write_all(header)
+        .and_then(|()| socket.set_nodelay(true))
+        .and_then(|()| socket.set_nonblocking(true))
+        .unwrap();
+    let mut connection =
+        ClientConnection::new(ours.dialler(&ours.issue(&["bare"])), address(at).ip().into()).unwrap();
+    connection.writer().write_all(first).unwrap();
+    until(&mut [node], "a handshake", |_| {
+        let _ = connection.complete_io(&mut socket);
+        !connection.is_handshaking() && !connection.wants_write()
+    });
+    StreamOwned::new(connection, socket)
+}
+
+#[test]
+fn packets_pass_both_ways_and_both_hosts_see_the_verified_names() {
+    let ours = Authority::new("ours");
+    for ((scheme, _), is_mutual) in SCHEMES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let own = ours.issue(&["game.example"]);
+        let (mut server, at) =
+            listening(listener(scheme).tls(if is_mutual { own.trusting(&ours) } else { own.shown() }));
+        let mut client = dialling(&at.with_host_name("game.example"), Some(ours.member("player")));
+        let (near, far) = (opened(&mut [&mut client, &mut server]), opened(&mut [&mut server, &mut client]));
+        assert_eq!(names(near.certificate()), ["game.example"]);
+        assert_eq!(far.certificate().and_then(|it| it.common_name()), is_mutual.then_some("player"));
+        for bytes in [0, 16_372, 16_373, 40_000, 65_536] {
+            let sent = vec![bytes as u8; bytes];
+            client.engine.outbox().push(near.id(), Packet::new("m", &sent)).unwrap();
+            server.engine.outbox().push(far.id(), Packet::new("m", &sent)).unwrap();
+            assert!(
+                payload(&mut [&mut server, &mut client]) == sent
+                    && payload(&mut [&mut client, &mut server]) == sent
+            );
+        }
+    }
+}
+
+#[test]
+fn a_failed_handshake_opens_no_session_and_both_ends_say_why() {
+    use TlsFailure::{
+        Expired, NoCertificate, OwnExpired, OwnRefused, OwnUntrusted, UnknownAuthority, WrongName,
+    };
+    let (ours, other) = (Authority::new("ours"), Authority::new("other"));
+    for (scheme, _) in SCHEMES {
+        for (of_listener, of_dialler, at_dialler, at_listener) in [
+            (ours.sign(&expired(named(&["127.0.0.1"]))).shown(), ours.trusted(), Expired, OwnExpired),
+            (other.member("server"), ours.trusted(), UnknownAuthority, OwnUntrusted),
+            (ours.issue(&["elsewhere"]).shown(), ours.trusted(), WrongName, OwnRefused),
+            (ours.member("server"), ours.trusted(), NoCertificate, NoCertificate),
+            (ours.member("server"), other.issue(&["x"]).trusting(&ours), OwnUntrusted, UnknownAuthority),
+        ] {
+            let (mut server, at) = listening(listener(scheme).tls(of_listener));
+            let mut client = dialling(&at, Some(of_dialler));
+            let told = next(&mut [&mut client, &mut server]);
+            assert!(
+                matches!(told, Told::Failed { failure, .. } if failure == Failure::Tls(at_dialler)),
+                "{told:?}"
+            );
+            until(&mut [&mut server], "a count", |nodes| {
+                nodes[0].engine.snapshot().counters.tls_failures == 1
+            });
+            assert_eq!((metric(&server, FAILURES, at_listener.name()), server.events()), (1, vec![]));
+            assert_eq!(metric(&client, FAILURES, at_dialler.name()), 1);
+        }
+    }
+}
+
+#[test]
+fn tls_and_plain_text_do_not_meet_and_both_ends_say_why() {
+    let (ours, failures) = (Authority::new("ours"), [TlsFailure::TlsWanted, TlsFailure::NoTls]);
+    for (secured, open) in SCHEMES {
+        for (listener, scheme, tls, at_dialler, at_listener) in [
+            (listener(secured).tls(ours.member("server")), open, None, failures[0], failures[1]),
+            (listener(open), secured, Some(ours.trusted()), failures[1], failures[0]),
+        ] {
+            let (mut server, at) = listening(listener);
+            let mut client = dialling(&format!("{scheme}://{}", address(&at)).parse().unwrap(), tls);
+            let mut told = next(&mut [&mut client, &mut server]);
+            // A session over plain TCP is open at once, and speaks first with its ping.
+            if scheme == "tcp" {
+                let _ = client.pass(s(1));
+                told = next(&mut [&mut client, &mut server]);
+            }
+            assert!(
+                matches!(told, Told::Failed { failure, .. } if failure == Failure::Tls(at_dialler)),
+                "{told:?}"
+            );
+            assert_eq!(metric(&server, FAILURES, at_listener.name()), 1);
+        }
+    }
+}
+
+#[test]
+fn a_scheme_and_its_settings_must_agree() {
+    let (tls, mut engine) = (Authority::new("ours").member("any"), Engine::new(seeded()).unwrap());
+    for (secured, open) in SCHEMES {
+        let dialler =
+            |scheme| SessionDialler::new(channel(), format!("{scheme}://127.0.0.1:1").parse().unwrap());
+        assert_eq!(engine.listen_sessions(listener(secured)), Err(RegisterError::TlsCertificateMissing));
+        assert_eq!(engine.dial_session(dialler(secured)), Err(RegisterError::TlsAuthoritiesMissing));
+        assert_eq!(
+            engine.listen_sessions(listener(open).tls(tls.clone())),
+            Err(RegisterError::SchemeWithoutTls)
+        );
+        assert_eq!(engine.dial_session(dialler(open).tls(tls.clone())), Err(RegisterError::SchemeWithoutTls));
+    }
+    engine.listen_sessions(listener("tcp")).unwrap();
+    assert_eq!(engine.set_session_tls(&channel(), tls), Err(RegisterError::WithoutTls));
+}
+
+#[test]
+fn a_session_outlasts_a_new_certificate_until_the_host_closes_the_untrusted() {
+    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    for (scheme, _) in SCHEMES {
+        let (mut server, at) = listening(listener(scheme).tls(old.member("first")));
+        let mut early = dialling(&at, Some(old.member("early")));
+        let near = opened(&mut [&mut early, &mut server]);
+        opened(&mut [&mut server]);
+        server.engine.set_session_tls(&channel(), new.member("second")).unwrap();
+        let mut late = dialling(&at, Some(new.member("late")));
+        assert_eq!(names(opened(&mut [&mut late, &mut server]).certificate())[0], "second");
+        opened(&mut [&mut server]);
+        early.engine.outbox().push(near.id(), Packet::new("m", b"still here")).unwrap();
+        assert_eq!(payload(&mut [&mut server]), b"still here");
+
+        early.engine.outbox().push(near.id(), Packet::new("m", b"too late")).unwrap();
+        assert_eq!(server.engine.close_untrusted(), 1);
+        assert!(matches!(next(&mut [&mut server]), Told::Closed { end: SessionEnd::Untrusted, .. }));
+        let told = next(&mut [&mut early, &mut server]);
+        assert!(matches!(&told, Told::Closed { text, .. } if text.contains("no longer trusted")), "{told:?}");
+        assert_eq!((server.events(), server.engine.snapshot().sessions.len()), (vec![], 1));
+    }
+}
+
+#[test]
+fn tls_begins_behind_a_proxy_header_and_health_checks_leave_no_trace() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = listening(listener("tls").tls(ours.member("server")).proxy_protocol(true));
+    TcpStream::connect(address(&at)).unwrap().write_all(b"PROXY UNKNOWN\r\n").unwrap();
+    let mut check = bare(&mut server, &at, &ours, [b"PROXY UNKNOWN\r\n", b""]);
+    check.conn.send_close_notify();
+    check.flush().unwrap();
+    let _client = bare(&mut server, &at, &ours, [b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 443\r\n", MESSAGE]);
+    assert_eq!(opened(&mut [&mut server]).remote_address(), "192.0.2.7:4000".parse().unwrap());
+    assert_eq!(payload(&mut [&mut server]), b"hi");
+    let group = &server.engine.snapshot().session_groups[0];
+    assert_eq!((group.opened, group.failed), (1, 0));
+}
+
+#[test]
+fn all_that_tls_has_buffered_is_handled_without_further_input() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = listening(listener("tls").tls(ours.member("server")).tcp_health_checks(true));
+    let mut client = bare(&mut server, &at, &ours, [b"", MESSAGE]);
+    opened(&mut [&mut server]);
+    assert_eq!(payload(&mut [&mut server]), b"hi");
+    // One record for each byte, and then records that end within a read.
+    for (count, piece) in [(120, 1), (1500, 9000)] {
+        for bytes in MESSAGE.repeat(count).chunks(piece) {
+            client.conn.writer().write_all(bytes).unwrap();
+        }
+        client.flush().unwrap();
+        until(&mut [&mut server], "all messages", |nodes| nodes[0].inbox.events.len() == count);
+        server.events();
+    }
+}
+
+#[test]
+fn a_client_that_reads_late_gets_whole_pushes_the_newest_state_and_an_orderly_end() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = listening(listener("tls").tls(ours.member("server")).unsent_bytes_max(1 << 10));
+    let mut client = bare(&mut server, &at, &ours, [b"", b""]);
+    let id = opened(&mut [&mut server]).id();
+    let mut last = 0_u32;
+    while server.engine.snapshot().session_groups[0].replaced < 100 {
+        last += 1;
+        server.engine.outbox().push_latest(id, Packet::new("m", &last.to_be_bytes().repeat(5000))).unwrap();
+    }
+    server.engine.unregister_sessions(&channel()).unwrap();
+    let mut all = Vec::new();
+    until(&mut [&mut server], "a close_notify", |_| client.read_to_end(&mut all).is_ok());
+    let pushes = all.chunks_exact(12 + 20_000);
+    assert!(pushes.remainder().windows(15).any(|name| name == b"session-closing"));
+    let numbers: Vec<_> = pushes
+        .inspect(|push| assert!(push[12..] == push[12..16].repeat(5000)))
+        .map(|push| &push[12..16])
+        .collect();
+    assert!(numbers.is_sorted() && numbers.last() == Some(&&last.to_be_bytes()[..]));
+}
+
+#[test]
+fn crowds_at_a_server_and_at_a_session_listener_share_the_time_of_each_turn() {
+    let ours = Authority::new("ours");
+    let engine = builder(seeded()).tls(ours.member("server")).tls_time_max(Duration::from_micros(100));
+    let (mut node, at) = super::serving(Node::of(engine.build().unwrap()));
+    let bound = node.engine.listen_sessions(listener("wss").tls(ours.member("game"))).unwrap();
+    let crowds =
+        [at, (&bound).try_into().unwrap()].map(|at| (0..60).map(|_| hello(&ours, &at)).collect::<Vec<_>>());
+    let mut done = [0, 0];
+    while done != [60, 60] {
+        let report = node.turn();
+        let before = std::mem::replace(&mut done, [answered(&crowds[0]), answered(&crowds[1])]);
+        assert!(done[0] + done[1] - before[0] - before[1] < 6 && (report.work_left || done == [60, 60]));
+        assert!(done[0].abs_diff(done[1]) < 40, "{done:?}");
+    }
+}
+
+#[test]
+fn a_handshake_that_stands_still_ends_at_both_ends_after_its_watched_time() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = listening(listener("tls").tls(ours.member("server")));
+    let stranger = [hello(&ours, &at)];
+    until(&mut [&mut server], "an answer", |_| answered(&stranger) == 1);
+    let (_mute, at) = mute();
+    let mut client = dialling(&format!("tls://{}", address(&at)).parse().unwrap(), Some(ours.trusted()));
+    for node in [&mut server, &mut client] {
+        for _ in 0..9 {
+            while node.pass(ms(500)).work_left {
+                node.now -= ms(500);
+            }
+        }
+        assert_eq!(node.engine.snapshot().session_groups[0].failed, 0);
+        let _ = (node.pass(s(1)), node.pass(s(1)));
+    }
+    assert_eq!(metric(&server, FAILURES, "tlsCutOff"), 1);
+    assert!(matches!(next(&mut [&mut client]), Told::Failed { failure: Failure::TimedOut, .. }));
+}
