@@ -402,7 +402,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "unreachable",
-            Self::NotZeroMq => "the other side closed the connection at once: only one side has a secret or keys, or it does not speak ZeroMQ",
+            Self::NotZeroMq => "the other side closed the connection at once: only one side has a secret, keys or TLS, or it does not speak ZeroMQ",
             Self::KeyRefused => "the other side does not allow this side's key",
             Self::WrongKey => "the other side has a different key, or does not speak ZeroMQ",
             Self::NoKeys => "this side requires keys, and the other side has none",

@@ -20,7 +20,7 @@
 // The library libzmq, with its own threads. Only it can use keys.
 #define WAKEFUL_TRANSPORT_LIBZMQ 0
 
-// The engine's own sockets, without a thread.
+// The engine's own sockets, without a thread. Only they can use TLS.
 #define WAKEFUL_TRANSPORT_DIRECT 1
 
 // The result of a call. Later versions may add codes.
@@ -52,7 +52,7 @@ enum wakeful_status
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,
     // The state of the host does not allow the call: it drains or has stopped, for instance.
     WAKEFUL_ERROR_STATE = 11,
-    // The other end does not take this call, or the linked ZeroMQ has no CURVE.
+    // The other end does not take this call, or the transport has no CURVE or no TLS.
     WAKEFUL_ERROR_UNSUPPORTED = 12,
     WAKEFUL_ERROR_ADDRESS_IN_USE = 13,
     // The operating system refused something else.
@@ -323,6 +323,25 @@ typedef uint32_t wakeful_object_role;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// The bits of the `flags` of `wakeful_tls`.
+enum wakeful_tls_flag
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // A listener with `authorities` admits peers without a certificate, too.
+    WAKEFUL_TLS_ALLOW_ANONYMOUS = 1,
+    // The RID of each peer must be one of the names in its certificate.
+    WAKEFUL_TLS_REQUIRE_RID = 2,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum wakeful_tls_flag wakeful_tls_flag;
+#else
+typedef uint32_t wakeful_tls_flag;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+
 // An engine. It may move between threads, but only one thread at a time may use it.
 typedef struct wakeful_engine wakeful_engine;
 
@@ -399,6 +418,8 @@ typedef struct wakeful_config {
     uint32_t transport;
     // 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     uint32_t deferred_flush;
+    // How long one turn works on handshakes of TLS.
+    uint64_t tls_time_max;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -422,6 +443,8 @@ typedef struct wakeful_peer {
     struct wakeful_bytes query;
     // The `Origin` field of a WebSocket client: in a browser, the site whose page has connected.
     struct wakeful_bytes origin;
+    // Under TLS, the DNS names, URIs and IP addresses in its verified certificate, with a space between them.
+    struct wakeful_bytes tls_names;
 } wakeful_peer;
 
 // One entry of a packet's metadata. The key is UTF-8.
@@ -513,6 +536,21 @@ typedef struct wakeful_remote {
     size_t serve_count;
 } wakeful_remote;
 
+// What an end shows under TLS, and whom it trusts. The bytes are the contents of PEM files.
+typedef struct wakeful_tls {
+    uint32_t size;
+    // Bits of `wakeful_tls_flag`.
+    uint32_t flags;
+    // The own certificate with its intermediate ones. An end that listens needs it.
+    struct wakeful_bytes certificate;
+    // Its key, unless that is in `certificate`.
+    struct wakeful_bytes key;
+    // An end that dials needs them. A listener that has them demands a certificate of each peer.
+    struct wakeful_bytes authorities;
+    // The name that each dialled certificate must have, in place of the host name or address of its endpoint.
+    wakeful_text server_name;
+} wakeful_tls;
+
 // A registration. A field or flag that its role does not take is an error. The methods of the same names in the
 // Rust crate give the defaults and bounds.
 typedef struct wakeful_registration {
@@ -595,6 +633,9 @@ typedef struct wakeful_registration {
     uint64_t login_time_max;
     // Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
     uint64_t idle_time_max;
+    // Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
+    // roles `WAKEFUL_TRANSPORT_DIRECT`.
+    const struct wakeful_tls *tls;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -900,6 +941,17 @@ wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     const struct wakeful_remote *remotes,
                                     size_t remote_count,
                                     uint64_t interval);
+
+// Replaces the TLS of a registration that has it, for all later connections. Existing ones stay. Either role of
+// sessions means both the listener and the dialler of that name.
+wakeful_status wakeful_set_tls(struct wakeful_engine *engine,
+                               uint32_t role,
+                               wakeful_text name,
+                               const struct wakeful_tls *tls);
+
+// Ends each peer and session that the present TLS of its registration would not let in, with the reason `untrusted`.
+// `closed` gets their number.
+wakeful_status wakeful_close_untrusted(struct wakeful_engine *engine, size_t *closed);
 
 #ifdef __cplusplus
 }  // extern "C"

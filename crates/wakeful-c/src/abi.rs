@@ -72,6 +72,11 @@ impl wakeful_bytes {
         self.length != 0
     }
 
+    /// Returns whether the caller has left both fields at zero.
+    pub(crate) fn is_null(self) -> bool {
+        self.data.is_null() && self.length == 0
+    }
+
     #[inline(always)]
     pub(crate) fn read(&self, what: &str) -> Result<&[u8]> {
         // SAFETY: Only bytes that the caller has passed are read, and they are valid for the call.

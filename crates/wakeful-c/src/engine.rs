@@ -15,7 +15,7 @@ use crate::status::{Result, guard, invalid, wakeful_status};
 
 /// The library libzmq, with its own threads. Only it can use keys.
 pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
-/// The engine's own sockets, without a thread.
+/// The engine's own sockets, without a thread. Only they can use TLS.
 pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
 
 /// The settings of an engine. `Config` and `EngineBuilder` of the Rust crate give their defaults and bounds.
@@ -53,6 +53,8 @@ pub struct wakeful_config {
     pub transport: u32,
     /// 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     pub deferred_flush: u32,
+    /// How long one turn works on handshakes of TLS.
+    pub tls_time_max: u64,
 }
 
 /// What a turn has done.
@@ -100,6 +102,9 @@ impl wakeful_config {
         }
         if self.window_budget_bytes != 0 {
             builder = builder.window_budget_bytes(self.window_budget_bytes);
+        }
+        if self.tls_time_max != 0 {
+            builder = builder.tls_time_max(Duration::from_nanos(self.tls_time_max));
         }
         Ok(builder.build()?)
     }

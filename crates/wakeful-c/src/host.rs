@@ -267,6 +267,7 @@ fn source(publisher: &PublisherInfo) -> wakeful_peer {
     wakeful_peer {
         rid: wakeful_bytes::lend_if(publisher.rid().map(Rid::as_bytes)),
         generation: publisher.generation().map_or(0, Generation::get),
+        tls_names: wakeful_bytes::lend_if(publisher.certificate().map(wakeful::PeerCertificate::names_text)),
         ..place(publisher.channel().as_str(), Some(publisher.endpoint()))
     }
 }

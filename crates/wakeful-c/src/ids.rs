@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use wakeful::{
-    ChannelName, ConnectionId, Peer, ReplyToken, RequestId, Session, SessionId, TopologyName, Unclaimed,
+    ChannelName, ConnectionId, Peer, PeerCertificate, ReplyToken, RequestId, Session, SessionId,
+    TopologyName, Unclaimed,
 };
 
 use crate::abi::{Growing, wakeful_bytes};
@@ -71,12 +72,12 @@ pub(crate) struct Known {
     /// The mesh, if the peer is this engine's own node. No event tells the end of that one.
     own_node_of: Option<TopologyName>,
     /// What `view` points to.
-    _bytes: [Vec<u8>; 8],
+    _bytes: [Vec<u8>; 9],
 }
 
 impl Known {
-    fn new(id: u64, generation: u64, own_node_of: Option<TopologyName>, bytes: [Vec<u8>; 8]) -> Rc<Self> {
-        let [topology, rid, endpoint, address, key, path, query, origin] =
+    fn new(id: u64, generation: u64, own_node_of: Option<TopologyName>, bytes: [Vec<u8>; 9]) -> Rc<Self> {
+        let [topology, rid, endpoint, address, key, path, query, origin, tls_names] =
             bytes.each_ref().map(wakeful_bytes::lend);
         let (size, reserved) = (wakeful_peer::SIZE, 0);
         let view = wakeful_peer {
@@ -92,6 +93,7 @@ impl Known {
             path,
             query,
             origin,
+            tls_names,
         };
         Rc::new(Self { view, own_node_of, _bytes: bytes })
     }
@@ -113,6 +115,7 @@ impl Ids {
                 Vec::new(),
                 Vec::new(),
                 Vec::new(),
+                text(peer.certificate().map(PeerCertificate::names_text)),
             ];
             Known::new(id, peer.generation().get(), (!is_admission).then(|| peer.topology().clone()), bytes)
         }))
@@ -131,6 +134,7 @@ impl Ids {
                 text(session.path()),
                 text(session.query()),
                 text(session.origin()),
+                text(session.certificate().map(PeerCertificate::names_text)),
             ];
             Known::new(id, 0, None, bytes)
         }))

@@ -23,6 +23,7 @@ mod sessions;
 mod state;
 mod status;
 mod threads;
+mod tls;
 mod values;
 
 #[cfg(not(panic = "unwind"))]

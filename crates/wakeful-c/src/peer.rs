@@ -24,6 +24,8 @@ pub struct wakeful_peer {
     pub query: wakeful_bytes,
     /// The `Origin` field of a WebSocket client: in a browser, the site whose page has connected.
     pub origin: wakeful_bytes,
+    /// Under TLS, the DNS names, URIs and IP addresses in its verified certificate, with a space between them.
+    pub tls_names: wakeful_bytes,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

@@ -35,7 +35,7 @@ pub enum wakeful_status {
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,
     /// The state of the host does not allow the call: it drains or has stopped, for instance.
     WAKEFUL_ERROR_STATE = 11,
-    /// The other end does not take this call, or the linked ZeroMQ has no CURVE.
+    /// The other end does not take this call, or the transport has no CURVE or no TLS.
     WAKEFUL_ERROR_UNSUPPORTED = 12,
     WAKEFUL_ERROR_ADDRESS_IN_USE = 13,
     /// The operating system refused something else.
@@ -127,9 +127,10 @@ impl From<RegisterError> for wakeful_status {
             }
             RegisterError::Io { error: IoError::AddressInUse, .. } => WAKEFUL_ERROR_ADDRESS_IN_USE,
             RegisterError::Io { .. } => WAKEFUL_ERROR_SYSTEM,
-            RegisterError::NoCurve | RegisterError::KeysNeedLibzmq | RegisterError::FeatureMissing { .. } => {
-                WAKEFUL_ERROR_UNSUPPORTED
-            }
+            RegisterError::NoCurve
+            | RegisterError::KeysNeedLibzmq
+            | RegisterError::TlsNeedsDirect
+            | RegisterError::FeatureMissing { .. } => WAKEFUL_ERROR_UNSUPPORTED,
             RegisterError::ShuttingDown => WAKEFUL_ERROR_STATE,
             _ => WAKEFUL_ERROR_INVALID,
         }

@@ -36,7 +36,7 @@ inline constexpr const char* any_port = "tcp://127.0.0.1:0";
 struct Seen {
     wakeful_event_kind kind;
     uint64_t id, value, peer = 0;
-    std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin;
+    std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin, tls_names;
 
     explicit Seen(const Event& event)
         : kind(event.kind),
@@ -52,6 +52,7 @@ struct Seen {
             peer = from->id, topology = view(from->topology), rid = view(from->rid);
             endpoint = view(from->endpoint), address = view(from->address), key = view(from->key);
             path = view(from->path), query = view(from->query), origin = view(from->origin);
+            tls_names = view(from->tls_names);
         }
     }
 };
@@ -80,8 +81,9 @@ struct Pair {
     Target orders = Target::channel("orders");
 
     Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr),
-         const wakeful_config& of_far = sized<wakeful_config>())
-        : far(of_far) {
+         const wakeful_config& of_far = sized<wakeful_config>(),
+         const wakeful_config& of_near = sized<wakeful_config>())
+        : far(of_far), near(of_near) {
         if (!listener.bind) listener.bind = any_port;
         bound = far.add(listener);
         to.endpoint = bound.endpoint.c_str();

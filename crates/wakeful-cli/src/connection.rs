@@ -1,37 +1,43 @@
 //! The flags that say how a connection is made. Every command that listens or dials takes them.
 
+use std::error::Error;
+
 use clap::{Args, ValueEnum};
-use wakeful::{Config, Engine, EngineBuilder, StartError, Transport};
+use wakeful::{Config, Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
+use crate::tls::{BadFiles, TlsFlags};
 
 #[derive(Args)]
 pub struct ConnectionFlags {
     #[command(flatten)]
     pub credentials: Credentials,
-    /// How bytes move. The wire is the same, so each end chooses for itself.
-    #[arg(long, value_enum, default_value = "libzmq")]
-    transport: Choice,
+    #[command(flatten)]
+    pub tls: TlsFlags,
+    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; under TLS, direct]
+    #[arg(long, value_enum)]
+    transport: Option<Choice>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Choice {
     /// The library libzmq, with its own threads. Only it can use keys.
     Libzmq,
-    /// The engine's own sockets, without a thread.
+    /// The engine's own sockets, without a thread. Only they can use TLS.
     Direct,
 }
 
 impl ConnectionFlags {
-    pub fn builder(&self) -> EngineBuilder {
-        let transport = match self.transport {
-            Choice::Libzmq => Transport::Libzmq,
-            Choice::Direct => Transport::Direct,
+    pub fn builder(&self) -> Result<EngineBuilder, BadFiles> {
+        let tls = self.tls.settings()?;
+        let transport = match (self.transport, &tls) {
+            (Some(Choice::Libzmq), _) | (None, None) => Transport::Libzmq,
+            (Some(Choice::Direct), _) | (None, Some(_)) => Transport::Direct,
         };
-        Engine::builder(Config::default()).transport(transport)
+        Ok(tls.into_iter().fold(Engine::builder(Config::default()).transport(transport), EngineBuilder::tls))
     }
 
-    pub fn engine(&self) -> Result<Engine, StartError> {
-        self.builder().build()
+    pub fn engine(&self) -> Result<Engine, Box<dyn Error>> {
+        Ok(self.builder()?.build()?)
     }
 }

@@ -13,6 +13,7 @@ mod node;
 mod output;
 mod signals;
 mod text;
+mod tls;
 mod watch;
 
 use std::error::Error;
@@ -33,7 +34,7 @@ pub use watch::main as watch_main;
     arg_required_else_help = false,
     after_help = "A node writes one JSON object per line to standard output. It reads commands from standard input:\n\
                   prepare, resume, relocate [SECONDS], drain [SECONDS], pause, run, weight CHANNEL N, allow FILE,\n\
-                  keys FILE, secret FILE, snapshot, stop."
+                  keys FILE, secret FILE, reload, close-untrusted, snapshot, stop."
 )]
 enum Task {
     #[command(flatten)]
@@ -70,8 +71,13 @@ pub fn main(name: &'static str) -> ExitCode {
     if let Some(code) = error.downcast_ref().and_then(output::Failed::quiet_code) {
         return code;
     }
-    say!("error: {error}");
     match error.downcast_ref() {
+        Some(RegisterError::TlsCertificateMissing) => say!("error: {error}: give --tls-cert and --tls-key"),
+        Some(RegisterError::TlsAuthoritiesMissing) => say!("error: {error}: give --tls-ca"),
+        _ => say!("error: {error}"),
+    }
+    match error.downcast_ref() {
+        None if error.is::<tls::BadFiles>() => ExitCode::from(2),
         None | Some(RegisterError::Io { .. }) => ExitCode::FAILURE,
         // A refused registration is caused by bad flags, such as the same endpoint twice.
         Some(_) => ExitCode::from(2),

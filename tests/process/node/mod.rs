@@ -15,6 +15,7 @@ mod output;
 mod process;
 mod publish;
 mod slow_link;
+mod tls;
 
 use std::process::Command;
 use std::time::Instant;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wakeful::{
     AllowedKey, Balancing, BindEndpoint, ChannelName, Client, Engine, Generation, KeyPair, Lanes, MeshNode,
-    Publisher, Secret, Server, SessionDialler, SessionListener, Subscriber,
+    Publisher, Secret, Server, SessionDialler, SessionListener, Subscriber, Tls,
 };
 
 use super::{read_role, wakeful_flag, wakeful_registration, wakeful_role};
@@ -16,6 +16,7 @@ use crate::abi::{array, lookup, read_all, wakeful_text};
 use crate::remotes::{each, read_serves, wakeful_remote};
 use crate::state::{read_keys, read_secret, read_weight};
 use crate::status::{Result, invalid};
+use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
 const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_TCP_HEALTH_CHECKS as u64 - 1;
@@ -65,6 +66,7 @@ macro_rules! session_limits {
         $end::new($from.name.parse("name")?, $place)
             .with(given($from.message_bytes_max), $end::payload_bytes_max)
             .with(given(queue), $end::queue_bytes_max)
+            .with($from.tls()?, $end::tls)
             .when(!apart.max(silence).is_zero(), |end| end.heartbeat(apart, silence))
             .with(time($from.frame_time_max), $end::frame_time_max)
             .with(time($from.write_time_max), $end::write_time_max)
@@ -176,6 +178,11 @@ impl wakeful_registration {
         is_given.then(|| read_keys(self.public_key, self.secret_key)).transpose()
     }
 
+    fn tls(&self) -> Result<Option<Tls>> {
+        // SAFETY: As in `register`.
+        (!self.tls.is_null()).then(|| unsafe { read_tls(self.tls) }).transpose()
+    }
+
     fn shared_secret(&self) -> Result<Option<Secret>> {
         let is_given = self.secret.is_given() || self.other_secret.is_given();
         is_given.then(|| read_secret(self.secret, self.other_secret)).transpose()
@@ -193,6 +200,7 @@ impl wakeful_registration {
             .with(Generation::new(self.generation), Server::generation)
             .with(self.security.optional("security")?, Server::security)
             .with(self.keys()?, Server::keys)
+            .with(self.tls()?, Server::tls)
             .with(self.shared_secret()?, Server::secret)
             .with(self.allowed_keys()?, Server::allowed_keys)
             .with(self.advertised.optional("advertised")?, Server::advertised)
@@ -208,6 +216,7 @@ impl wakeful_registration {
             .with(Generation::new(self.generation), Client::generation)
             .with(self.security.optional("security")?, Client::security)
             .with(self.keys()?, Client::keys)
+            .with(self.tls()?, Client::tls)
             .with(self.shared_secret()?, Client::secret)
             .with(given(self.message_bytes_max), Client::message_bytes_max)
             .with(self.balancing(), Client::balancing)
@@ -226,6 +235,7 @@ impl wakeful_registration {
             .with(Generation::new(self.generation), MeshNode::generation)
             .with(self.security.optional("security")?, MeshNode::security)
             .with(self.keys()?, MeshNode::keys)
+            .with(self.tls()?, MeshNode::tls)
             .with(self.shared_secret()?, MeshNode::secret)
             .with(self.allowed_keys()?, MeshNode::allowed_keys)
             .with(lanes(self.bind, self.bind_completion, "bind")?, MeshNode::listen)
@@ -264,6 +274,7 @@ impl wakeful_registration {
     fn publisher(&self) -> Result<Publisher> {
         Ok(Publisher::new(self.name.parse("name")?, self.bind.parse("bind")?)
             .with(self.keys()?, Publisher::keys)
+            .with(self.tls()?, Publisher::tls)
             .with(self.shared_secret()?, Publisher::secret)
             .with(self.allowed_keys()?, Publisher::allowed_keys)
             .with(given(self.filters_queued_max), Publisher::filters_queued_max)
@@ -278,6 +289,7 @@ impl wakeful_registration {
     fn subscriber(&self, remotes: &[wakeful_remote]) -> Result<Subscriber> {
         let mut subscriber = Subscriber::new(self.name.parse("name")?)
             .with(self.keys()?, Subscriber::keys)
+            .with(self.tls()?, Subscriber::tls)
             .with(self.shared_secret()?, Subscriber::secret)
             .with(given(self.message_bytes_max), Subscriber::message_bytes_max)
             .with(given(self.queue_records_max), Subscriber::queue_records_max)

@@ -12,6 +12,7 @@ use crate::handle::{enter, wakeful_engine};
 use crate::remotes::{wakeful_remote, wakeful_served};
 use crate::role::{named, read_role, wakeful_role};
 use crate::status::wakeful_status;
+use crate::tls::wakeful_tls;
 
 pub(crate) use wakeful_role::*;
 
@@ -126,6 +127,9 @@ pub struct wakeful_registration {
     pub login_time_max: u64,
     /// Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
     pub idle_time_max: u64,
+    /// Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
+    /// roles `WAKEFUL_TRANSPORT_DIRECT`.
+    pub tls: *const wakeful_tls,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use wakeful::{
     ChannelName, Client, Codec, Completion, Endpoint, Engine, Event, Failure, MeshName, MeshNode, NoRoute,
     NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid, SecurityId, SendError,
-    SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target, host_fn,
+    SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target, TlsFailure, host_fn,
 };
 
 use crate::call::flags::DialFlags;
@@ -202,6 +202,7 @@ fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDia
     }
     let dialler = SessionDialler::new(endpoint.as_str().parse()?, endpoint.clone());
     let dialler = path.into_iter().fold(dialler, |dialler, path| dialler.path(path));
+    let dialler = flags.connection.tls.settings()?.into_iter().fold(dialler, SessionDialler::tls);
     Ok(dialler
         .payload_bytes_max(16 << 20)
         .heartbeat(SESSION_PING, silence)
@@ -285,7 +286,12 @@ fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
-        Failure::NotZeroMq => "it is another kind of node, or the ends differ in --keys or --secret-file",
+        Failure::NotZeroMq => {
+            "it is another kind of node, or the ends differ in --keys, --secret-file or TLS"
+        }
+        Failure::Tls(TlsFailure::TlsWanted) => "give --tls-ca; sessions also need tls:// or wss://",
+        Failure::Tls(TlsFailure::NoCertificate) => "give --tls-cert and --tls-key",
+        Failure::Tls(TlsFailure::WrongName) => "--tls-name sets the name to expect",
         Failure::Refused(RejectReason::ChannelMismatch)
         | Failure::Unexpected(RejectReason::ChannelMismatch) => "it serves another channel",
         Failure::Refused(RejectReason::TopologyMismatch) => "it is another kind of node, or in another mesh",

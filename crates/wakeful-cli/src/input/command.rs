@@ -24,6 +24,8 @@ pub enum Command {
     Secret(PathBuf),
     Snapshot,
     Stop,
+    Reload,
+    CloseUntrusted,
 }
 
 /// Reads one line. A blank line and a comment are no command.
@@ -49,6 +51,8 @@ pub fn command(line: &[u8]) -> Result<Option<Command>, Cause> {
         ("allow", [_, ..]) => Command::Allow(unquoted(rest).into()),
         ("keys", [_, ..]) => Command::Keys(unquoted(rest).into()),
         ("secret", [_, ..]) => Command::Secret(unquoted(rest).into()),
+        ("reload", []) => Command::Reload,
+        ("close-untrusted", []) => Command::CloseUntrusted,
         ("snapshot", []) => Command::Snapshot,
         ("stop", []) => Command::Stop,
         _ => return Err(Cause::NoCommand),

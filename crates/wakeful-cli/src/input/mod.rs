@@ -73,7 +73,7 @@ pub enum Cause {
     Seconds,
     #[error(
         "no such command; there are prepare, relocate, drain, resume, pause, run, weight CHANNEL N, allow FILE, \
-         keys FILE, secret FILE, snapshot and stop"
+         keys FILE, secret FILE, reload, close-untrusted, snapshot and stop"
     )]
     NoCommand,
     #[error("`{0}` is given twice")]

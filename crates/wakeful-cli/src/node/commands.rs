@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
+use serde_json::json;
 use wakeful::{Engine, Pressure};
 
 use crate::credentials::read_allowed;
@@ -76,7 +77,7 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
             if node.lines.topology == FANOUT =>
         {
             return Err("not for a publisher or subscriber; there are relocate, drain, resume, allow FILE, keys FILE, \
-                        secret FILE, snapshot and stop"
+                        secret FILE, reload, close-untrusted, snapshot and stop"
                 .into());
         }
         Command::Pause | Command::Run if node.lines.topology == STREAM => return Err(NOT_FOR_SESSIONS.into()),
@@ -94,6 +95,17 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
         Command::Allow(file) => engine.set_allowed_keys(&end(engine)?, Some(&read_allowed(file)?))?,
         Command::Keys(file) => engine.set_keys(&end(engine)?, input::read(file, input::key_pair)?)?,
         Command::Secret(file) => engine.set_secret(&end(engine)?, input::read(file, input::secret)?)?,
+        Command::Reload => {
+            let tls = node.tls.read()?.ok_or("this node has neither --tls-cert nor --tls-ca")?;
+            match engine.snapshot().session_groups.first() {
+                Some(sessions) => engine.set_session_tls(&sessions.channel, tls)?,
+                None => engine.set_tls(tls)?,
+            }
+            node.lines.print("reloaded", json!({}));
+        }
+        Command::CloseUntrusted => {
+            node.lines.print("untrusted", json!({ "closed": engine.close_untrusted() }))
+        }
         Command::Snapshot => node.lines.snapshot(&engine.snapshot()),
         Command::Stop => node.is_done = true,
     }

@@ -18,6 +18,7 @@ use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
 use crate::output::say;
+use crate::tls::{self, TlsFlags};
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
 pub const RESPONSE_MAX: Duration = Duration::from_millis(50);
@@ -39,6 +40,7 @@ pub struct Node {
     unsent: BTreeMap<ConnectionId, VecDeque<Answer>>,
     sessions: Sessions,
     pub hints: Hints,
+    pub tls: TlsFlags,
 }
 
 /// An answer that was not sent yet.
@@ -168,6 +170,7 @@ impl Node {
             unsent: BTreeMap::new(),
             sessions: Sessions::default(),
             hints: Hints::default(),
+            tls: common.connection.tls.clone(),
         }
     }
 
@@ -265,8 +268,8 @@ impl Node {
     fn handle(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let lines = &mut self.lines;
         match event {
-            Event::Admitted { peer } => lines.peer("admitted", peer, json!({})),
-            Event::Ready { peer } => lines.peer("ready", peer, json!({})),
+            Event::Admitted { peer } => lines.peer("admitted", peer, tls::fields(peer.certificate())),
+            Event::Ready { peer } => lines.peer("ready", peer, tls::fields(peer.certificate())),
             Event::StateChanged { peer, state } => {
                 lines.peer("state", peer, json!({ "state": state.to_string() }));
             }
@@ -297,7 +300,9 @@ impl Node {
                 self.answer(peer, token, parts, outbox);
             }
             Event::Completed { outcome, .. } => self.completed(outcome),
-            Event::PublisherReady { publisher } => lines.publisher("publisher_ready", publisher, json!({})),
+            Event::PublisherReady { publisher } => {
+                lines.publisher("publisher_ready", publisher, tls::fields(publisher.certificate()));
+            }
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher("publisher_lost", publisher, json!({ "reason": lost(reason) }));
             }

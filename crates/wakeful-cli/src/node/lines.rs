@@ -121,7 +121,7 @@ impl Lines {
                 "refused": counted.refused, "failed_handshakes": counted.failed_handshakes, "keys_refused": counted.keys_refused, "lost_orderly": counted.lost_orderly,
                 "lost_transport": counted.lost_transport, "lost_silence": counted.lost_silence,
                 "lost_otherwise": counted.lost_otherwise, "work_refused": counted.work_refused, "unclaimed": counted.unclaimed,
-                "secrets_refused": counted.secrets_refused,
+                "secrets_refused": counted.secrets_refused, "tls_failures": counted.tls_failures,
             },
         });
         self.print("snapshot", line);
@@ -180,6 +180,7 @@ pub fn lost(reason: LostReason) -> String {
 pub fn failed(failure: Failure) -> String {
     match failure {
         Failure::Refused(reason) | Failure::Unexpected(reason) => reason.to_string(),
+        Failure::Tls(failure) => failure.name().to_owned(),
         other => format!("{other:?}"),
     }
 }

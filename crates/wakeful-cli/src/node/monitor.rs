@@ -15,8 +15,8 @@ use crate::output::say;
 
 pub struct Monitor {
     pace: Pace,
-    /// The numbers of refused keys and secrets that were last printed.
-    denied: (u64, u64),
+    /// The numbers of refused keys, secrets and handshakes of TLS that were last printed.
+    denied: (u64, u64, u64),
     metrics: Option<PathBuf>,
     has_failed: bool,
 }
@@ -32,7 +32,7 @@ impl Monitor {
         {
             return Err(format!("{}: the metrics replace only a regular file", file.display()).into());
         }
-        let monitor = Self { pace: Pace::new(now, 1_000), denied: (0, 0), metrics, has_failed: false };
+        let monitor = Self { pace: Pace::new(now, 1_000), denied: (0, 0, 0), metrics, has_failed: false };
         monitor.write_metrics(engine)?;
         Ok(monitor)
     }
@@ -43,9 +43,12 @@ impl Monitor {
             return;
         }
         let counters = engine.snapshot().counters;
-        let denied = (counters.keys_refused, counters.secrets_refused);
+        let denied = (counters.keys_refused, counters.secrets_refused, counters.tls_failures);
         if std::mem::replace(&mut self.denied, denied) != denied {
-            lines.print("denied", json!({ "keys_refused": denied.0, "secrets_refused": denied.1 }));
+            lines.print(
+                "denied",
+                json!({ "keys_refused": denied.0, "secrets_refused": denied.1, "tls_failures": denied.2 }),
+            );
         }
         self.report(engine);
     }

@@ -9,6 +9,7 @@ use wakeful::{
 
 use crate::json::with_bytes;
 use crate::node::lines::Lines;
+use crate::tls;
 
 /// The requests whose answers wait for room, by session.
 #[derive(Default)]
@@ -24,9 +25,12 @@ impl Sessions {
         };
         match event {
             Event::Opened { session, .. } => {
+                let mut line = tls::fields(session.certificate());
                 // A query often carries a token, so it stays out of the lines.
-                let request = session.path().map(|path| json!({ "path": path, "origin": session.origin() }));
-                print("session_opened", &session, request.unwrap_or_else(|| json!({})));
+                if let Some(path) = session.path() {
+                    (line["path"], line["origin"]) = (path.into(), session.origin().into());
+                }
+                print("session_opened", &session, line);
             }
             Event::Message { session, packet, .. } => print("session_message", &session, content(&packet)),
             Event::Request { session, packet, token, .. } => {

@@ -1,0 +1,70 @@
+// TLS. Each end has a self-signed certificate, which openssl makes.
+#include "kit.hpp"
+
+// Returns a key and its certificate for this name and for loopback.
+static std::string issue(const std::string& name) {
+    const std::string command =
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout /dev/stdout -subj /CN=" + name +
+        " -addext subjectAltName=IP:127.0.0.1,DNS:" + name + " 2>/dev/null";
+    std::string pem(4096, 0);
+    FILE* output = popen(command.c_str(), "r");
+    pem.resize(std::fread(pem.data(), 1, pem.size(), output));
+    assert(pclose(output) == 0);
+    return pem;
+}
+
+static wakeful_tls settings(const std::string& own, const std::string& trusted) {
+    auto tls = sized<wakeful_tls>();
+    tls.certificate = {own.data(), own.size()}, tls.authorities = {trusted.data(), trusted.size()};
+    return tls;
+}
+
+static const std::string far = issue("far"), near = issue("near"), other = issue("other");
+
+TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
+    auto config = sized<wakeful_config>();
+    config.transport = WAKEFUL_TRANSPORT_DIRECT, config.tls_time_max = 1'000'000;
+    auto server = Pair::server(), client = Pair::client();
+    auto of_far = settings(far, near), of_near = settings(near, far);
+    of_far.flags = WAKEFUL_TLS_REQUIRE_RID, of_near.server_name = "far";
+    server.tls = &of_far, client.tls = &of_near;
+    Pair p(server, client, remote(nullptr), config, config);
+    assert(p.next(p.near, WAKEFUL_EVENT_READY).tls_names == "127.0.0.1 far");
+    assert(p.next(p.far, WAKEFUL_EVENT_READY).tls_names == "127.0.0.1 near");
+
+    of_far = settings(far, other);
+    OK(wakeful_set_tls(p.far.get(), WAKEFUL_SERVER, "orders", &of_far));
+    p.ask();
+    size_t closed = 0;
+    OK(wakeful_close_untrusted(p.far.get(), &closed));
+    assert(closed == 1 && p.next(p.far, WAKEFUL_EVENT_LOST).reason == "untrusted");
+    assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsOwnUntrusted");
+}
+
+TEST(a_session_opens_once_its_dialler_trusts_the_listener) {
+    auto listener = registration(WAKEFUL_SESSION_LISTENER, "players", {});
+    auto dialler = registration(WAKEFUL_SESSION_DIALLER, "players", {});
+    auto of_far = settings(far, near), of_near = settings(near, other);
+    listener.bind = "wss://127.0.0.1:0", listener.tls = &of_far, dialler.tls = &of_near;
+    Pair p(listener, dialler);
+    assert(p.next(p.near, WAKEFUL_EVENT_SESSION_FAILED).reason == "tlsUnknownAuthority");
+    of_near = settings(near, far);
+    OK(wakeful_set_tls(p.near.get(), WAKEFUL_SESSION_DIALLER, "players", &of_near));
+    assert(p.next(p.near, WAKEFUL_EVENT_SESSION_OPENED).endpoint == p.bound.endpoint);
+    assert(p.next(p.far, WAKEFUL_EVENT_SESSION_OPENED).tls_names == "127.0.0.1 near");
+}
+
+TEST(bad_settings_name_their_cause) {
+    Engine engine;
+    const std::string empty;
+    auto server = Pair::server();
+    auto tls = settings(far, near);
+    server.bind = any_port, server.tls = &tls;
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), UNSUPPORTED, "direct transport");
+    tls.key = {other.data(), other.size()};
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "does not belong");
+    tls = settings(far, empty);
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "authorities file");
+    tls.flags = 4;
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "flag");
+}
