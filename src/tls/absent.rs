@@ -1,25 +1,27 @@
 //! The types of a build without the feature `tls`. None has a value.
 
+use std::convert::Infallible;
 use std::io::IoSlice;
 use std::sync::Arc;
 
 use super::{Side, TlsFailure, Wire};
 
+/// The field is private, so the compiler does not warn of the code that handles one.
 #[derive(Debug, Clone)]
-pub(crate) enum Tls {}
+pub(crate) struct Tls(Infallible);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PeerCertificate {}
 
 #[derive(Debug)]
-pub(crate) enum Layer {}
+pub(crate) struct Layer(Infallible);
 
 /// Defines methods that nobody can call.
 macro_rules! absent {
     ($owner:ident { $(fn $name:ident($($argument:ty),*) -> $result:ty;)+ }) => {
         impl $owner {
             $(pub(crate) fn $name(&self $(, _: $argument)*) -> $result {
-                match *self {}
+                match self.0 {}
             })+
         }
     };

@@ -178,53 +178,67 @@ impl Library for Wakeful {
         true
     }
 
-    fn serve(&self, job: Job, mut sink: Sink) {
+    fn serve(&self, job: Job, sink: Sink) {
         let mut engine = self.engine(job);
         announce((0..job.sockets()).map(|socket| self.listen(&mut engine, Names::of(socket)).to_string()));
-        let mut host = host_fn(|event, outbox| match event {
-            Event::Message { parts, .. } => sink.take(parts.get(0).unwrap()),
-            // This fails when the parent has killed the asker. Before that, the asker would notice.
-            Event::Request { parts, token, .. } => _ = outbox.reply(token, &[parts.get(0).unwrap()]),
-            _ => {}
-        });
-        loop {
-            if !engine.turn(&mut host).work_left {
-                engine.wait(None).unwrap();
-            }
-        }
+        serve(&mut engine, sink);
     }
 
-    fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
+    fn stream(&self, job: Job, endpoint: &str, source: Source) {
         let names = Names::of(if source.pause.is_some() { job.sockets() - 1 } else { 0 });
         let (mut engine, target) = self.dial(job, &names, endpoint);
-        loop {
-            let (record, count) = source.burst();
-            let sent = if job.traffic == Traffic::Singles {
-                offer(count, || engine.send(target, &[record]))
-            } else {
-                let mut outbox = engine.outbox();
-                offer(count, || outbox.send(target, &[record]))
-            };
-            step(&mut engine, if sent < count { PATIENCE } else { Duration::ZERO }, |_, _| {});
-            source.sleep();
-        }
+        stream(&mut engine, target, job, source);
     }
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
-        let (names, payload, mut unsent) = (Names::of(0), job.payload(), 0);
+        let names = Names::of(0);
         let (mut engine, target) = self.dial(job, &names, endpoint);
-        while let Some(count) = trips.due() {
-            unsent += count;
-            if unsent > 0 {
-                let mut outbox = engine.outbox();
-                unsent -= offer(unsent, || outbox.request(target, &[&payload], PATIENCE));
-            }
-            step(&mut engine, if trips.may_sleep() { PATIENCE } else { Duration::ZERO }, |event, _| {
-                if let Event::Completed { outcome, .. } = event {
-                    assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
-                    trips.replied();
-                }
-            });
+        ask(&mut engine, target, job, trips);
+    }
+}
+
+/// Echoes requests, and passes messages to the sink.
+pub fn serve(engine: &mut Engine, mut sink: Sink) {
+    let mut host = host_fn(|event, outbox| match event {
+        Event::Message { parts, .. } => sink.take(parts.get(0).unwrap()),
+        // This fails when the parent has killed the asker. Before that, the asker would notice.
+        Event::Request { parts, token, .. } => _ = outbox.reply(token, &[parts.get(0).unwrap()]),
+        _ => {}
+    });
+    loop {
+        if !engine.turn(&mut host).work_left {
+            engine.wait(None).unwrap();
         }
+    }
+}
+
+pub fn stream(engine: &mut Engine, target: Target<'_>, job: Job, mut source: Source) {
+    loop {
+        let (record, count) = source.burst();
+        let sent = if job.traffic == Traffic::Singles {
+            offer(count, || engine.send(target, &[record]))
+        } else {
+            let mut outbox = engine.outbox();
+            offer(count, || outbox.send(target, &[record]))
+        };
+        step(engine, if sent < count { PATIENCE } else { Duration::ZERO }, |_, _| {});
+        source.sleep();
+    }
+}
+
+pub fn ask(engine: &mut Engine, target: Target<'_>, job: Job, trips: &mut Trips) {
+    let (payload, mut unsent) = (job.payload(), 0);
+    while let Some(count) = trips.due() {
+        unsent += count;
+        if unsent > 0 {
+            let mut outbox = engine.outbox();
+            unsent -= offer(unsent, || outbox.request(target, &[&payload], PATIENCE));
+        }
+        step(engine, if trips.may_sleep() { PATIENCE } else { Duration::ZERO }, |event, _| {
+            if let Event::Completed { outcome, .. } = event {
+                assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
+                trips.replied();
+            }
+        });
     }
 }

@@ -97,12 +97,21 @@ impl Authority {
 
     /// Returns the configuration of a bare rustls client, which shows `own` if it is asked.
     pub fn dialler(&self, own: &Issued) -> Arc<ClientConfig> {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
-        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let (chain, key) = own.der();
-        Arc::new(builder.unwrap().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap())
+        Arc::new(trusting(&self.pem).with_client_auth_cert(chain, key).unwrap())
     }
+}
+
+/// Returns the configuration of a bare rustls client without a certificate.
+pub fn anonymous_dialler(authority: &str) -> Arc<ClientConfig> {
+    Arc::new(trusting(authority).with_no_client_auth())
+}
+
+fn trusting(authority: &str) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
+    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    builder.unwrap().with_root_certificates(roots)
 }
 
 impl Issued {

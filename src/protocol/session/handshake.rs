@@ -64,9 +64,9 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
         }
     }
     if origin.tls.is_some() {
-        securing::begin(core, key, client.is_none())
+        securing::begin(core, key, client.is_none());
     } else {
-        go_on(core, key, client.is_none())
+        go_on(core, key, client.is_none());
     }
 }
 

@@ -83,9 +83,9 @@ fn step(core: &mut Core, key: Key) {
             // Input may have come with the end of the handshake.
             core.rotation.mark(link.lane);
             if origin.is_listener() {
-                handshake::go_on(core, key, is_check)
+                handshake::go_on(core, key, is_check);
             } else {
-                dialling::connected(core, key)
+                dialling::connected(core, key);
             }
         }
         Err(failure) if origin.is_listener() => refuse(core, key, failure),

@@ -38,18 +38,18 @@ fn a_crowd_shakes_hands_over_many_turns_and_a_ready_peer_is_served_meanwhile() {
     let mut ready = client("ready", &ours.member("ready"), &at);
     until_ready(&mut [&mut server, &mut ready], 1);
     let crowd: Vec<_> = (0..100).map(|_| hello(&ours, &at)).collect();
-    let (mut done, mut served) = (0, 0);
+    let (mut done, mut turns) = (0, 0);
     while done < crowd.len() {
         ready.send("meanwhile");
         let report = server.turn();
         let _ = ready.turn();
-        served += usize::from(!texts(&server.events()).is_empty());
+        turns += usize::from(!texts(&server.events()).is_empty());
         let before = std::mem::replace(&mut done, answered(&crowd));
         assert!(done - before < 5 && (report.work_left || done == crowd.len()), "{before}, then {done}");
         // The rest of the crowd waits in the kernel.
         assert!(server.engine.snapshot().silent <= done + 16);
     }
-    assert!(served >= 20, "served in {served} turns");
+    assert!(turns >= 20, "served in {turns} turns");
 }
 
 #[test]

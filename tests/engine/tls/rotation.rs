@@ -71,7 +71,9 @@ fn a_handshake_under_a_removed_authority_lets_nobody_in_at_whatever_step_it_is()
         strict.events();
         until(&mut [strict, other], "a refused certificate", |nodes| {
             assert_eq!(nodes[0].ready_peers(), 0, "after {steps} steps");
-            nodes.iter_mut().for_each(|node| node.now += ms(10));
+            for node in nodes.iter_mut() {
+                node.now += ms(10);
+            }
             let unknown = Failure::Tls(TlsFailure::UnknownAuthority);
             let is_unknown =
                 |event: &_| matches!(event, OwnedEvent::Failed { failure, .. } if *failure == unknown);
@@ -117,14 +119,16 @@ fn a_mesh_pair_a_subscriber_and_a_publisher_each_end_once() {
     let publish = |node: &mut Node, name| {
         Endpoint::try_from(&node.engine.broadcast(Publisher::new(named(name), any())).unwrap()).unwrap()
     };
-    let (from_here, from_there) = (publish(&mut here, "out"), publish(&mut there, "in"));
-    here.engine.subscribe(Subscriber::new(named("in")).publisher(from_there)).unwrap();
-    there.engine.subscribe(Subscriber::new(named("out")).publisher(from_here)).unwrap();
+    let (outgoing, incoming) = (publish(&mut here, "out"), publish(&mut there, "in"));
+    here.engine.subscribe(Subscriber::new(named("in")).publisher(incoming)).unwrap();
+    there.engine.subscribe(Subscriber::new(named("out")).publisher(outgoing)).unwrap();
     let bound = here.engine.join(listening("here")).unwrap().unwrap();
     there.engine.join(listening("there").peer(application(&bound))).unwrap();
     let has = |node: &Node, fits: fn(&OwnedEvent) -> bool| node.inbox.events.iter().any(fits);
     until(&mut [&mut here, &mut there], "all up", |nodes| {
-        nodes.iter_mut().for_each(|node| node.now += ms(20));
+        for node in nodes.iter_mut() {
+            node.now += ms(20);
+        }
         nodes.iter().all(|node| {
             node.ready_peers() == 1 && has(node, |event| matches!(event, OwnedEvent::PublisherReady { .. }))
         })

@@ -56,14 +56,14 @@ fn a_slow_subscriber_gets_whole_records_and_the_others_are_counted() {
         nodes[0].engine.snapshot().subscribers.first().is_some_and(|it| it.filters == 1)
     });
     let dropped = |node: &Node| node.engine.snapshot().subscribers[0].dropped as usize;
-    let (mut published, mut received, mut last) = (0, 0, None);
+    let (mut sent, mut received, mut last) = (0, 0, None);
     for _ in 0..3 {
         let before = dropped(&publisher);
         while dropped(&publisher) < before + 100 {
             let mut outbox = publisher.engine.outbox();
             for _ in 0..50 {
-                outbox.publish(&ticks(), b"t", &[&payload(published, 1000)]).unwrap();
-                published += 1;
+                outbox.publish(&ticks(), b"t", &[&payload(sent, 1000)]).unwrap();
+                sent += 1;
             }
         }
         until(&mut [&mut subscriber, &mut publisher], "the rest", |nodes| {
@@ -74,7 +74,7 @@ fn a_slow_subscriber_gets_whole_records_and_the_others_are_counted() {
                     received += 1;
                 }
             }
-            received + dropped(nodes[1]) == published
+            received + dropped(nodes[1]) == sent
         });
     }
 }

@@ -190,7 +190,7 @@ fn s_client_verifies_a_session_listener_and_gets_its_response_and_an_orderly_end
             .args(flags.split(' '))
             .args([version, "-connect", &at["tls://".len()..]])
             .current_dir(&folder.0);
-        let mut client =
+        let client =
             client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         // A request, and then bytes at which the listener closes.
         let input = b"\0\x0E\0\0\0\x05\xF2\x02\0\x01\0\0\0\0\0\0\0\x01\x01mhello\0\x01\xFF\xFF\xFF\xFF?";

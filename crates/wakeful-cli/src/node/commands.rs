@@ -104,7 +104,7 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
             node.lines.print("reloaded", json!({}));
         }
         Command::CloseUntrusted => {
-            node.lines.print("untrusted", json!({ "closed": engine.close_untrusted() }))
+            node.lines.print("untrusted", json!({ "closed": engine.close_untrusted() }));
         }
         Command::Snapshot => node.lines.snapshot(&engine.snapshot()),
         Command::Stop => node.is_done = true,
