@@ -438,7 +438,11 @@ fn named_tests(line: &str) -> Vec<(&str, bool)> {
 fn every_path_in_the_documentation_exists() {
     let mut lost = Vec::new();
     for line in ["tests/cases.md", "docs/security.md"].map(document).concat().lines() {
-        let paths = line.split('`').skip(1).step_by(2).filter(|quoted| quoted.contains('/'));
+        let paths = line
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .filter(|quoted| quoted.contains('/') && !quoted.ends_with("://"));
         lost.extend(paths.filter(|path| !root().join(path).exists()).map(str::to_owned));
     }
     let mut room = String::new();

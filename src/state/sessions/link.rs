@@ -56,6 +56,7 @@ pub(crate) enum InputEnd {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Link {
     /// There is one from the opening on, for as long as the input is frames.
     pub(crate) session: Option<Arc<Session>>,

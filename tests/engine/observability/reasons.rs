@@ -20,11 +20,11 @@ use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, settle, until};
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
 const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused notAskable noRecord protocol rejected \
-                    neverReady unverified keyRevoked replaced closed retired unregistered stopped";
+                    neverReady unverified keyRevoked replaced closed retired unregistered stopped untrusted";
 /// All values of the label `reason` of `wakeful_connect_failures_total`.
 const FAILED: &str = "unreachable notZeroMq keyRefused wrongKey noKeys keysWanted timedOut refused unexpected protocol \
                       noSocket \
-    notNumbered secretRefused noSecret";
+    notNumbered secretRefused noSecret tlsWanted";
 
 /// Returns the reasons whose count in `metric` is above zero, with that count.
 fn counted(node: &Node, metric: &str, reasons: &str) -> Vec<(String, f64)> {
@@ -297,7 +297,7 @@ fn each_kind_of_failed_attempt_has_its_own_name() {
 
 /// `LOST` and `FAILED` must list every value of their label. Other tests cause the reasons that are not
 /// tested here. `noSocket` needs a process without free file descriptors (`tests/process`). The reasons
-/// that need keys require a libzmq with CURVE (`tests/engine/curve`).
+/// that need keys require a libzmq with CURVE (`tests/engine/curve`). Those of TLS are in `tests/engine/tls`.
 #[test]
 fn the_lists_of_reasons_are_complete_and_have_no_duplicates() {
     for names in [LOST, FAILED] {
