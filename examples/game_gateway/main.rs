@@ -20,17 +20,18 @@ mod game;
 mod others;
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use clap::Parser;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
     BindEndpoint, ChannelName, CloseReason, Codec, Completion, Config, DeclineReason, Engine, Event, Host,
     MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, Session, SessionEvent, SessionId,
-    SessionListener,
+    SessionListener, Tls,
 };
 
 use game::{Game, PLAYERS_MAX};
@@ -49,7 +50,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/game_gateway/i
 /// A game gateway with sessions in front and a mesh behind.
 #[derive(Parser)]
 struct Flags {
-    /// Where players connect: tcp:// or, for browsers, ws://.
+    /// Where players connect: tcp:// or, for browsers, ws://. With a certificate, tls:// or wss://.
     #[arg(long, default_value = LOOPBACK)]
     bind: BindEndpoint,
     /// How long the game lasts.
@@ -70,14 +71,20 @@ struct Flags {
     /// Closes the port in a drain, for a load balancer that checks by connecting.
     #[arg(long)]
     tcp_health_checks: bool,
+    /// A PEM file with the certificate and its intermediate ones. Bots speak no TLS, so give --bots 0.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// A PEM file with the certificate's key.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
     /// Prints a line when a session opens or ends.
     #[arg(long)]
     verbose: bool,
 }
 
 impl Flags {
-    fn listener(&self, channel: ChannelName) -> SessionListener {
-        SessionListener::new(channel, self.bind.clone())
+    fn listener(&self, channel: ChannelName) -> Result<SessionListener> {
+        let listener = SessionListener::new(channel, self.bind.clone())
             .sessions_max(PLAYERS_MAX)
             .sessions_per_address_max(self.sessions_per_address_max)
             // What waits in the kernel cannot be replaced by a newer state.
@@ -85,14 +92,17 @@ impl Flags {
             .login_time_max(PATIENCE)
             .idle_time_max(IDLE_TIME_MAX)
             .proxy_protocol(self.proxy_protocol)
-            .tcp_health_checks(self.tcp_health_checks)
+            .tcp_health_checks(self.tcp_health_checks);
+        let (Some(certificate), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(listener) };
+        let read = |path: &PathBuf| fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
+        Ok(listener.tls(Tls::new().certificate(read(certificate)?, read(key)?)?))
     }
 }
 
 fn main() -> Result<()> {
     let flags = Flags::parse();
-    if flags.proxy_protocol && flags.bots > 0 {
-        return Err("bots send no PROXY header: give --bots 0".into());
+    if (flags.proxy_protocol || flags.tls_cert.is_some()) && flags.bots > 0 {
+        return Err("bots speak neither the PROXY protocol nor TLS: give --bots 0".into());
     }
     let is_interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -112,7 +122,7 @@ fn main() -> Result<()> {
     }
 
     let front: ChannelName = "players".parse()?;
-    let bound = engine.listen_sessions(flags.listener(front.clone()))?;
+    let bound = engine.listen_sessions(flags.listener(front.clone())?)?;
     start_bots(&bound, flags.bots)?;
     println!("listening {bound}");
     if bound.to_string().starts_with("ws") {

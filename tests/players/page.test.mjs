@@ -1,19 +1,32 @@
 // The page of examples/game_gateway, and its session client, in headless Chromium.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { X509Certificate, createHash } from "node:crypto";
 import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
 import { after, describe, it } from "node:test";
 
 import { Chromium } from "./chromium.mjs";
-import { Player, startGateway, until } from "./kit.mjs";
+import { Player, folder, startGateway, until } from "./kit.mjs";
 
 const PAGE = new URL("../../examples/game_gateway/index.html", import.meta.url);
 const ANY = "ws://127.0.0.1:0";
 const HOSTILE = `<img src=x onerror=hit=1>"&lt;\\`;
 
-const chromium = new Chromium();
+const [CERTIFICATE, KEY] = [`${folder}/certificate.pem`, `${folder}/key.pem`];
+
+/** Makes a self-signed certificate, and returns the hash by which Chromium trusts it alone. */
+function makeCertificate() {
+  const request = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=gateway".split(" ");
+  const rest = ["-addext", "subjectAltName=IP:127.0.0.1", "-out", CERTIFICATE, "-keyout", KEY];
+  execFileSync("openssl", [...request, ...rest], { stdio: "pipe" });
+  const { publicKey } = new X509Certificate(fs.readFileSync(CERTIFICATE));
+  return createHash("sha256").update(publicKey.export({ type: "spki", format: "der" })).digest("base64");
+}
+
+const chromium = new Chromium(`--ignore-certificate-errors-spki-list=${makeCertificate()}`);
 
 /** Runs in the page. It notes the times of dials, and counts what is given to an open socket. */
 function spy() {
@@ -67,7 +80,7 @@ async function playsThroughDrain(test, bind, ...flags) {
   await until(() => places(red), { red: "0,0", [HOSTILE]: "3,-3" });
   await until(() => places(blue), { red: "-3,3", [HOSTILE]: "0,0" });
   assert.deepEqual(await red.run(() => [document.images.length, "hit" in window]), [0, false]);
-  await red.screenshot("two-players");
+  await red.screenshot(`two-players-${new URL(bind).protocol.slice(0, -1)}`);
 
   const both = (action) => Promise.all([red, blue].map((page) => page.run(action)));
   await both(() => {
@@ -80,7 +93,6 @@ async function playsThroughDrain(test, bind, ...flags) {
   assert.equal(taken, sent[0] + sent[1]);
   assert.deepEqual(gateway.ends(), ["drained", "drained"]);
   assert.match(await status(red), /Trying again/);
-  await red.screenshot("drained");
 
   await startGateway(test, gateway.url, ...flags);
   await until(() => places(red), { red: "0,0", [HOSTILE]: "0,0" });
@@ -122,6 +134,9 @@ describe("the page", { concurrency: 3, timeout: 180_000 }, () => {
 
   it("shows two players to each other, loses no move in a drain, and joins the next gateway", (test) =>
     playsThroughDrain(test, ANY));
+
+  it("does the same over TLS", (test) =>
+    playsThroughDrain(test, "wss://127.0.0.1:0", "--tls-cert", CERTIFICATE, "--tls-key", KEY));
 
   it("loses no move while it is too busy to see the notice of a drain", async (test) => {
     function stallBeforeNotice() {
