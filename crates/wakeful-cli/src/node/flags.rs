@@ -217,7 +217,7 @@ pub struct SubscriberFlags {
 #[command(mut_arg("keys", |flag| flag.hide(true)), mut_arg("secret_file", |flag| flag.hide(true)))]
 pub struct SessionsFlags {
     /// The name of the listener.
-    #[arg(long)]
+    #[arg(long, default_value = "sessions")]
     pub channel: ChannelName,
     /// The address to listen at: tcp:// or ws:// with a literal IP address and a port (0 or * for any).
     #[arg(long, value_name = "EP")]
