@@ -933,8 +933,8 @@ void wakeful_waker_free(struct wakeful_waker *waker);
 // Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
 // the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
 // wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
-// registration. Without remotes it only ends the look-ups, as `wakeful_set_endpoints` and `wakeful_unregister` do.
-// Not inside a callback.
+// registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
+// `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
 wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     uint32_t role,
                                     wakeful_text name,

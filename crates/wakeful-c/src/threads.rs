@@ -46,8 +46,8 @@ pub extern "C" fn wakeful_waker_free(waker: Option<Box<wakeful_waker>>) {
 /// Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
 /// the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
 /// wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
-/// registration. Without remotes it only ends the look-ups, as `wakeful_set_endpoints` and `wakeful_unregister` do.
-/// Not inside a callback.
+/// registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
+/// `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_follow_names(
     engine: Option<&wakeful_engine>,
@@ -65,18 +65,21 @@ pub unsafe extern "C" fn wakeful_follow_names(
         if interval != 0 {
             names = names.interval(Duration::from_nanos(interval));
         }
-        let follower = handle.engine(|engine| {
-            match end.clone() {
+        handle.engine(|engine| {
+            let mut followers = handle.followers.borrow_mut();
+            let refused = |error: std::io::Error| WAKEFUL_ERROR_SYSTEM.because(error);
+            if let Some((_, follower)) = followers.iter_mut().find(|(known, _)| *known == end) {
+                return follower.set_names(names).map_err(refused);
+            }
+            let follower = match end.clone() {
                 Registration::Client(name) => Follower::client(engine, name, names),
                 Registration::Subscriber(name) => Follower::subscriber(engine, name, names),
                 Registration::MeshNode(name) => Follower::mesh(engine, name, names),
                 _ => return Err(does_not_dial()),
-            }
-            .map_err(|error| WAKEFUL_ERROR_SYSTEM.because(error))
-        })?;
-        handle.unfollow(&end);
-        handle.followers.borrow_mut().push((end, follower));
-        Ok(())
+            };
+            followers.push((end, follower.map_err(refused)?));
+            Ok(())
+        })
     })
 }
 

@@ -1,5 +1,6 @@
 //! The threads that look names up, and the host's side, which passes their answers to the engine.
 
+use std::cell::LazyCell;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -36,7 +37,7 @@ pub struct Follower {
     _stops: Vec<Sender<Infallible>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Dialler {
     Client(ChannelName),
     Subscriber(ChannelName),
@@ -56,22 +57,30 @@ struct Shared {
 impl Follower {
     /// Follows the servers of a client. [`servers_later`](wakeful::Client::servers_later) registers one that has none yet.
     pub fn client(engine: &Engine, channel: ChannelName, names: Names) -> io::Result<Self> {
-        Self::start(engine, Dialler::Client(channel), names)
+        Self::start(engine.waker(), Dialler::Client(channel), names)
     }
 
     /// Follows the publishers of a subscriber.
     pub fn subscriber(engine: &Engine, channel: ChannelName, names: Names) -> io::Result<Self> {
-        Self::start(engine, Dialler::Subscriber(channel), names)
+        Self::start(engine.waker(), Dialler::Subscriber(channel), names)
     }
 
     /// Follows the nodes that a mesh node dials.
     pub fn mesh(engine: &Engine, mesh: MeshName, names: Names) -> io::Result<Self> {
-        Self::start(engine, Dialler::Node(mesh), names)
+        Self::start(engine.waker(), Dialler::Node(mesh), names)
     }
 
-    fn start(engine: &Engine, dialler: Dialler, names: Names) -> io::Result<Self> {
+    /// Follows these names from now on. A name that is in both lists keeps its last answer, and so its connections. A
+    /// new follower would retire them until it has its own answer. After an error the earlier names are still followed.
+    pub fn set_names(&mut self, mut names: Names) -> io::Result<()> {
+        names.keep_answers_of(&self.names);
+        *self = Self::start(self.shared.waker.clone(), self.dialler.clone(), names)?;
+        Ok(())
+    }
+
+    fn start(waker: Waker, dialler: Dialler, names: Names) -> io::Result<Self> {
         let entries = Mutex::new(names.entries.clone());
-        let shared = Arc::new(Shared { entries, is_fresh: AtomicBool::new(true), waker: engine.waker() });
+        let shared = Arc::new(Shared { entries, is_fresh: AtomicBool::new(true), waker });
         let mut stops = Vec::new();
         for first in 0..names.entries.len().min(THREADS_MAX) {
             let ((stop, stopped), shared, names) = (mpsc::channel(), Arc::clone(&shared), names.clone());
@@ -91,7 +100,10 @@ impl Follower {
         if !self.shared.is_fresh.swap(false, Ordering::AcqRel) {
             return Vec::new();
         }
-        let later = self.shared.entries().clone();
+        let mut later = self.shared.entries().clone();
+        if self.names.is_sticky {
+            self.hold_back(&mut later, engine);
+        }
         let entries = self.names.entries.iter_mut().zip(later);
         let mut notices: Vec<_> = entries.filter_map(|(entry, later)| entry.replace(later)).collect();
         let endpoints = self.names.endpoints();
@@ -104,6 +116,20 @@ impl Follower {
             }
         }
         notices
+    }
+
+    /// Puts the present addresses in the place of each answer that lacks one, unless a peer of that name is unreachable.
+    fn hold_back(&self, later: &mut [Entry], engine: &Engine) {
+        let snapshot = LazyCell::new(|| engine.snapshot());
+        let is_reachable = |endpoint: &Endpoint| {
+            let mut intents = snapshot.intents.iter();
+            intents.any(|intent| intent.endpoint.as_str() == endpoint.as_str() && intent.attempts_failed == 0)
+        };
+        for (Entry { endpoints: present, .. }, later) in self.names.entries.iter().zip(later) {
+            if present.iter().any(|at| !later.endpoints.contains(at)) && present.iter().all(is_reachable) {
+                later.endpoints.clone_from(present);
+            }
+        }
     }
 }
 

@@ -25,6 +25,7 @@ pub struct Names {
     addresses: Vec<Endpoint>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) interval: Duration,
+    pub(crate) is_sticky: bool,
     pub(crate) resolver: Arc<Resolver>,
 }
 
@@ -32,7 +33,7 @@ pub struct Names {
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     name: Name,
-    endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// Why the last look-up has failed.
     failure: Option<ResolveError>,
 }
@@ -47,13 +48,27 @@ impl Names {
                 None => entries.push(Entry { name, endpoints: Vec::new(), failure: None }),
             }
         }
-        Self { addresses, entries, interval: INTERVAL, resolver: Arc::new(wakeful::resolve) }
+        Self {
+            addresses,
+            entries,
+            interval: INTERVAL,
+            is_sticky: false,
+            resolver: Arc::new(wakeful::resolve),
+        }
     }
 
     /// Sets the pause between two look-ups of a name: 5 s by default, and at least 10 ms. A name that has never
     /// resolved is tried again after 1 s at the latest.
     pub fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval.max(INTERVAL_MIN);
+        self
+    }
+
+    /// Holds back an answer that lacks an address of its name, until an attempt to reach one of that name's peers fails.
+    /// An answer that only adds addresses counts at once. Use it with a name server that gives another part of the
+    /// addresses each time, because connections would come and go with its answers.
+    pub fn sticky(mut self) -> Self {
+        self.is_sticky = true;
         self
     }
 
@@ -83,6 +98,15 @@ impl Names {
             .chain(found.filter(|endpoint| known.insert(endpoint.as_str())))
             .cloned()
             .collect()
+    }
+
+    /// Gives each name without an answer the one that it has in an earlier list.
+    pub(crate) fn keep_answers_of(&mut self, earlier: &Self) {
+        for entry in self.entries.iter_mut().filter(|entry| !entry.has_answer()) {
+            if let Some(known) = earlier.entries.iter().find(|known| known.name == entry.name) {
+                entry.endpoints.clone_from(&known.endpoints);
+            }
+        }
     }
 }
 

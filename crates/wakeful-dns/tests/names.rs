@@ -60,6 +60,17 @@ fn at(port: u16) -> Endpoint {
     format!("tcp://127.0.25.1:{port}").parse().unwrap()
 }
 
+fn servers<const N: usize>(rids: [&str; N]) -> (Vec<Engine>, [Endpoint; N]) {
+    let mut engines = Vec::new();
+    let endpoints = rids.map(|rid| {
+        let mut engine = engine();
+        let bound = engine.serve(Server::new(orders(), rid.parse().unwrap(), any())).unwrap();
+        engines.push(engine);
+        Endpoint::try_from(&bound).unwrap()
+    });
+    (engines, endpoints)
+}
+
 struct Host {
     engine: Engine,
     follower: Follower,
@@ -107,13 +118,7 @@ impl Host {
 
 #[test]
 fn a_client_follows_a_name_that_appears_grows_fails_and_shrinks() {
-    let (zone, mut servers) = (Zone::default(), [engine(), engine()]);
-    let [a, b] = [(0, "a"), (1, "b")].map(|(number, rid)| {
-        Endpoint::try_from(
-            &servers[number].serve(Server::new(orders(), rid.parse().unwrap(), any())).unwrap(),
-        )
-        .unwrap()
-    });
+    let (zone, (mut servers, [a, b])) = (Zone::default(), servers(["a", "b"]));
     let mut host = Host::client(zone.names(&[ONE]));
     let steps: [(&[&Endpoint], &[&str]); 5] = [
         (&[], &["unresolved"]),
@@ -129,6 +134,41 @@ fn a_client_follows_a_name_that_appears_grows_fails_and_shrinks() {
         host.until(&mut servers, |host| host.seen.len() >= expected.len() && zone.look_ups() >= enough);
         assert_eq!(std::mem::take(&mut host.seen), expected);
     }
+}
+
+#[test]
+fn a_sticky_name_grows_at_once_but_loses_an_address_only_when_a_peer_is_unreachable() {
+    let (zone, (mut servers, [a, b, c])) = (Zone::default(), servers(["a", "b", "c"]));
+    // The trouble of another name does not count.
+    zone.set(TWO, &[&at(1)]);
+    let mut host = Host::client(zone.names(&[ONE, TWO]).sticky());
+    zone.set(ONE, &[&a]);
+    host.until(&mut servers, |host| host.count("ready a") == 1);
+    zone.set(ONE, &[&a, &b]);
+    host.until(&mut servers, |host| host.count("ready b") == 1);
+    host.seen.clear();
+    for part in [[&c, &a], [&b, &c]] {
+        zone.set(ONE, &part);
+        let enough = zone.look_ups() + 20;
+        host.until(&mut servers, |_| zone.look_ups() >= enough);
+    }
+    assert_eq!(host.seen, [""; 0]);
+    servers.remove(0);
+    host.until(&mut servers, |host| host.count("ready c") == 1 && !host.dials().contains(&a));
+    assert_eq!(host.count("lost b Retired"), 0);
+}
+
+#[test]
+fn a_name_that_is_also_in_the_next_list_keeps_its_answer() {
+    let (zone, (mut servers, [a, b, c])) = (Zone::default(), servers(["a", "b", "c"]));
+    zone.set(ONE, &[&a]);
+    zone.set(TWO, &[&b]);
+    let mut host = Host::client(zone.names(&[ONE, TWO]));
+    host.until(&mut servers, |host| host.count("ready a") + host.count("ready b") == 2);
+    // The name server is down when the list changes.
+    host.follower.set_names(Zone::default().names(&[ONE, c.as_str()])).unwrap();
+    host.until(&mut servers, |host| host.count("ready c") + host.count("lost b Retired") == 2);
+    assert_eq!(host.dials(), [a, c]);
 }
 
 #[test]

@@ -26,5 +26,6 @@ pub fn known(texts: Vec<String>) -> Result<Names, Box<dyn Error>> {
         }
         crate::output::say!("{failures}");
     }
-    Ok(names)
+    // A node must not leave peers that answer, only because a name server rotates its answers.
+    Ok(names.sticky())
 }
