@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use crate::fault::Fault;
 use crate::options::{Member, Options, Resolver};
 
-/// The least time between two look-ups of a name. Only a failure causes one.
+/// The least time between two look-ups of a name. Only a member that fails or is slow causes one.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq)]
@@ -21,7 +21,13 @@ pub(crate) struct Address {
     pub(crate) socket: SocketAddr,
 }
 
-type Answer = thread::Result<io::Result<Vec<SocketAddr>>>;
+struct Answer {
+    /// The place of the name.
+    at: usize,
+    /// An answer lies until the next failure, and is no reason then to put off the next look-up.
+    arrived: Instant,
+    sockets: thread::Result<io::Result<Vec<SocketAddr>>>,
+}
 
 pub(crate) struct Members {
     /// The address whose last attempt is longest ago comes first. So the order of a name server's answer cannot
@@ -29,7 +35,7 @@ pub(crate) struct Members {
     queue: VecDeque<Address>,
     /// Each name, and the time from which it may be looked up again; `None` during a look-up.
     names: Vec<(Member, Option<Instant>)>,
-    look_ups: JoinSet<(usize, Answer)>,
+    look_ups: JoinSet<Answer>,
     resolver: Resolver,
     /// The name whose look-up has failed last, and why.
     failure: Option<(Member, String)>,
@@ -54,31 +60,57 @@ impl Members {
 
     /// Returns the next address to try. It waits for the resolver only while none is known.
     pub(crate) async fn next(&mut self, patience: Duration) -> Result<Address, (Member, Fault)> {
-        for (at, (member, due)) in self.names.iter_mut().enumerate() {
-            if due.take_if(|due| *due <= Instant::now()).is_some() {
-                let (member, resolver) = (member.clone(), self.resolver.clone());
-                let look_up = AssertUnwindSafe(move || resolver.look_up(&member));
-                self.look_ups.spawn_blocking(move || (at, catch_unwind(look_up)));
+        self.refresh().unwrap_or_else(|panic| resume_unwind(panic));
+        loop {
+            if let Some(address) = self.rotate() {
+                return Ok(address);
             }
-        }
-        while let Some(Ok((at, answer))) = self.look_ups.try_join_next() {
-            self.take(at, answer);
-        }
-        while self.queue.is_empty() {
             match timeout(patience, self.look_ups.join_next()).await {
-                Ok(Some(Ok((at, answer)))) => self.take(at, answer),
+                Ok(Some(Ok(answer))) => self.take(answer).unwrap_or_else(|panic| resume_unwind(panic)),
                 _ => return Err(self.why_none(patience)),
             }
         }
-        self.queue.rotate_left(1);
-        Ok(self.queue[self.queue.len() - 1].clone())
+    }
+
+    /// Returns the next of the known addresses.
+    pub(crate) fn rotate(&mut self) -> Option<Address> {
+        let address = self.queue.pop_front()?;
+        self.queue.push_back(address.clone());
+        Some(address)
+    }
+
+    pub(crate) fn put_last(&mut self, address: &Address) {
+        let at = self.queue.iter().position(|known| known == address);
+        let known = at.and_then(|at| self.queue.remove(at));
+        self.queue.extend(known);
+    }
+
+    /// Takes the answers that have come, and begins the look-ups that are due. The error is a panic of the resolver.
+    pub(crate) fn refresh(&mut self) -> thread::Result<()> {
+        while let Some(Ok(answer)) = self.look_ups.try_join_next() {
+            self.take(answer)?;
+        }
+        for (at, (member, due)) in self.names.iter_mut().enumerate() {
+            if due.take_if(|due| *due <= Instant::now()).is_some() {
+                let (member, resolver) = (member.clone(), self.resolver.clone());
+                self.look_ups.spawn_blocking(move || {
+                    let sockets = catch_unwind(AssertUnwindSafe(|| resolver.look_up(&member)));
+                    Answer { at, arrived: Instant::now(), sockets }
+                });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_looking_up(&self) -> bool {
+        !self.look_ups.is_empty()
     }
 
     /// A failed look-up keeps the last addresses of its name.
-    fn take(&mut self, at: usize, answer: Answer) {
+    fn take(&mut self, Answer { at, arrived, sockets }: Answer) -> thread::Result<()> {
         let (member, due) = &mut self.names[at];
-        *due = Some(Instant::now() + LOOK_UP_PAUSE);
-        match answer.unwrap_or_else(|panic| resume_unwind(panic)) {
+        *due = Some(arrived + LOOK_UP_PAUSE);
+        match sockets? {
             Ok(sockets) if sockets.is_empty() => {
                 self.failure = Some((member.clone(), "it has no address".into()));
             }
@@ -93,6 +125,7 @@ impl Members {
             }
             Err(error) => self.failure = Some((member.clone(), error.to_string())),
         }
+        Ok(())
     }
 
     fn why_none(&self, patience: Duration) -> (Member, Fault) {

@@ -11,7 +11,7 @@ use tokio_rustls::TlsConnector;
 use crate::client::Client;
 use crate::fault::Fault;
 use crate::mailbox::{Mailbox, Notice};
-use crate::members::Address;
+use crate::members::Members;
 use crate::messages::Record;
 use crate::options::Options;
 
@@ -85,12 +85,12 @@ impl Own {
 }
 
 /// Revokes a lease: on the present connection, and then through one address after the other. An attempt does not wait
-/// for the one before, because a frozen member never fails, and a request during an election gets lost. If all fail, the
-/// lease expires.
+/// for the one before, because a frozen member never fails, and a request during an election gets lost. Names are looked
+/// up again meanwhile, because their answers are as old as the last failure. If all fail, the lease expires.
 pub(crate) async fn remove(
     lease: i64,
     present: Option<Client>,
-    addresses: &[Address],
+    members: &mut Members,
     tls: Option<TlsConnector>,
     options: &Options,
 ) {
@@ -100,16 +100,18 @@ pub(crate) async fn remove(
         attempts.spawn(async move { client.revoke(lease).await });
         due += WHILE_SILENT.1;
     }
-    let mut tried = 0;
+    let mut tried = Vec::new();
     loop {
         let is_alive = has_answered.load(Ordering::Relaxed);
         let (time_max, pause) = if is_alive { WHILE_ALIVE } else { WHILE_SILENT };
-        let is_in_vain = !is_alive && tried >= addresses.len() && attempts.is_empty();
-        if is_in_vain || Instant::now() >= begun + time_max {
+        if Instant::now() >= begun + time_max {
             return;
         }
         if Instant::now() >= due {
-            if let Some(address) = addresses.iter().cycle().nth(tried).cloned() {
+            // Nobody is left to hear of a panic of the resolver, and the known addresses may do.
+            let _ = members.refresh();
+            if let Some(address) = members.rotate() {
+                tried.push(address.clone());
                 let (tls, options, has_answered) = (tls.clone(), options.clone(), Arc::clone(&has_answered));
                 attempts.spawn(async move {
                     let mut client = Client::connect(&address, tls, &options).await?;
@@ -118,14 +120,17 @@ pub(crate) async fn remove(
                     client.revoke(lease).await
                 });
             }
-            (tried, due) = (tried + 1, Instant::now() + pause);
+            due = Instant::now() + pause;
         }
+        let has_untried = members.known().iter().any(|address| !tried.contains(address));
         tokio::select! {
             () = sleep_until(due.min(begun + time_max)) => {}
             Some(Ok(outcome)) = attempts.join_next() => match outcome {
                 Ok(()) => return,
-                Err(fault) if fault.is_denial() && tried >= addresses.len() => return,
-                Err(_) if tried < addresses.len() => due = Instant::now(),
+                Err(_) if has_untried => due = Instant::now(),
+                Err(_) if members.is_looking_up() => {}
+                Err(fault) if fault.is_denial() => return,
+                Err(_) if attempts.is_empty() && !has_answered.load(Ordering::Relaxed) => return,
                 Err(_) => {}
             },
         }

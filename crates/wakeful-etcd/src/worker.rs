@@ -6,11 +6,12 @@
 use std::any::Any;
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::Client;
@@ -27,6 +28,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The check of a password costs etcd a tenth of a second.
 const PAUSE_MAX_IF_DENIED: Duration = Duration::from_secs(5);
+/// How long a host that starts waits for one address before it tries the next too.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// Bounds the time by which doubts delay the renewal of this host's own lease.
 const DOUBTS_PER_CHECK: usize = 64;
 
@@ -39,6 +42,7 @@ pub(crate) struct Worker {
     members: Members,
     tls: Option<Connectors>,
     client: Option<Client>,
+    has_connected: bool,
     /// The names of the notices that this outage has caused.
     told: Vec<&'static str>,
     /// The failures since a connection has last passed a periodic check.
@@ -48,7 +52,18 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(options: Options, mailbox: Mailbox, own: Option<Own>, table: Option<Table>) -> Self {
         let (members, tls) = (Members::new(&options), options.tls.clone().map(Connectors::new));
-        Self { options, mailbox, own, table, members, tls, client: None, told: Vec::new(), failures: 0 }
+        Self {
+            options,
+            mailbox,
+            own,
+            table,
+            members,
+            tls,
+            client: None,
+            has_connected: false,
+            told: Vec::new(),
+            failures: 0,
+        }
     }
 
     /// Works until the sender of `stop` is dropped. Then removes this host's entry.
@@ -62,9 +77,8 @@ impl Worker {
             pause = PAUSE_MAX;
         }
         if let Some(lease) = self.own.and_then(|own| own.lease) {
-            let addresses = Vec::from(self.members.known().clone());
             let tls = self.tls.as_mut().map(Connectors::fresh);
-            runtime.block_on(own::remove(lease, self.client, &addresses, tls, &self.options));
+            runtime.block_on(own::remove(lease, self.client, &mut self.members, tls, &self.options));
         }
     }
 
@@ -80,7 +94,8 @@ impl Worker {
             sleep(pause).await;
             let (place, fault) = match self.members.next(self.options.patience()).await {
                 Ok(address) => {
-                    let Err(fault) = self.follow(&address).await;
+                    let (address, client) = self.connect(address).await;
+                    let Err(fault) = async { self.follow(client?).await }.await;
                     (address.to_string(), fault)
                 }
                 Err((member, fault)) => (member.to_string(), fault),
@@ -107,10 +122,46 @@ impl Worker {
         self.mailbox.fail(news);
     }
 
-    async fn follow(&mut self, address: &Address) -> Result<Infallible, Fault> {
-        let Self { options, mailbox, own, table, tls, .. } = self;
-        let tls = tls.as_mut().map(Connectors::fresh);
-        let client = self.client.insert(Client::connect(address, tls, options).await?);
+    /// Returns the first connection, or else the most telling failure. Only a host that has never had one tries further
+    /// addresses meanwhile. Later, a near member without a quorum would win each race against the distant ones.
+    async fn connect(&mut self, first: Address) -> (Address, Result<Client, Fault>) {
+        let tls = self.tls.as_mut().map(Connectors::fresh);
+        let (mut attempts, mut tried, mut next) = (JoinSet::new(), Vec::new(), Some(first));
+        let mut denial = None;
+        loop {
+            if let Some(address) = next.take() {
+                tried.push(address.clone());
+                let (tls, options) = (tls.clone(), self.options.clone());
+                attempts.spawn(async move {
+                    let client = Client::connect(&address, tls, &options).await;
+                    (address, client)
+                });
+            }
+            tokio::select! {
+                () = sleep(HEAD_START), if !self.has_connected => {
+                    self.members.refresh().unwrap_or_else(|panic| resume_unwind(panic));
+                    next = self.members.known().iter().find(|address| !tried.contains(address)).cloned();
+                    next.iter().for_each(|address| self.members.put_last(address));
+                }
+                Some(ended) = attempts.join_next() => {
+                    match ended.unwrap_or_else(|error| resume_unwind(error.into_panic())) {
+                        (address, Ok(client)) => {
+                            self.has_connected = true;
+                            self.members.put_last(&address);
+                            return (address, Ok(client));
+                        }
+                        failure if attempts.is_empty() => return denial.unwrap_or(failure),
+                        (address, Err(fault)) if fault.is_denial() => denial = Some((address, Err(fault))),
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+
+    async fn follow(&mut self, client: Client) -> Result<Infallible, Fault> {
+        let Self { options, mailbox, own, table, .. } = self;
+        let client = self.client.insert(client);
         client.log_in().await?;
         let mut revision = check(client, own.as_mut(), table.as_ref(), options, mailbox).await?;
         let mut watch = None;

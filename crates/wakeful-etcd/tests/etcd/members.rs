@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use rustix::process::Signal;
@@ -106,6 +107,18 @@ fn the_next_address_of_a_name_is_tried_if_a_member_freezes() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn a_host_that_starts_does_not_wait_for_frozen_members() {
+    let (etcd, frozen) = (Etcd::new(), [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()));
+    let [first, second] = frozen.each_ref().map(|listener| listener.local_addr().unwrap());
+    let url = format!("etcd://{first},{second},{}", etcd.address);
+    let mut hosts = [Host::client_with(&patient(options(&url)))];
+    until(&mut hosts, |hosts| hosts[0].told("is available") == 1);
+    // A time-out would have been told.
+    assert_eq!(hosts[0].notices, ["etcd is available"]);
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn a_name_is_followed_when_it_appears_and_when_it_moves() {
     let (etcd, look_ups) = (Etcd::new(), AtomicUsize::new(0));
     let (live, dead): (SocketAddr, _) = (etcd.address, Etcd::stopped().address);
@@ -155,6 +168,30 @@ fn another_member_removes_the_entry_if_the_present_one_has_just_frozen_or_died()
             members[victim].signal(Signal::CONT);
             members[victim].ask(&["get", "/"]);
         }
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_host_leaves_through_an_address_that_it_did_not_know_when_it_registered() {
+    let etcd = Etcd::new();
+    // The second name answers later than the first. The only name has moved.
+    for url in ["etcd://first,second", "etcd://only"] {
+        let (mut proxy, is_registered) = (etcd.proxy(), Arc::new(OnceLock::new()));
+        let (doomed, live, gate) = (proxy.address, etcd.address, Arc::clone(&is_registered));
+        let options = patient(options(url)).resolver(move |name, _| match name {
+            "second" => Ok(vec![*gate.wait()]),
+            "only" => Ok(vec![*gate.get().unwrap_or(&doomed)]),
+            _ => Ok(vec![doomed]),
+        });
+        let mut hosts = [Host::server_with(&options, "a", 1)];
+        until(&mut hosts, |hosts| hosts[0].told("is registered") == 1);
+        is_registered.set(live).unwrap();
+        // A name is looked up once a second at most.
+        pass(&mut hosts, 1);
+        proxy.kill();
+        drop(hosts);
+        assert_eq!(etcd.ask(&["get", "--prefix", "/", "--keys-only"]), "", "{url}");
     }
 }
 
