@@ -75,6 +75,11 @@ impl fmt::Display for Notice {
             Self::Registered => f.write_str("this host is registered"),
             Self::Superseded => f.write_str("another process has registered this host's RID"),
             Self::Skipped { key, error } => write!(f, "entry {} is skipped: {error}", key.escape_debug()),
+            Self::Refused(error @ RegisterError::MixedSources { .. }) => write!(
+                f,
+                "the engine has refused the snapshot: {error}; register a client with `described([])` in place of \
+                 servers or `servers_later`, and a subscriber without publishers"
+            ),
             Self::Refused(error) => write!(f, "the engine has refused the snapshot: {error}"),
             Self::Denied { cause } => write!(f, "etcd denies access: {}", cause.escape_debug()),
             Self::Crashed { cause } => write!(f, "the thread for etcd has crashed: {}", cause.escape_debug()),

@@ -141,7 +141,9 @@ impl Worker {
                 () = sleep(HEAD_START), if !self.has_connected => {
                     self.members.refresh().unwrap_or_else(|panic| resume_unwind(panic));
                     next = self.members.known().iter().find(|address| !tried.contains(address)).cloned();
-                    next.iter().for_each(|address| self.members.put_last(address));
+                    if let Some(address) = &next {
+                        self.members.put_last(address);
+                    }
                 }
                 Some(ended) = attempts.join_next() => {
                     match ended.unwrap_or_else(|error| resume_unwind(error.into_panic())) {

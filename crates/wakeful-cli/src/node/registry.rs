@@ -68,8 +68,11 @@ impl RegistryFlags {
                 Ok(None)
             };
         };
-        let in_file =
-            |file: &Path, error: &dyn Error| format!("{}: {error}", printable(&file.to_string_lossy()));
+        // A bad file is a bad argument, and has its exit code.
+        let in_file = |file: &Path, error: &dyn Error| {
+            let words = format!("{}: {error}", printable(&file.to_string_lossy()));
+            clap::Error::raw(clap::error::ErrorKind::ValueValidation, words)
+        };
         let read = |file: &Path| Pem::read(file).map_err(|error| in_file(file, &error));
         if let Some(file) = &self.registry_ca {
             options = options.authorities(read(file)?).map_err(|error| in_file(file, &error))?;

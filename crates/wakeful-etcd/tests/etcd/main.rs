@@ -270,6 +270,18 @@ fn bad_entries_are_reported_once_and_the_good_one_is_used() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn a_client_that_was_registered_for_endpoints_is_told_the_cure() {
+    let etcd = Etcd::new();
+    let mut hosts = [Host::new(|engine| {
+        engine.connect(Client::new(orders(), "trader".parse().unwrap()).servers_later()).unwrap();
+        Discovery::client(&options(&etcd.url()), orders())
+    })];
+    until(&mut hosts, |hosts| hosts[0].told("refused") == 1);
+    assert_eq!(hosts[0].told("`described([])`"), 1);
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn changes_that_were_compacted_while_the_watch_was_lost_arrive() {
     let mut etcd = Etcd::new();
     let mut hosts = vec![Host::client(&etcd.url()), Host::server(&etcd, "old", 1)];
