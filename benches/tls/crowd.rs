@@ -1,4 +1,4 @@
-//! A crowd shakes hands at once, while a ready peer sends one request after another. The parent is the server.
+//! A crowd shakes hands at once, while a ready peer sends a request every millisecond. The parent is the server.
 
 use std::time::{Duration, Instant};
 
@@ -54,6 +54,8 @@ fn ask(word: &str) {
             });
         }
         times.push(begin.elapsed().as_secs_f64() * 1e3);
+        // Without a pause, this peer and the server would leave the crowd no processor.
+        std::thread::sleep(Duration::from_millis(1));
     }
     say_numbers("times", &[50, 100].map(|percent| percentile(&times[1..], percent)));
     say("done");

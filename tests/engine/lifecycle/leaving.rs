@@ -274,7 +274,7 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     slow.set_rcvhwm(10).unwrap();
     slow.set_rcvbuf(16_384).unwrap();
     slow.set_subscribe(b"t").unwrap();
-    slow.connect(at.as_str()).unwrap();
+    wakeful_testkit::raw::dial(&slow, &(&at).try_into().unwrap());
     let begin = Instant::now();
     while slow.recv_multipart(zmq::DONTWAIT).is_err() {
         assert!(begin.elapsed() < s(10), "the subscriber did not join in 10 s");
