@@ -55,8 +55,12 @@ fn reopen(core: &mut Core, key: Key) {
         Ok((socket, _)) => (port.socket, port.is_taken) = (Some(socket), false),
         Err(error) => {
             if !std::mem::replace(&mut port.is_taken, true) {
-                let line = format_args!("sessions {channel}: cannot listen at {address} again yet: {error}");
-                core.logs.line(now, About::Session, Level::Error, line);
+                core.logs.line(
+                    now,
+                    About::Session,
+                    Level::Error,
+                    format_args!("sessions {channel}: cannot listen at {address} again yet: {error}"),
+                );
             }
             core.sessions.wake_origin(key, now.plus(REST));
         }
