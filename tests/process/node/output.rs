@@ -130,3 +130,13 @@ fn the_metrics_of_two_nodes_share_no_series_and_show_a_stop() {
         "{last}"
     );
 }
+
+#[test]
+fn watch_ends_in_time_although_its_source_is_faster_than_it() {
+    let picture = super::keys::File::new("");
+    let mut call = Call::spawn(&mut command(&format!("watch - --for 1 --picture {}", picture.path())));
+    let mut input = call.child().stdin.take().unwrap();
+    let lines = format!("{{\"event\":\"x\",\"at_ms\":1,\"a\":[{}0]}}\n", "0,".repeat(50)).repeat(1_000);
+    std::thread::spawn(move || while input.write_all(lines.as_bytes()).is_ok() {});
+    assert!(call.end_unread().status.success());
+}

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::os::unix::fs::MetadataExt;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread;
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_millis(100);
 /// The longest line. Nodes print no longer lines.
 const LINE_BYTES_MAX: u64 = 16 << 20;
+/// The most lines that wait for the dashboard. A source can be faster than it.
+const WAITING_MAX: usize = 1_024;
 
 /// A message from a source.
 pub enum News {
@@ -21,7 +23,7 @@ pub enum News {
 
 /// The messages from all sources, each with the number of its source.
 pub struct Feed {
-    sender: Sender<(usize, News)>,
+    sender: SyncSender<(usize, News)>,
     pub news: Receiver<(usize, News)>,
 }
 
@@ -60,7 +62,7 @@ impl Read for Growing {
 
 impl Feed {
     pub fn new() -> Self {
-        let (sender, news) = mpsc::channel();
+        let (sender, news) = mpsc::sync_channel(WAITING_MAX);
         Self { sender, news }
     }
 

@@ -40,6 +40,8 @@ use view::{View, draw};
 
 /// The longest time between two frames.
 const FRAME: Duration = Duration::from_millis(100);
+/// The time without a line after which the sources count as read.
+const LULL: Duration = Duration::from_millis(10);
 
 /// Shows a dashboard of the lines that nodes print with --report.
 #[derive(Parser)]
@@ -115,10 +117,14 @@ pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(
     };
     while !watch.is_over() {
         play()?;
-        watch.listen();
-        std::thread::sleep(FRAME);
+        if !watch.listen() {
+            std::thread::sleep(FRAME);
+        }
     }
-    watch.listen();
+    // The picture shows the end of a file, however long. A pipe may have no end.
+    let is_file = |source: &String| fs::metadata(named(source).1).is_ok_and(|it| it.is_file());
+    let has_end = !arguments.demo && arguments.sources.iter().all(is_file);
+    while watch.listen() && has_end && !watch.stop.load(Ordering::Relaxed) {}
     let (columns, rows) = arguments.size;
     let mut terminal = Terminal::new(TestBackend::new(columns, rows))?;
     terminal.draw(|frame| draw(frame, &watch.model, &mut watch.view))?;
@@ -150,12 +156,18 @@ impl Watch {
         self.stop.load(Ordering::Relaxed) || self.end.is_some_and(|end| Instant::now() >= end)
     }
 
-    /// Reads all new lines, also while the display is paused. Otherwise a node could block on a full pipe.
-    fn listen(&mut self) {
-        self.model.now = Some(Instant::now());
-        while let Ok((number, news)) = self.feed.news.try_recv() {
+    /// Reads new lines for at most a frame, also while the display is paused. Otherwise a node could block on a full
+    /// pipe. Returns whether more may wait.
+    fn listen(&mut self) -> bool {
+        let began = Instant::now();
+        self.model.now = Some(began);
+        while let Ok((number, news)) = self.feed.news.recv_timeout(LULL) {
             self.model.take(number, news);
+            if began.elapsed() >= FRAME {
+                return true;
+            }
         }
+        false
     }
 
     fn show(
@@ -166,12 +178,12 @@ impl Watch {
         let mut shown = Model::default();
         while !self.is_over() {
             play()?;
-            self.listen();
+            let is_behind = self.listen();
             if !self.view.is_paused {
                 shown.clone_from(&self.model);
             }
             terminal.draw(|frame| draw(frame, &shown, &mut self.view))?;
-            if event::poll(FRAME)? {
+            if event::poll(if is_behind { Duration::ZERO } else { FRAME })? {
                 // A new size takes effect in the next frame.
                 if let Event::Key(key) = event::read()? {
                     if key.kind != KeyEventKind::Release && self.view.press(key) {
