@@ -59,7 +59,7 @@ fn size(text: &str) -> Result<u32, &'static str> {
         _ => None,
     };
     let bytes = digits.parse().ok().zip(unit).and_then(|(number, unit)| u32::checked_mul(number, unit));
-    bytes.ok_or("it must be a number of bytes such as 128, 4K or 1M")
+    bytes.ok_or("it must be a number of bytes such as 128, 4K or 1M, up to 1024M")
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {

@@ -6,10 +6,10 @@ use std::time::Instant;
 use clap::{ArgAction, ArgGroup, Args};
 use wakeful::{CHECK_INTERVAL, ChannelName, Codec, Event, Failure, HostState, MeshName};
 
-use crate::call::Outcome;
 use crate::call::caller::{Caller, Remote};
 use crate::call::flags::{DialFlags, NOT_WITH_SESSION};
-use crate::output;
+use crate::call::{Outcome, wait};
+use crate::{output, signals};
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("topology").args(["channel", "mesh", "fanout", "session"]).multiple(true).required(true))]
@@ -49,7 +49,11 @@ pub fn run(flags: &Flags) -> Outcome {
                 .into());
         }
         let mut lines = Vec::new();
-        caller.step(None, |event| lines.extend(ready_publisher(event)))?;
+        signals::check()?;
+        wait(&mut caller.engine, None)?;
+        let began = Instant::now();
+        caller.turn(|event| lines.extend(ready_publisher(event)))?;
+        let turn = began.elapsed();
         let seen = caller.engine.snapshot();
         // A listener that refuses a session sends only its closing notice, which ends the session.
         let heard = seen.sessions.iter().filter(|status| status.received.records > 0);
@@ -63,7 +67,8 @@ pub fn run(flags: &Flags) -> Outcome {
             if state != HostState::Serving {
                 caller.troubles.insert(at.to_owned(), format!("its host is {state}"));
             } else if trips.insert(peer.connection(), trip) != Some(trip) {
-                let millis = trip.last.as_secs_f64() * 1e3;
+                // The engine's time stands still in a turn, and one turn can have both the probe and its answer.
+                let millis = if trip.last.is_zero() { turn } else { trip.last }.as_secs_f64() * 1e3;
                 lines.push(format!("{} at {at} is ready: round trip {millis:.3} ms", peer.rid()));
             }
         }
