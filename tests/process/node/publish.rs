@@ -10,6 +10,9 @@ use serde_json::json;
 use super::call::{Call, command, numbers};
 use super::process::{Node, text};
 
+/// Gives a subscriber time to refuse, even on a busy machine.
+const SETTLE: &str = "--settle 3000";
+
 /// Returns an endpoint that subscribers can dial before it is bound. No other test uses its address.
 fn vacant() -> String {
     static NEXT: AtomicU8 = AtomicU8::new(1);
@@ -124,4 +127,30 @@ fn a_subscriber_says_which_flag_it_lacks() {
             "{said:?}"
         );
     }
+}
+
+#[test]
+fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
+    for transport in ["direct", "libzmq"] {
+        let at = vacant();
+        let flags = format!("--bind {at} --topic t --numbered --transport {transport} --timeout 60000");
+        let call = Call::start(&format!("publish --channel ticks {flags} {SETTLE} x"), b"");
+        let mut stray =
+            Node::start(&format!("subscriber --channel other --connect {at} --subscribe t --numbered"));
+        stray.next_within(30.0, "refused", |line| line["reason"] == "channelMismatch");
+        let mut right = Node::subscriber(&[&at], "--subscribe t --numbered");
+        assert_eq!(right.next_within(30.0, "published", |_| true)["parts"], json!(["x"]));
+        call.succeeds();
+    }
+}
+
+#[test]
+fn publish_says_that_a_subscriber_has_hung_up_at_its_records() {
+    let at = vacant();
+    let flags = format!("publish --channel ticks --bind {at} --topic t --timeout 60000 {SETTLE} x");
+    let call = Call::start(&flags, b"");
+    let mut numbered = Node::subscriber(&[&at], "--subscribe t --numbered");
+    numbered.next_within(30.0, "refused", |line| line["reason"] == "NotNumbered");
+    let said = String::from_utf8(call.end().stderr).unwrap();
+    assert!(said.contains("hung up") && said.contains("--numbered"), "{said}");
 }

@@ -59,6 +59,9 @@ pub struct Flags {
     /// The longest wait for them, in milliseconds. A subscriber that has waited long dials only every 5 s.
     #[arg(long, value_name = "MS", default_value = "10000", value_parser = millis())]
     timeout: u64,
+    /// How long they must stay before the first record, in milliseconds. Make it longer than a round trip.
+    #[arg(long, value_name = "MS", default_value = "250", value_parser = millis())]
+    settle: u64,
     #[command(flatten)]
     door: AccessFlags,
     #[command(flatten)]
@@ -74,6 +77,9 @@ struct Broadcast {
     notice: Option<String>,
     channel: ChannelName,
     topic: String,
+    is_numbered: bool,
+    /// The time in which a subscriber hangs up if it refuses this publisher.
+    settle: Duration,
     /// How many subscribers are connected, with any filters.
     connected: usize,
     /// Since when the command waits for a subscriber to read, until it has said so.
@@ -110,6 +116,8 @@ pub fn run(flags: Flags) -> Outcome {
         notice: None,
         channel,
         topic,
+        is_numbered: flags.numbered,
+        settle: Duration::from_millis(flags.settle),
         connected: 0,
         slow_since: None,
         first_record: None,
@@ -148,11 +156,22 @@ impl Broadcast {
         reach.map_or((self.connected, false), |reach| (reach.subscribers, reach.queued > 0))
     }
 
+    /// Waits until enough subscribers have stayed for a while. One of another numbered channel hangs up in that time,
+    /// and the filters of the others arrive, which libzmq does not report.
     fn gather(&mut self, wanted: usize, time: Duration, bound: &BindEndpoint) -> Outcome {
-        let end = Instant::now() + time;
-        while self.reach().0 < wanted {
-            if Instant::now() >= end {
-                let found = self.reach().0;
+        let (end, mut since, mut has_hung_up) = (Instant::now() + time, None, false);
+        loop {
+            let (found, now) = (self.reach().0, Instant::now());
+            if found >= wanted {
+                if now >= *since.get_or_insert(now) + self.settle {
+                    return Ok(());
+                }
+            } else if since.take().is_some() {
+                has_hung_up = true;
+            }
+            if found < wanted && now >= end {
+                let refusal =
+                    if has_hung_up { "; one hung up at once, so it may want another channel" } else { "" };
                 let others = match self.connected.saturating_sub(found) {
                     0 => String::new(),
                     others => format!("; subscribers that want other topics: {others}"),
@@ -160,11 +179,10 @@ impl Broadcast {
                 let notice =
                     self.notice.as_ref().map(|text| format!("; registry: {text}")).unwrap_or_default();
                 let came = format!("{found} of {wanted} subscribers came to {}", bound.as_str());
-                return Err(format!("nothing was published: {came}{others}{notice}").into());
+                return Err(format!("nothing was published: {came}{others}{refusal}{notice}").into());
             }
             self.step(None)?;
         }
-        Ok(())
     }
 
     /// Publishes all records, and waits until the sockets have taken them.
@@ -223,8 +241,15 @@ impl Broadcast {
     /// Ends the publisher, and waits until each subscriber has read to the end and has closed its connection.
     fn close(&mut self) -> Outcome {
         let resets = self.engine.sockets().reset;
-        while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < FIRST_READ) {
+        let (subscribers, stay) = (self.reach().0, FIRST_READ.max(self.settle));
+        while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < stay) {
             self.step(None)?;
+        }
+        // A numbered subscriber refuses a classic publisher only at its first record.
+        if self.reach().0 < subscribers && !self.is_numbered {
+            say!(
+                "hint: a subscriber hung up first; if it is numbered, it has taken nothing, so add --numbered"
+            );
         }
         // The deadline of a drain is the time that closing sockets get.
         self.engine.drain(Instant::now() + CLOSING_TIME_MAX)?;
