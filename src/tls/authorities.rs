@@ -8,7 +8,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
@@ -20,12 +20,20 @@ use super::error::TlsError;
 use super::pem;
 
 const FILE: &str = "authorities";
+/// Bounds on the certificates that a peer sends besides its own. webpki tries every order of those with one subject.
+const INTERMEDIATES_MAX: usize = 10;
+const NAMESAKES_MAX: usize = 2;
+/// A listener names its authorities to a dialler only if that takes at most this. TLS has room for 64 KiB.
+const HINT_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Authorities {
     /// In the order of `roots`.
     certificates: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
+    /// Those that may issue certificates, unless all may. Each of the others vouches only for itself.
+    issuers: Option<Vec<TrustAnchor<'static>>>,
+    has_hints: bool,
     of_diallers: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -40,10 +48,16 @@ impl Authorities {
         for (at, certificate) in certificates.iter().enumerate() {
             roots.add(certificate.clone()).map_err(|_| TlsError::Damaged { file: FILE, block: at + 1 })?;
         }
+        let all = certificates.iter().zip(&roots.roots);
+        let issuers = all.filter(|(it, _)| Fields::of(it).is_some_and(|fields| fields.is_authority()));
+        let issuers: Vec<_> = issuers.map(|(_, root)| root.clone()).collect();
+        let issuers = (issuers.len() < roots.len()).then_some(issuers);
+        let has_hints =
+            roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
         let (roots, algorithms) = (Arc::new(roots), provider.signature_verification_algorithms);
         let of_diallers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build();
         let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
-        Ok(Self { certificates, roots, of_diallers, algorithms })
+        Ok(Self { certificates, roots, issuers, has_hints, of_diallers, algorithms })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -82,12 +96,28 @@ impl Authorities {
         is_of_listener: bool,
         now: UnixTime,
     ) -> Result<(), Error> {
+        if is_tangled(others) {
+            return Err(CertificateError::BadEncoding.into());
+        }
+        let is_listed = || self.certificates.iter().any(|trusted| trusted == own);
         let verified = if is_of_listener {
             let own = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(&own, &self.roots, others, now, self.algorithms.all)
         } else {
             self.of_diallers.verify_client_cert(own, others, now).map(drop)
         };
+        // webpki lets every trusted certificate issue others, whatever it says of itself.
+        if let Some(issuers) = self.issuers.as_ref().filter(|_| verified.is_ok() && !is_listed()) {
+            let usage = if is_of_listener {
+                webpki::KeyUsage::server_auth()
+            } else {
+                webpki::KeyUsage::client_auth()
+            };
+            let is_issued = webpki::EndEntityCert::try_from(own).is_ok_and(|own| {
+                own.verify_for_usage(self.algorithms.all, issuers, others, now, usage, None, None).is_ok()
+            });
+            return if is_issued { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) };
+        }
         let Err(Error::InvalidCertificate(error)) = &verified else { return verified };
         match error {
             // `openssl req -x509` marks a self-signed certificate as an authority. webpki reports that only of one
@@ -95,8 +125,11 @@ impl Authorities {
             CertificateError::Other(other)
                 if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
             {
-                let is_trusted = self.certificates.iter().any(|trusted| trusted == own);
-                if is_trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+                match Fields::of(own).filter(|_| is_listed()) {
+                    Some(fields) if fields.is_meant_for(is_of_listener) => Ok(()),
+                    Some(_) => Err(CertificateError::InvalidPurpose.into()),
+                    None => Err(CertificateError::UnknownIssuer.into()),
+                }
             }
             // The issuer has the name of one of these authorities, but another key.
             CertificateError::BadSignature
@@ -106,6 +139,13 @@ impl Authorities {
             _ => verified,
         }
     }
+}
+
+/// Returns whether the search for a path through these certificates could take long.
+fn is_tangled(others: &[CertificateDer<'_>]) -> bool {
+    let subjects = || others.iter().map(|other| Fields::of(other).map(|fields| fields.subject));
+    others.len() > INTERMEDIATES_MAX
+        || subjects().any(|subject| subjects().filter(|other| *other == subject).count() > NAMESAKES_MAX)
 }
 
 /// Checks the peers of one end, in either direction.
@@ -165,7 +205,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.authorities.of_diallers.root_hint_subjects()
+        if self.authorities.has_hints { self.authorities.of_diallers.root_hint_subjects() } else { &[] }
     }
 
     fn verify_client_cert(

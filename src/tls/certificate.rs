@@ -11,7 +11,10 @@ const EXTENSIONS: u8 = 0xA3;
 const DNS_NAME: u8 = 0x82;
 const URI: u8 = 0x86;
 const IP_ADDRESS: u8 = 0x87;
-/// The object identifiers 2.5.29.17 and 2.5.4.3.
+const BOOLEAN: u8 = 0x01;
+/// The object identifiers 2.5.29.19, 2.5.29.37, 2.5.29.17 and 2.5.4.3.
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1D, 0x13];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1D, 0x25];
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1D, 0x11];
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
@@ -94,9 +97,25 @@ impl<'a> Fields<'a> {
         Some(Self { issuer, subject, extensions: extensions.unwrap_or_default() })
     }
 
+    /// Returns whether it may issue certificates. Old roots of X.509 version 1 have no extensions to say so.
+    pub(super) fn is_authority(&self) -> bool {
+        let constraints = value_of(BASIC_CONSTRAINTS, self.extensions).and_then(sequence);
+        self.extensions.is_empty()
+            || matches!(elements(constraints.unwrap_or_default()).next(), Some((BOOLEAN, [0xFF])))
+    }
+
+    /// Returns whether its extended key usage, if it has one, has `serverAuth` or else `clientAuth`.
+    pub(super) fn is_meant_for(&self, is_listener: bool) -> bool {
+        let wanted = [0x2B, 6, 1, 5, 5, 7, 3, if is_listener { 1 } else { 2 }];
+        value_of(EXTENDED_KEY_USAGE, self.extensions)
+            .is_none_or(|all| elements(sequence(all).unwrap_or_default()).any(|(_, usage)| usage == wanted))
+    }
+
     fn names(&self) -> impl Iterator<Item = Box<str>> {
         let names = value_of(ALTERNATIVE_NAMES, self.extensions).and_then(sequence);
         elements(names.unwrap_or_default()).filter_map(|(tag, name)| match tag {
+            // Without a scheme it could pass for a DNS name, and escape the name constraints of its authority.
+            URI if !name.contains(&b':') => None,
             DNS_NAME | URI if name.iter().all(u8::is_ascii_graphic) => {
                 std::str::from_utf8(name).ok().map(Box::from)
             }

@@ -5,10 +5,10 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::client::{ResolvesClientCert, Resumption, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::ServerName;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection, SignatureScheme,
@@ -145,7 +145,10 @@ impl Tls {
 
     /// Returns whether a peer that earlier settings have verified would still be let in.
     pub(crate) fn trusts(&self, peer: &PeerCertificate) -> bool {
-        self.0.settings.authorities.as_ref().is_none_or(|authorities| authorities.trust(peer))
+        let has_name = self.0.settings.name.as_ref().filter(|_| peer.is_of_listener).is_none_or(|name| {
+            ParsedCertificate::try_from(&peer.chain[0]).and_then(|own| verify_server_name(&own, name)).is_ok()
+        });
+        has_name && self.0.settings.authorities.as_ref().is_none_or(|authorities| authorities.trust(peer))
     }
 
     pub(super) fn demands_certificates(&self) -> bool {
@@ -158,7 +161,9 @@ impl Tls {
             (Some(now), Some(earlier)) => now.include(earlier),
             _ => true,
         };
-        has_authorities && (earlier.demands_certificates() || !self.demands_certificates())
+        has_authorities
+            && self.0.settings.name == earlier.0.settings.name
+            && (earlier.demands_certificates() || !self.demands_certificates())
     }
 
     pub(super) fn trusted(&self) -> Option<&Authorities> {

@@ -1,5 +1,6 @@
 //! TLS on the direct transport and for sessions. The contract's own tests run under it with `TRANSPORT=tls`.
 
+mod authorities;
 mod fairness;
 mod files;
 mod identity;

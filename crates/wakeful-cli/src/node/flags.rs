@@ -219,7 +219,7 @@ pub struct SessionsFlags {
     /// The name of the listener.
     #[arg(long, default_value = "sessions")]
     pub channel: ChannelName,
-    /// The address to listen at: tcp:// or ws:// with a literal IP address and a port (0 or * for any).
+    /// The address to listen at: tcp://, ws://, tls:// or wss:// with a literal IP address and a port (0 or * for any).
     #[arg(long, value_name = "EP")]
     pub bind: BindEndpoint,
     /// Answer each request with its own packet. Without this flag the node fails requests.
