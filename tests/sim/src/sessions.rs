@@ -1,5 +1,6 @@
 //! Plays one run of STREAM sessions. Node 0 listens, and the others dial it over simulated TCP.
 
+mod drain;
 mod host;
 mod ledger;
 
@@ -36,8 +37,10 @@ enum Fault {
     Close(usize),
     /// The process has no file descriptor left.
     Scarce(usize),
-    /// The listener drains, and resumes at the end.
+    /// The listener's host drains, and resumes at the end.
     Drain,
+    /// The listener alone drains. At the end, its host removes it and listens anew.
+    DrainListener,
 }
 
 struct Node {
@@ -62,21 +65,15 @@ impl Node {
         std::os::fd::AsRawFd::as_raw_fd(&engine);
         let buffer_bytes = tcp::with(|network| network.buffer_bytes as u64);
         let queue = between(1 << 10, 4 * buffer_bytes) as u32;
+        let mut host = Player::draw(number, buffer_bytes);
         if number == 0 {
             let bind = endpoint(0).as_str().parse().unwrap();
-            engine.listen_sessions(SessionListener::new(channel(), bind).queue_bytes_max(queue)).unwrap();
+            host.drain.listen(&mut engine, SessionListener::new(channel(), bind).queue_bytes_max(queue));
         } else {
             engine.dial_session(SessionDialler::new(channel(), endpoint(0)).queue_bytes_max(queue)).unwrap();
         }
         let reaction = between(MICRO, if one_in(3) { 16 * MILLI } else { 50 * MICRO });
-        Self {
-            engine,
-            host: Player::draw(number, buffer_bytes),
-            poller: mio::last_made(),
-            reaction,
-            wakes_at: 0,
-            busy_until: 0,
-        }
+        Self { engine, host, poller: mio::last_made(), reaction, wakes_at: 0, busy_until: 0 }
     }
 
     fn turn(&mut self, now: u64, ledger: &mut Ledger) {
@@ -123,7 +120,7 @@ pub fn run(seed: u64, is_traced: bool) -> Outcome {
 fn draw_faults(nodes: u64, ledger: &mut Ledger) {
     for _ in 0..below(6) {
         let (node, dialler) = (below(nodes) as usize, between(1, nodes - 1) as usize);
-        let faults: &[Fault] = match below(10) {
+        let faults: &[Fault] = match below(11) {
             0 | 1 => &[Fault::Stall(node)],
             2 => &[Fault::Stall(0), Fault::Stall(dialler)],
             3 => &[Fault::Cut(0, dialler)],
@@ -132,7 +129,8 @@ fn draw_faults(nodes: u64, ledger: &mut Ledger) {
             6 => &[Fault::Reset(node)],
             7 => &[Fault::Close(node)],
             8 => &[Fault::Scarce(node)],
-            _ => &[Fault::Drain],
+            9 => &[Fault::Drain],
+            _ => &[Fault::DrainListener],
         };
         let (at, lasts) = (below(FAULTS_UNTIL), between(MILLI, if one_in(3) { 3 } else { 15 } * SECOND));
         ledger.faults.extend(faults.iter().map(|fault| (*fault, at..at + lasts)));
@@ -184,8 +182,15 @@ fn apply_faults(now: u64, nodes: &mut [Node], ledger: &mut Ledger) {
             Fault::Reset(node) if begins => tcp::with(|network| network.reset(node)),
             Fault::Close(node) => nodes[node].host.wants_close |= begins,
             Fault::Scarce(node) => world::with(|world| world.exhaust(node, holds)),
-            Fault::Drain => nodes[0].host.wants_drain = holds,
+            Fault::Drain => nodes[0].host.drain.is_wanted_of_host = holds,
+            Fault::DrainListener => nodes[0].host.drain.is_wanted_of_listener = holds,
             Fault::Stall(_) | Fault::Reset(_) => {}
+        }
+        if begins && matches!(fault, Fault::Drain | Fault::DrainListener) {
+            for node in nodes.iter_mut() {
+                node.host.hurry(now);
+                node.wakes_at = node.wakes_at.min(now);
+            }
         }
     }
 }

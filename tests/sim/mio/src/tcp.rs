@@ -41,10 +41,12 @@ pub struct End {
     pub was_reset: bool,
     /// Whether a program has the socket.
     pub is_held: bool,
+    /// Whether its program has ended the output.
+    pub is_shut: bool,
+    /// The bytes that are written and have not arrived.
+    pub output: VecDeque<u8>,
     pub(crate) stage: Stage,
     pub(crate) dials: Option<SocketAddr>,
-    pub(crate) output: VecDeque<u8>,
-    pub(crate) is_shut: bool,
     pub(crate) is_closed: bool,
     pub(crate) has_input_ended: bool,
     pub(crate) has_edge: bool,

@@ -260,8 +260,15 @@ pub const PLANTS: &[Plant] = &[
     // A drain closes a session whose requests are not answered.
     Plant {
         name: "session-hasty-drain",
-        file: "protocol/session/closing.rs",
-        text: "!core.sessions.replies.has_any(key.index())",
-        by: "(PLANTED || !core.sessions.replies.has_any(key.index()))",
+        file: "protocol/session/draining.rs",
+        text: "core.sessions.replies.has_any(key.index())",
+        by: "!PLANTED && core.sessions.replies.has_any(key.index())",
+    },
+    // A drain closes a session at its notice, and loses the messages that cross it.
+    Plant {
+        name: "session-closes-at-notice",
+        file: "protocol/session/draining.rs",
+        text: "closing::await_close(core, key, time);",
+        by: "closing::await_close(core, key, time); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
     },
 ];

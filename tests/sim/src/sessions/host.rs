@@ -11,6 +11,7 @@ use wakeful::{
 };
 
 use super::QUIET_AT;
+use super::drain::Drain;
 use super::ledger::{Ledger, now};
 use crate::names::number_in;
 use crate::node::{MILLI, SECOND};
@@ -20,6 +21,12 @@ use crate::run::draws::{MICRO, below, between, one_in};
 const SILENCE: u64 = 5 * SECOND;
 /// Limits are checked when a ping is due. A stall can add another second of watched time.
 const SLACK: u64 = 2_500 * MILLI;
+/// The default of `bytes_per_second_min`.
+const SLOWEST_RATE: u64 = 32 << 10;
+/// A frame has at most so many bytes besides its payload.
+const HEADER_BYTES: u64 = 23;
+/// The longest wait for the close of a client that has its notice: the default of `write_time_max`.
+const CLOSE_WAIT: u64 = 10 * SECOND;
 /// The time-out of a request that must get its reply.
 const PATIENCE: u64 = 20 * SECOND;
 
@@ -34,10 +41,49 @@ struct Open {
     heard: (u64, u64),
     /// The last watched time at which the socket had input, or the host got a packet.
     read_at: u64,
-    /// The last watched time at which no drain could close it.
-    needed_at: u64,
+    /// The last time and watched time at which no drain could send its notice.
+    needed: (u64, u64),
+    /// The first time from which a drain could.
+    spare_since: Option<u64>,
+    /// Whether the last turn has left its output ended, or waiting. The notice of a drain does one of the two.
+    may_have_notice: bool,
+    /// The watched time and the size of each frame that the host has sent.
+    sent: Vec<(u64, u64)>,
     /// The host sends nothing until `Writable`.
     is_blocked: bool,
+}
+
+impl Open {
+    fn note_sent(&mut self, watched: u64, payload: &[u8]) {
+        self.sent.push((watched, HEADER_BYTES + payload.len() as u64));
+    }
+
+    /// Returns how long the slowest link needs for the frames that may be ahead of the first unanswered ping.
+    fn transit(&self) -> u64 {
+        let recent = self.sent.iter().rev().take_while(|(at, _)| at + SILENCE >= self.read_at);
+        recent.map(|(_, bytes)| bytes).sum::<u64>() * SECOND / SLOWEST_RATE
+    }
+
+    fn check_overdue(&self, watched: u64, ledger: &Ledger) {
+        let (socket, silent_at) = (self.socket, self.read_at + SILENCE);
+        // A slow host can need long for the messages that have crossed the notice.
+        let is_still_read = self.may_have_notice && watched < self.read_at + SECOND;
+        let awaits_close = |since: u64| {
+            self.may_have_notice
+                && watched < since + SLACK + CLOSE_WAIT + self.transit()
+                && self.spare_since.is_some_and(|at| ledger.was_disturbed(socket, at))
+        };
+        assert!(
+            watched < silent_at + SLACK
+                || watched < silent_at + SLACK + self.transit()
+                || awaits_close(silent_at),
+            "the silent session of socket {socket} stays open"
+        );
+        assert!(
+            watched < self.needed.1 + SLACK || is_still_read || awaits_close(self.needed.1),
+            "a drain leaves socket {socket} open"
+        );
+    }
 }
 
 struct Asked {
@@ -52,9 +98,8 @@ struct Asked {
 pub(super) struct Player {
     pub(super) number: usize,
     pub(super) wants_close: bool,
-    pub(super) wants_drain: bool,
+    pub(super) drain: Drain,
     pub(super) is_stopping: bool,
-    is_draining: bool,
     open: BTreeMap<SessionId, Open>,
     closed: Vec<SessionId>,
     asked: BTreeMap<RequestId, Asked>,
@@ -65,6 +110,8 @@ pub(super) struct Player {
     turned_at: u64,
     watched: u64,
     says_at: u64,
+    /// Until this time, the host sends as often as a game does.
+    hurries_until: u64,
     large_bytes: u64,
     cost: u64,
     answers_after: u64,
@@ -87,11 +134,7 @@ impl Player {
         let watched = self.watched + (now - self.turned_at).min(SECOND);
         for (id, open) in &mut self.open {
             let socket = open.socket;
-            assert!(
-                self.watched < open.read_at + SILENCE + SLACK,
-                "the silent session of socket {socket} stays open"
-            );
-            assert!(self.watched < open.needed_at + SLACK, "a drain leaves socket {socket} open");
+            open.check_overdue(self.watched, ledger);
             assert!(
                 !self.doomed.contains(id),
                 "a request of socket {socket} was lost, but its session stays"
@@ -104,8 +147,10 @@ impl Player {
             if has_input {
                 open.read_at = watched;
             }
-            if !self.is_draining || self.owed.iter().any(|owed| owed.1 == *id) {
-                open.needed_at = watched;
+            if !self.drain.is_on() || self.owed.iter().any(|owed| owed.1 == *id) {
+                open.needed = (now, watched);
+            } else {
+                open.spare_since.get_or_insert(open.needed.0);
             }
         }
         for asked in self.asked.values() {
@@ -127,7 +172,7 @@ impl Player {
                 ledger.arrived(self.handle(session), packet.payload(), false)
             }
             SessionEvent::Request { session, packet, token, .. } => {
-                assert!(!self.is_draining, "a host that drains got a request");
+                assert!(!self.drain.is_on(), "a host that drains got a request");
                 ledger.arrived(self.handle(session), packet.payload(), true);
                 ledger.handled.extend(number_in(packet.payload()));
                 self.owed.push((
@@ -144,6 +189,7 @@ impl Player {
             SessionEvent::Failed { failure, .. } => {
                 ledger.note(format_args!("node {}: {failure}", self.number))
             }
+            SessionEvent::Drained { is_complete, .. } => self.drain.reported(is_complete, self.open.len()),
             other => panic!("nothing explains {other:?}"),
         }
     }
@@ -174,7 +220,7 @@ impl Player {
             opened_at: now(),
             heard: (now(), watched),
             read_at: watched,
-            needed_at: watched,
+            needed: (now(), watched),
             ..Open::default()
         };
         let is_new = self.open.insert(session.id(), open).is_none() && !self.closed.contains(&session.id());
@@ -206,7 +252,8 @@ impl Player {
 
     fn closed(&mut self, session: &Session, end: SessionEnd, ledger: &mut Ledger) {
         let id = session.id();
-        let Open { socket, opened_at, heard, .. } = self.open.remove(&id).expect("a session closes once");
+        let Open { socket, opened_at, heard, needed, spare_since, .. } =
+            self.open.remove(&id).expect("a session closes once");
         ledger.note(format_args!("node {}: socket {socket} closed: {end}", self.number));
         assert!(self.asked.values().all(|asked| asked.session != id), "a request outlives its session");
         let owed = self.owed.extract_if(.., |owed| owed.1 == id).count();
@@ -221,13 +268,18 @@ impl Player {
                 match reason {
                     CloseReason::Heartbeat => theirs == Some(SessionEnd::Silent),
                     CloseReason::ProtocolError => theirs == Some(SessionEnd::UnfinishedFrame),
-                    CloseReason::Drain => theirs == Some(SessionEnd::Drained) || is_refused,
+                    // The listener's session stays open behind its notice.
+                    CloseReason::Drain => {
+                        use SessionEnd::{Closed, Drained, Stopped};
+                        ledger.has_drained && matches!(theirs, None | Some(Drained | Stopped | Closed(_)))
+                    }
                     _ => theirs == Some(SessionEnd::Closed(reason)),
                 }
             }
             // Only a fault can cost the closing notice. It may lie before the accept.
             SessionEnd::Disconnected => {
                 was_reset
+                    || is_refused && ledger.was_removed(opened_at.saturating_sub(SECOND))
                     || (theirs.is_some() || is_refused)
                         && ledger.was_disturbed(socket, opened_at.saturating_sub(SECOND))
             }
@@ -237,8 +289,11 @@ impl Player {
                     && ledger.muted(socket, heard.0) > SILENCE - SLACK
             }
             SessionEnd::NotReading | SessionEnd::UnfinishedFrame => ledger.muted(socket, opened_at) > SILENCE,
-            SessionEnd::Drained => ledger.has_drained && owed == 0,
-            SessionEnd::Stopped => self.is_stopping,
+            SessionEnd::Drained => {
+                ledger.check_drained(socket, spare_since.unwrap_or(needed.0));
+                ledger.has_drained && owed == 0
+            }
+            SessionEnd::Stopped => self.is_stopping || !session.is_dialled() && ledger.was_removed(opened_at),
             _ => false,
         };
         assert!(is_right, "socket {socket} closed without a cause: {end:?}; the other end: {theirs:?}");
@@ -247,16 +302,26 @@ impl Player {
         self.closed.push(id);
     }
 
+    /// Lets a client send often, so that its messages cross the notice of a drain.
+    pub(super) fn hurry(&mut self, now: u64) {
+        if self.number != 0 && self.says_at != u64::MAX {
+            (self.says_at, self.hurries_until) = (now, now + 300 * MILLI);
+        }
+    }
+
     /// Makes the calls that are due. Returns when the next one is.
     pub(super) fn act(&mut self, engine: &mut Engine, ledger: &mut Ledger) -> u64 {
-        if std::mem::replace(&mut self.is_draining, self.wants_drain) != self.wants_drain {
-            ledger.has_drained = true;
-            if self.wants_drain { engine.drain(None) } else { engine.resume() }.unwrap();
+        let drain_at = self.drain.act(engine, self.turned_at, self.open.len(), ledger);
+        for open in self.open.values_mut() {
+            open.may_have_notice = tcp::with(|network| {
+                network.ends[open.socket].is_shut || !network.ends[open.socket].output.is_empty()
+            });
         }
         let outbox = &mut engine.outbox();
         self.reply(outbox);
         if self.says_at <= now() || self.wants_close {
-            self.says_at = if now() < QUIET_AT { now() + between(MILLI, 2 * SECOND) } else { u64::MAX };
+            let pause_max = if now() < self.hurries_until { 30 * MILLI } else { 2 * SECOND };
+            self.says_at = if now() < QUIET_AT { now() + between(MILLI, pause_max) } else { u64::MAX };
             self.say(outbox, ledger);
         }
         if let (true, Some((id, open))) = (std::mem::take(&mut self.wants_close), self.open.first_key_value())
@@ -268,7 +333,7 @@ impl Player {
             .iter()
             .filter(|owed| !self.open[&owed.1].is_blocked)
             .map(|owed| owed.0)
-            .fold(self.says_at, u64::min)
+            .fold(self.says_at.min(drain_at), u64::min)
     }
 
     fn reply(&mut self, outbox: &mut Outbox<'_>) {
@@ -279,6 +344,8 @@ impl Player {
             if let Err(refused) = outbox.session_reply(token, Packet::new("reply", &payload)) {
                 self.refused(id, refused.error);
                 self.owed.push((at, id, refused.token, payload));
+            } else {
+                self.open.get_mut(&id).unwrap().note_sent(self.watched, &payload);
             }
         }
     }
@@ -329,6 +396,7 @@ impl Player {
                     self.refused(session, error);
                     break;
                 }
+                self.open.get_mut(&session).unwrap().note_sent(self.watched, &payload);
                 ledger.of(socket).sent.push_back((payload, is_request));
             }
         }

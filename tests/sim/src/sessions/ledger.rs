@@ -7,6 +7,7 @@ use mio::tcp;
 use wakeful::SessionEnd;
 
 use super::Fault;
+use crate::node::SECOND;
 
 /// One end of a session.
 #[derive(Default)]
@@ -25,6 +26,8 @@ pub(super) struct Ledger {
     pub(super) handled: BTreeSet<u64>,
     pub(super) packets: u64,
     pub(super) has_drained: bool,
+    /// When the host last removed its listener.
+    pub(super) removed_at: Option<u64>,
     pub(super) verdicts: u64,
     pub(super) is_traced: bool,
     pub(super) trace: Vec<String>,
@@ -62,6 +65,31 @@ impl Ledger {
     /// Returns whether a fault has delayed either end.
     pub(super) fn was_disturbed(&self, socket: usize, since: u64) -> bool {
         self.muted(socket, since) + self.muted(socket ^ 1, since) > 0
+    }
+
+    pub(super) fn was_removed(&self, since: u64) -> bool {
+        self.removed_at.is_some_and(|at| at >= since)
+    }
+
+    /// Checks the end of a session that a drain could close from `since` on. The host has every message that the
+    /// client has sent before it read the notice, and the client has closed. Only faults that take half of the client's
+    /// 2 s excuse that. Even then, nothing that has arrived is left unread.
+    pub(super) fn check_drained(&mut self, socket: usize, since: u64) {
+        let (was_reset, is_read) =
+            tcp::with(|network| (network.ends[socket].was_reset, network.ends[socket].input.is_empty()));
+        if was_reset || self.was_removed(since) {
+            return;
+        }
+        let since = since.saturating_sub(2 * SECOND);
+        let is_cut_off = self.muted(socket, since) + self.muted(socket ^ 1, since) > SECOND;
+        if !is_cut_off {
+            self.check_complete(socket);
+            assert!(
+                self.of(socket ^ 1).end.is_some(),
+                "a drain has not waited for the client of socket {socket}"
+            );
+        }
+        assert!(is_read, "a drain leaves input of socket {socket} unread");
     }
 
     /// Checks that a packet is the next one of the other end. A listener that drains declines requests itself.
