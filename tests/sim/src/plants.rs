@@ -73,6 +73,14 @@ fn run_copy() -> io::Result<ExitCode> {
         let by = by.replace("PLANTED", &format!("std::simulated::is_planted({})", switch(name)));
         *source = source.replace(text, &by);
     }
+    // An earlier copy may have files that are gone now.
+    let mut earlier = BTreeMap::new();
+    if copy.is_dir() {
+        read_tree(&copy, Path::new(""), &mut earlier)?;
+    }
+    for path in earlier.keys().filter(|path| !files.contains_key(*path)) {
+        fs::remove_file(copy.join(path))?;
+    }
     files.iter().try_for_each(|(path, text)| write(&copy.join(path), text))?;
     let status = Command::new(env!("CARGO"))
         .args(["run", "--quiet", "--example", "sim", "--locked", "--manifest-path"])

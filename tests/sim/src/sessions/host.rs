@@ -27,6 +27,8 @@ const SLOWEST_RATE: u64 = 32 << 10;
 const HEADER_BYTES: u64 = 23;
 /// The longest wait for the close of a client that has its notice: the default of `write_time_max`.
 const CLOSE_WAIT: u64 = 10 * SECOND;
+/// How long a listener holds a connection that it would refuse.
+const REFUSAL_WAIT: u64 = SECOND;
 /// The time-out of a request that must get its reply.
 const PATIENCE: u64 = 20 * SECOND;
 
@@ -260,6 +262,9 @@ impl Player {
         let (was_reset, is_read) =
             tcp::with(|network| (network.ends[socket].was_reset, network.ends[socket].input.is_empty()));
         let theirs = ledger.of(socket ^ 1).end;
+        // A listener that drains holds a connection before it refuses it, and opens it if the drain has ended by then.
+        let may_be_held = !session.is_dialled() && ledger.has_drained;
+        let accepted_at = opened_at.saturating_sub(if may_be_held { REFUSAL_WAIT } else { 0 });
         let is_refused = theirs.is_none() && session.is_dialled() && ledger.has_drained;
         let is_right = match end {
             SessionEnd::Closed(_) => ledger.of(socket).end == Some(end),
@@ -281,7 +286,7 @@ impl Player {
                 was_reset
                     || is_refused && ledger.was_removed(opened_at.saturating_sub(SECOND))
                     || (theirs.is_some() || is_refused)
-                        && ledger.was_disturbed(socket, opened_at.saturating_sub(SECOND))
+                        && ledger.was_disturbed(socket, accepted_at.saturating_sub(SECOND))
             }
             SessionEnd::Silent => {
                 is_read
