@@ -1,6 +1,7 @@
 //! Stands in for the `socket2` crate: the options and calls of sockets that `mio` lacks. Options have no effect.
 
 use std::io::{IoSlice, Result, Write};
+use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::time::Duration;
 
@@ -61,6 +62,16 @@ impl SockRef<'_> {
     /// Has no effect.
     pub fn set_linger(&self, _: Option<Duration>) -> Result<()> {
         Ok(())
+    }
+
+    /// Copies input and leaves it in the socket.
+    pub fn peek(&self, into: &mut [MaybeUninit<u8>]) -> Result<usize> {
+        let mut bytes = vec![0; into.len()];
+        let count = self.stream().peek(&mut bytes)?;
+        for (place, byte) in into.iter_mut().zip(&bytes[..count]) {
+            place.write(*byte);
+        }
+        Ok(count)
     }
 
     /// Writes what the socket takes.

@@ -253,7 +253,7 @@ pub const PLANTS: &[Plant] = &[
     // A silent session stays open.
     Plant {
         name: "session-immortal",
-        file: "protocol/session/timers.rs",
+        file: "protocol/session/output.rs",
         text: "link.pings += 1;",
         by: "link.pings += u32::from(!PLANTED);",
     },
