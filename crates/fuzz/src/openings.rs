@@ -17,7 +17,7 @@ const SERVER: &str = "127.0.0.1:80";
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let binary = |rest: &[u8]| [b"\r\n\r\n\0\r\nQUIT\n", rest].concat();
-    let request = emitted(|out| http::emit_request(SERVER.parse().unwrap(), "/game?room=7", SEED, out));
+    let request = emitted(|out| http::emit_request(SERVER.parse().unwrap(), None, "/game?room=7", SEED, out));
     vec![
         b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 80\r\nGET".to_vec(),
         b"PROXY TCP6 2001:db8::7 ::ffff:192.0.2.1 65535 1\r\n".to_vec(),
@@ -177,7 +177,8 @@ fn refusal(status: Status, text: &str) {
 /// Checks the whole handshake between our two ends.
 fn dial(target: &str) {
     let seed = crate::rng::fnv1a(target.as_bytes());
-    let request = emitted(|out| http::emit_request(SERVER.parse().unwrap(), target, seed, out));
+    let request =
+        emitted(|out| http::emit_request(SERVER.parse().unwrap(), Some("game.example"), target, seed, out));
     let Ok(Some((Request::Upgrade(upgrade), length))) = http::parse_request(&request) else {
         panic!("no upgrade")
     };
