@@ -85,11 +85,6 @@ impl SockRef<'_> {
     }
 
     /// Ends the output behind the bytes that wait.
-    /// Only a Unix socket is asked, and the simulator has none.
-    pub fn peek(&self, _: &mut [std::mem::MaybeUninit<u8>]) -> Result<usize> {
-        Err(std::io::ErrorKind::Unsupported.into())
-    }
-
     pub fn shutdown(&self, how: Shutdown) -> Result<()> {
         self.stream().shutdown(how)
     }
