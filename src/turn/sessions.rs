@@ -131,7 +131,7 @@ fn handle_frames<H: Host + ?Sized>(
                 step_done(core);
             }
             Err(text) => {
-                securing::note_unwanted(core, key, &input[used..]);
+                let text = securing::note_unwanted(core, key, &input[used..]).unwrap_or(text);
                 frames::broken(core, key, text);
                 return input.len();
             }

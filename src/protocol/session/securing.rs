@@ -122,13 +122,18 @@ fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
 }
 
 /// Counts or reports that the other end uses TLS and this end does not, if these malformed bytes show that.
-pub(crate) fn note_unwanted(core: &mut Core, key: Key, bytes: &[u8]) {
+/// Returns the text with which a dialled session ends then.
+pub(crate) fn note_unwanted(core: &mut Core, key: Key, bytes: &[u8]) -> Option<&'static str> {
     let link = core.sessions.links.get(key).filter(|link| tls::begins(bytes) && !link.stream.is_secured());
     match link.and_then(|link| Some((link.origin, core.sessions.origins.get(link.origin)?.is_listener()))) {
         Some((origin, true)) => count(core, origin, TlsFailure::TlsWanted),
-        Some((origin, false)) => dialling::failed(core, origin, Failure::Tls(TlsFailure::TlsWanted)),
+        Some((origin, false)) => {
+            dialling::failed(core, origin, Failure::Tls(TlsFailure::TlsWanted));
+            return Some("it wants TLS, at a tls:// endpoint");
+        }
         None => {}
     }
+    None
 }
 
 /// Ends every link that the present settings would not let in. Returns how many of them were sessions.
