@@ -71,7 +71,9 @@ fn check_cuts<'a, T: PartialEq + Debug, E: PartialEq + Debug>(
 /// Returns whether a parser that waits has a verdict when its bound is reached.
 fn is_bounded(bytes: &[u8], bytes_max: usize, waits: impl Fn(&[u8]) -> bool) -> bool {
     // This is slow, so only some inputs are tried.
-    bytes.len() % 8 != 0 || !waits(bytes) || !waits(&[bytes, &vec![b'a'; bytes_max]].concat()[..bytes_max])
+    !bytes.len().is_multiple_of(8)
+        || !waits(bytes)
+        || !waits(&[bytes, &vec![b'a'; bytes_max]].concat()[..bytes_max])
 }
 
 fn proxy_header(bytes: &[u8]) {
@@ -110,6 +112,11 @@ fn reference(bytes: &[u8]) -> Option<proxy::Header> {
     }
     // It is given only whole lines of ASCII, without the signs that it takes for a part of a port.
     let line = &bytes[..=bytes.iter().position(|byte| *byte == b'\n')?];
+    // It also takes a CR for a space and a space for the CR, which the protocol does not allow.
+    let words = line.strip_suffix(b"\r\n").filter(|words| !words.contains(&b'\r'))?;
+    if words.starts_with(b"PROXY TCP") && words.split(|byte| *byte == b' ').count() != 6 {
+        return None;
+    }
     let header = v1::Header::try_from(Some(line).filter(|it| it.is_ascii() && !it.contains(&b'+'))?).ok()?;
     let client: Option<SocketAddr> = match header.addresses {
         v1::Addresses::Tcp4(it) => Some((it.source_address, it.source_port).into()),

@@ -34,7 +34,11 @@ pub fn check(bytes: &[u8]) {
     let (bind, named) = (stable::<BindEndpoint>(text), accepted(check_name(text)));
     if let Some(endpoint) = stable::<Endpoint>(text) {
         assert!(named.is_some());
-        assert_eq!(Endpoint::exact(bind.unwrap().as_str()), Ok(endpoint));
+        // No peer may advertise the endpoint of sessions.
+        let is_of_sessions = crate::endpoint::Scheme::is_for_sessions(endpoint.as_str());
+        let expected =
+            if is_of_sessions { Err(crate::endpoint::EndpointError::Scheme) } else { Ok(endpoint) };
+        assert_eq!(Endpoint::exact(bind.unwrap().as_str()), expected);
     }
     let secret_key = accepted(text.parse::<SecretKey>());
     assert_eq!(stable::<PublicKey>(text).map(|key| key.to_string()), secret_key.map(|key| key.expose_z85()));
