@@ -1,4 +1,4 @@
-//! The settings of an engine, each with its unit, default and bounds. The fixed values (5 s, 15 s, 64
+//! The settings of an engine, with their defaults and bounds. The fixed values (5 s, 15 s, 64
 //! records) are not here: contract §2 lets no host change them.
 
 use std::ops::RangeInclusive;
@@ -30,7 +30,8 @@ pub(crate) const WINDOW_TCP_DEFAULT: u32 = 896 << 10;
 /// A link within one machine cannot collapse.
 const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 
-/// The settings of one engine. [`Engine::new`](crate::Engine::new) checks them all.
+/// Some settings of an engine, as a plain struct for [`Engine::new`](crate::Engine::new).
+/// [`EngineBuilder`](crate::EngineBuilder) has all settings, and documents them.
 ///
 /// ```
 /// use wakeful::Config;
@@ -40,106 +41,31 @@ const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// The most bytes of records that one turn receives from one connection. The record that crosses this
-    /// limit is still received. Default 256 KiB, 4 KiB to 16 MiB.
-    ///
-    /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
-    /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
-    /// it holds at most this many bytes plus two records or packs, except in and after a pause.
+    /// See [`EngineBuilder::share_bytes_max`](crate::EngineBuilder::share_bytes_max).
     pub share_bytes_max: u64,
-    /// The longest time that one turn spends on the records of one connection. The time of the host's own
-    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
-    ///
-    /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
-    /// wait less for a connection whose records are slow to handle.
+    /// See [`EngineBuilder::share_time_max`](crate::EngineBuilder::share_time_max).
     pub share_time_max: Duration,
-    /// The longest time that one turn spends on receiving. Default 2 ms, 100 µs to 100 ms.
-    ///
-    /// A larger value spreads the fixed cost of a turn over more records. A smaller value returns to the
-    /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
-    /// this time by one record if records are slow to handle, and by up to 16 records if handling suddenly
-    /// becomes slow.
+    /// See [`EngineBuilder::receiving_time_max`](crate::EngineBuilder::receiving_time_max).
     pub receiving_time_max: Duration,
-    /// The number of frames that each connection of a server, a client or a mesh node queues in each
-    /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
-    ///
-    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
-    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
-    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
-    /// bounds it in bytes.
-    ///
-    /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
-    /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
-    ///
-    /// A peer that restarts is admitted again only after this host has handled the last records of its
-    /// earlier run. So a long queue to a slow host delays the return of the peer.
+    /// See [`EngineBuilder::queue_frames_max`](crate::EngineBuilder::queue_frames_max).
     pub queue_frames_max: u16,
-    /// The number of records that each connection of a fanout channel queues in each direction. Default
-    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
-    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
+    /// See [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max).
     pub published_records_max: u16,
-    /// The most records that the engine holds for each lane while the host is paused (contract §9). Default
-    /// 10,000, 1 to 1,000,000.
-    ///
-    /// Only records of peers without flow control count. When a lane reaches this number, the engine stops
-    /// reading the lane. The engine then reads no ACKs from the peers on this lane, and answers none of their
-    /// probes. So the peers on this lane are lost after 15 s of watched time, as `NoAnswerPaused` (contract
-    /// §3).
+    /// See [`EngineBuilder::pause_records_max`](crate::EngineBuilder::pause_records_max).
     pub pause_records_max: u32,
-    /// The most bytes of record content that the engine holds for each lane while the host is paused. The
-    /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
-    /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
+    /// See [`EngineBuilder::pause_bytes_max`](crate::EngineBuilder::pause_bytes_max).
     pub pause_bytes_max: u64,
-    /// The most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
-    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
+    /// See [`EngineBuilder::snapshot_entries_max`](crate::EngineBuilder::snapshot_entries_max).
     pub snapshot_entries_max: u32,
-    /// The number of connections at which the engine accepts no more (`resourceLimit`). Default 10,000, 1 to
-    /// 1,000,000. It counts the connections of all topologies together. Connections that this host dials
-    /// count, but the engine never refuses to dial. An accepted connection counts until it has physically
-    /// closed. If the network drops packets without an error, that takes some 15 minutes. So allow for twice
-    /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
-    /// itself. Its link to another node counts as two, one for each lane.
-    ///
-    /// On the direct transport, an accepted connection counts only until the engine ends it, and each socket takes one
-    /// file descriptor. File descriptors on libzmq:
-    /// * An accepted connection takes 1.
-    /// * Each lane that listens or was dialled takes 7. A mesh pair has two lanes.
-    /// * Each context of 300 lanes takes 8.
-    /// * The engine takes 2.
-    ///
-    /// Memory of one connection:
-    /// * The engine's own data takes about 1 KiB.
-    /// * The peer's admission takes some 100 bytes, at most 1 MiB.
-    /// * In a mesh, each channel that the peer serves takes some 250 bytes. A peer serves at most
-    ///   [`SERVES_MAX`](crate::SERVES_MAX) channels.
-    /// * ZeroMQ needs further memory for its sockets.
+    /// See [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
     pub connections_max: u32,
-    /// The most requests of this host that may wait for their replies at once. Default 65,536, 1 to
-    /// 16,777,216. Each takes some 40 bytes.
+    /// See [`EngineBuilder::requests_max`](crate::EngineBuilder::requests_max).
     pub requests_max: u32,
-    /// The most requests of peers that may wait for this host's reply at once. Default 65,536, 1 to
-    /// 16,777,216. Each takes some 40 bytes.
-    ///
-    /// A peer may have at most one place for every three that stay free. So a single peer gets at most a
-    /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
-    /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
+    /// See [`EngineBuilder::replies_max`](crate::EngineBuilder::replies_max).
     pub replies_max: u32,
-    /// The longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
-    /// 60 s.
-    ///
-    /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
-    /// returns, all its peers are connected again within this time plus the time that connecting takes. This
-    /// takes up to 5 s longer if packets to the absent node vanished without an error.
-    ///
-    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
-    /// or 100 ms if that is more.
-    ///
-    /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
-    /// period of this length, at a random point of the period. With the default, a fifth of the clients try
-    /// in any one second. A smaller value finds peers sooner.
+    /// See [`EngineBuilder::retry_wait_max`](crate::EngineBuilder::retry_wait_max).
     pub retry_wait_max: Duration,
-    /// The seed for the jitter of retries and for the first pick of a member. The same seed repeats a run.
-    /// Default: none, and each engine draws its own.
+    /// See [`EngineBuilder::seed`](crate::EngineBuilder::seed).
     pub seed: Option<u64>,
 }
 
@@ -226,7 +152,7 @@ pub enum Transport {
     Direct,
 }
 
-/// The settings of [`EngineBuilder`](crate::EngineBuilder), which documents them.
+/// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,

@@ -1,9 +1,7 @@
-//! The engine: registration, turns and shutdown. Every call only delegates.
+//! The engine: registration, turns and shutdown.
 
 mod builder;
-#[cfg(feature = "tls")]
-mod tls;
-mod verbs;
+mod calls;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::time::{Duration, Instant};
@@ -17,7 +15,7 @@ use crate::host::{Host, Outbox, host_fn};
 use crate::io::{Io, IoError, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
-use crate::name::{ChannelName, Generation, MeshName, Rid};
+use crate::name::ChannelName;
 use crate::protocol::session::closing;
 use crate::protocol::{host_state, monitor, parting};
 use crate::registration::client_server::{self, Client, Server};
@@ -27,8 +25,6 @@ use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::{Reach, Snapshot, Sockets};
 use crate::state::Core;
-use crate::state::peer::Evidence;
-use crate::state::topology::selection;
 use crate::turn::{self, Buffers, DueReason, NextDue, Report};
 
 pub use builder::EngineBuilder;
@@ -62,12 +58,11 @@ const DROP_TIME_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
 
 impl Engine {
-    /// Makes an engine with nothing registered.
+    /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::Io`] where the system refuses a
-    /// poller.
+    /// The errors of [`EngineBuilder::build`].
     pub fn new(config: Config) -> Result<Self, StartError> {
         Self::builder(config).build()
     }
@@ -137,8 +132,14 @@ impl Engine {
     ///
     /// `SecondPublisher`, `ChannelElsewhere`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors
     /// about keys.
+    pub fn bind_publisher(&mut self, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
+        self.register(|core| fanout::bind(core, publisher))
+    }
+
+    /// The earlier name of [`Engine::bind_publisher`]. It sends nothing.
+    #[allow(clippy::missing_errors_doc)]
     pub fn broadcast(&mut self, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-        self.register(|core| fanout::broadcast(core, publisher))
+        self.bind_publisher(publisher)
     }
 
     /// Registers a subscriber. It begins to connect in the next turn.
@@ -201,16 +202,10 @@ impl Engine {
         self.register(|core| registration::unregister(core, end))
     }
 
-    /// Does the same as [`Outbox::evidence`](crate::Outbox::evidence): returns whether a mesh node can be
-    /// reached, in the run of its process that `generation` identifies.
-    pub fn evidence(&self, mesh: &MeshName, rid: &Rid, generation: Generation) -> Evidence {
-        selection::evidence(&self.core.topologies, &self.core.table, mesh, rid, generation)
-    }
-
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never sleeps. Call it
     /// when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
-    /// [`Config::receiving_time_max`] bounds the time for receiving. Apart from that, one turn handles at
+    /// [`EngineBuilder::receiving_time_max`] bounds the time for receiving. Apart from that, one turn handles at
     /// most:
     ///
     /// * 256 verdicts;
@@ -240,11 +235,11 @@ impl Engine {
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
     /// a single turn takes at most 64 records from a peer. The call never sleeps, and runs at least one turn.
     ///
-    /// Receiving stops at the budget as it does at [`Config::receiving_time_max`]. The report counts the records of
+    /// Receiving stops at the budget as it does at [`EngineBuilder::receiving_time_max`]. The report counts the records of
     /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::Engine::new(wakeful::Config::default())?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
     /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);
     /// assert!(!report.work_left);
     /// # Ok::<(), wakeful::StartError>(())
@@ -355,7 +350,7 @@ impl Engine {
     /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::Engine::new(wakeful::Config::default())?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
     /// let (waker, (results, finished)) = (engine.waker(), std::sync::mpsc::channel());
     /// std::thread::spawn(move || {
     ///     let _ = results.send(6 * 7);
@@ -436,7 +431,7 @@ impl Engine {
     /// allocates only if there is more to write than before.
     ///
     /// ```
-    /// # let mut engine = wakeful::Engine::new(wakeful::Config::default())?;
+    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
     /// let mut snapshot = wakeful::Snapshot::default();
     /// engine.snapshot_into(&mut snapshot);
     /// println!("{snapshot}");

@@ -338,7 +338,7 @@ pub enum SendError {
         /// The peer's limit.
         bytes_max: u32,
     },
-    /// [`Config::requests_max`](crate::Config::requests_max) requests already wait for their replies.
+    /// [`EngineBuilder::requests_max`](crate::EngineBuilder::requests_max) requests already wait for their replies.
     #[error("too many requests wait for their replies")]
     TooManyRequests,
     /// This engine cannot answer the request. Its connection has ended, or the token belongs to another

@@ -11,9 +11,9 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use wakeful::{ChannelName, Config, Engine, Event, Rid, Server, host_fn};
+//! use wakeful::{ChannelName, EngineBuilder, Event, Rid, Server, host_fn};
 //!
-//! let mut engine = Engine::new(Config::default())?;
+//! let mut engine = EngineBuilder::new().build()?;
 //! let server = Server::new(ChannelName::new("orders")?, Rid::new("gateway-1")?, "tcp://127.0.0.1:0".parse()?);
 //! println!("listening at {}", engine.serve(server)?);
 //! let mut host = host_fn(|event, outbox| {
@@ -59,6 +59,29 @@
 //! * **Panics.** A panic in `on_event` unwinds through the turn. Drop the engine after that. The engine itself
 //!   catches panics of the `zmq` crate and of your logger. So it needs `panic = "unwind"`, and a panic hook
 //!   that does not end the process.
+//!
+//! ## The types, by task
+//!
+//! A first program needs ten. [`EngineBuilder`] makes the [`Engine`]. It registers a [`Server`] or a [`Client`] with a
+//! [`ChannelName`], a [`Rid`] and an [`Endpoint`]. In each turn its [`Host`] gets every [`Event`], and acts through an
+//! [`Outbox`]. Between turns, the engine has the same calls as an outbox.
+//!
+//! | task | types |
+//! |---|---|
+//! | build and turn an engine | [`Engine`], [`EngineBuilder`], [`Transport`], [`Config`], [`Report`], [`StopReason`], [`NextDue`], [`DueReason`], [`Waker`] |
+//! | take events | [`Host`], [`host_fn`], [`Event`], [`Outbox`], [`Parts`], [`PartsIter`], [`Slices`], [`Inbox`], [`OwnedEvent`] |
+//! | register a topology | [`Server`], [`Client`], [`MeshNode`], [`Publisher`], [`Subscriber`], [`Registration`], [`Lanes`], [`Dialler`], [`ObjectRole`] |
+//! | name things | [`ChannelName`], [`MeshName`], [`TopologyName`], [`Rid`], [`Generation`], [`SecurityId`], [`Weight`], [`Endpoint`], [`BindEndpoint`], [`NodeEndpoint`] |
+//! | send, ask and answer | [`Target`], [`Balancing`], [`RequestId`], [`Completion`], [`Unanswered`], [`Unclaimed`], [`ReplyToken`], [`Answerable`], [`RequestStatus`], [`DeclineReason`] |
+//! | know what has arrived | [`Receipt`], [`Confirmed`], [`Delivery`], [`Reach`] |
+//! | know who is alive | [`Peer`], [`PublisherInfo`], [`ConnectionId`], [`LostReason`], [`Silence`], [`Failure`], [`RejectReason`] |
+//! | pause, drain and stop | [`Pressure`], [`HostState`], [`Unfinished`], [`Sockets`] |
+//! | follow a registry or a host name | [`Descriptors`], [`ServerDescriptor`], [`NodeDescriptor`], [`PublisherDescriptor`], [`resolve()`], [`check_name`] |
+//! | serve end users | [`SessionListener`], [`SessionDialler`], [`SessionEvent`], [`OwnedSessionEvent`], [`Session`], [`SessionId`], [`SessionOutcome`], [`SessionEnd`], [`CloseReason`], [`Packet`], [`OwnedPacket`], [`Codec`] |
+//! | control access | [`Secret`], [`KeyPair`], [`PublicKey`], [`SecretKey`], [`AllowedKey`], [`TlsFailure`]; with the feature `tls`, `Tls` and `PeerCertificate` |
+//! | keep the owners of objects | [`Authority`], [`Owner`], [`Lease`], [`Lookup`], [`Evidence`], [`Unavailability`] |
+//! | watch an engine | [`Snapshot`], [`Counters`], [`Metrics`], [`Metric`], [`MetricKind`], [`MetricValue`], [`Sample`]; a snapshot links to its parts, such as [`TopologyStatus`] |
+//! | handle an error | [`StartError`], [`RegisterError`], [`SendError`], [`ReplyError`], [`StateError`], [`NoRoute`], [`IoError`]; each other error belongs to one constructor, such as [`NameError`] |
 //!
 //! ## When a silent peer is judged
 //!
@@ -124,7 +147,7 @@
 //! | two ROUTERs that know each other's identity | [`MeshNode`]: calls by [`Rid`] or by channel |
 //! | REQ and REP, or your own correlation of replies | [`Outbox::request`], which leads to exactly one [`Event::Completed`], and [`Outbox::reply`], now or later |
 //! | `zmq::poll`, or `ZMQ_FD` and its traps | [`Engine::wait`], or the engine's file descriptor in your own poller |
-//! | high-water marks of 1,000 in each direction | [`Config::queue_frames_max`](Config) and [`Config::published_records_max`](Config) |
+//! | high-water marks of 1,000 in each direction | [`EngineBuilder::queue_frames_max`] and [`EngineBuilder::published_records_max`] |
 //! | `EAGAIN`, `EHOSTUNREACH`, or a record that is dropped silently | [`SendError::WouldBlock`], [`SendError::RouteNotConnected`] |
 //! | monitor sockets, heartbeats, reconnect options | [`Event::Ready`], [`Event::Lost`] with its reason, [`Event::Failed`]; they need no settings |
 //! | linger | [`Engine::stop`] and [`Engine::drain`] |
@@ -145,6 +168,7 @@
 //! | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
 //! | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
 //! | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
+//! | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
 //! | `wakeful::record` | malformed records (`Debug`) |
 //!
 //! ## Further documents

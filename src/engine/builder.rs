@@ -1,4 +1,4 @@
-//! The builder of an engine, for the settings that [`Config`] does not have.
+//! The builder of an engine, with all its settings.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use super::Engine;
 use crate::config::{Config, Transport, Tuning};
 use crate::error::StartError;
 
-/// Makes an [`Engine`] from a [`Config`] and further settings.
+/// Makes an [`Engine`]. It has every setting of an engine, and [`build`](Self::build) checks them.
 ///
 /// ```
-/// use wakeful::{Config, Engine};
-/// let engine = Engine::builder(Config::default()).window_bytes_max(512 << 10).build()?;
+/// use wakeful::{EngineBuilder, Transport};
+/// let engine = EngineBuilder::new().transport(Transport::Direct).connections_max(200).build()?;
 /// # Ok::<(), wakeful::StartError>(())
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 #[must_use = "it does nothing until `build` is called"]
 pub struct EngineBuilder {
     config: Config,
@@ -21,23 +21,175 @@ pub struct EngineBuilder {
 }
 
 impl Engine {
-    /// Returns a builder, for the settings that [`Config`] does not have.
+    /// Returns a builder that begins with the settings of a [`Config`]. [`EngineBuilder::new`] needs none.
     pub fn builder(config: Config) -> EngineBuilder {
         EngineBuilder { config, tuning: Tuning::default() }
     }
 }
 
 impl EngineBuilder {
+    /// Returns a builder with the default of each setting.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
     /// Sets the transport of all servers, clients, mesh nodes, publishers and subscribers. Default
     /// [`Transport::Libzmq`]. The calls, the events and the wire are the same on both.
-    ///
-    /// ```
-    /// use wakeful::{Config, Engine, Transport};
-    /// let engine = Engine::builder(Config::default()).transport(Transport::Direct).build()?;
-    /// # Ok::<(), wakeful::StartError>(())
-    /// ```
     pub fn transport(mut self, transport: Transport) -> Self {
         self.tuning.transport = transport;
+        self
+    }
+
+    /// Sets the most bytes of records that one turn receives from one connection. The record that crosses this
+    /// limit is still received. Default 256 KiB, 4 KiB to 16 MiB.
+    ///
+    /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
+    /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
+    /// it holds at most this many bytes plus two records or packs, except in and after a pause.
+    pub fn share_bytes_max(mut self, bytes: u64) -> Self {
+        self.config.share_bytes_max = bytes;
+        self
+    }
+
+    /// Sets the longest time that one turn spends on the records of one connection. The time of the host's own
+    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
+    ///
+    /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
+    /// wait less for a connection whose records are slow to handle.
+    pub fn share_time_max(mut self, time: Duration) -> Self {
+        self.config.share_time_max = time;
+        self
+    }
+
+    /// Sets the longest time that one turn spends on receiving. Default 2 ms, 100 µs to 100 ms.
+    ///
+    /// A larger value spreads the fixed cost of a turn over more records. A smaller value returns to the
+    /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
+    /// this time by one record if records are slow to handle, and by up to 16 records if handling suddenly
+    /// becomes slow.
+    pub fn receiving_time_max(mut self, time: Duration) -> Self {
+        self.config.receiving_time_max = time;
+        self
+    }
+
+    /// Sets the number of frames that each connection of a server, a client or a mesh node queues in each
+    /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
+    ///
+    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
+    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
+    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
+    /// bounds it in bytes.
+    ///
+    /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
+    /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
+    ///
+    /// A peer that restarts is admitted again only after this host has handled the last records of its
+    /// earlier run. So a long queue to a slow host delays the return of the peer.
+    pub fn queue_frames_max(mut self, count: u16) -> Self {
+        self.config.queue_frames_max = count;
+        self
+    }
+
+    /// Sets the number of records that each connection of a fanout channel queues in each direction. Default
+    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
+    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
+    pub fn published_records_max(mut self, count: u16) -> Self {
+        self.config.published_records_max = count;
+        self
+    }
+
+    /// Sets the most records that the engine holds for each lane while the host is paused (contract §9). Default
+    /// 10,000, 1 to 1,000,000.
+    ///
+    /// Only records of peers without flow control count. When a lane reaches this number, the engine stops
+    /// reading the lane. The engine then reads no ACKs from the peers on this lane, and answers none of their
+    /// probes. So the peers on this lane are lost after 15 s of watched time, as `NoAnswerPaused` (contract
+    /// §3).
+    pub fn pause_records_max(mut self, count: u32) -> Self {
+        self.config.pause_records_max = count;
+        self
+    }
+
+    /// Sets the most bytes of record content that the engine holds for each lane while the host is paused. The
+    /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
+    /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
+    pub fn pause_bytes_max(mut self, bytes: u64) -> Self {
+        self.config.pause_bytes_max = bytes;
+        self
+    }
+
+    /// Sets the most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
+    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
+    pub fn snapshot_entries_max(mut self, count: u32) -> Self {
+        self.config.snapshot_entries_max = count;
+        self
+    }
+
+    /// Sets the number of connections at which the engine accepts no more (`resourceLimit`). Default 10,000, 1 to
+    /// 1,000,000. It counts the connections of all topologies together. Connections that this host dials
+    /// count, but the engine never refuses to dial. An accepted connection counts until it has physically
+    /// closed. If the network drops packets without an error, that takes some 15 minutes. So allow for twice
+    /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
+    /// itself. Its link to another node counts as two, one for each lane.
+    ///
+    /// On the direct transport, an accepted connection counts only until the engine ends it, and each socket takes one
+    /// file descriptor. File descriptors on libzmq:
+    /// * An accepted connection takes 1.
+    /// * Each lane that listens or was dialled takes 7. A mesh pair has two lanes.
+    /// * Each context of 300 lanes takes 8.
+    /// * The engine takes 2.
+    ///
+    /// Memory of one connection:
+    /// * The engine's own data takes about 1 KiB.
+    /// * The peer's admission takes some 100 bytes, at most 1 MiB.
+    /// * In a mesh, each channel that the peer serves takes some 250 bytes. A peer serves at most
+    ///   [`SERVES_MAX`](crate::SERVES_MAX) channels.
+    /// * ZeroMQ needs further memory for its sockets.
+    pub fn connections_max(mut self, count: u32) -> Self {
+        self.config.connections_max = count;
+        self
+    }
+
+    /// Sets the most requests of this host that may wait for their replies at once. Default 65,536, 1 to
+    /// 16,777,216. Each takes some 40 bytes.
+    pub fn requests_max(mut self, count: u32) -> Self {
+        self.config.requests_max = count;
+        self
+    }
+
+    /// Sets the most requests of peers that may wait for this host's reply at once. Default 65,536, 1 to
+    /// 16,777,216. Each takes some 40 bytes.
+    ///
+    /// A peer may have at most one place for every three that stay free. So a single peer gets at most a
+    /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
+    /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
+    pub fn replies_max(mut self, count: u32) -> Self {
+        self.config.replies_max = count;
+        self
+    }
+
+    /// Sets the longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
+    /// 60 s.
+    ///
+    /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
+    /// returns, all its peers are connected again within this time plus the time that connecting takes. This
+    /// takes up to 5 s longer if packets to the absent node vanished without an error.
+    ///
+    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
+    /// or 100 ms if that is more.
+    ///
+    /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
+    /// period of this length, at a random point of the period. With the default, a fifth of the clients try
+    /// in any one second. A smaller value finds peers sooner.
+    pub fn retry_wait_max(mut self, time: Duration) -> Self {
+        self.config.retry_wait_max = time;
+        self
+    }
+
+    /// Sets the seed for the jitter of retries and for the first pick of a member. The same seed repeats a run.
+    /// Default: none, and each engine draws its own.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.config.seed = Some(seed);
         self
     }
 
@@ -71,8 +223,8 @@ impl EngineBuilder {
     /// connection in order sends its deferred records first.
     ///
     /// ```
-    /// # use wakeful::{Config, Engine};
-    /// let mut engine = Engine::builder(Config::default()).deferred_flush(true).build()?;
+    /// # use wakeful::EngineBuilder;
+    /// let mut engine = EngineBuilder::new().deferred_flush(true).build()?;
     /// // The systems of a game step call `engine.send` as they go, and then:
     /// engine.flush();
     /// # Ok::<(), wakeful::StartError>(())
@@ -122,7 +274,8 @@ impl EngineBuilder {
     ///
     /// # Errors
     ///
-    /// The errors of [`Engine::new`].
+    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::Io`] where the system refuses a
+    /// poller.
     pub fn build(self) -> Result<Engine, StartError> {
         Engine::start(self.config, self.tuning)
     }

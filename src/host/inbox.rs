@@ -21,9 +21,9 @@ use crate::wire::{DeclineReason, HostState};
 /// [`Outbox::forget`].
 ///
 /// ```
-/// use wakeful::{Config, Engine, Inbox};
+/// use wakeful::{EngineBuilder, Inbox};
 ///
-/// let mut engine = Engine::new(Config::default())?;
+/// let mut engine = EngineBuilder::new().build()?;
 /// let mut inbox = Inbox::default();
 /// engine.turn(&mut inbox);
 /// assert!(inbox.pop().is_none());

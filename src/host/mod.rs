@@ -3,10 +3,7 @@
 
 mod inbox;
 mod outbox;
-mod session_calls;
 mod session_events;
-#[cfg(feature = "tls")]
-mod tls_calls;
 
 use std::cell::Cell;
 use std::fmt;

@@ -21,7 +21,7 @@ use families::{FAMILIES, Family, Read, Row};
 /// [`for_each`](Self::for_each) visits all samples.
 ///
 /// ```
-/// # let mut engine = wakeful::Engine::new(wakeful::Config::default())?;
+/// # let mut engine = wakeful::EngineBuilder::new().build()?;
 /// let mut metrics = wakeful::Metrics::default();
 /// engine.metrics_into(&mut metrics); // for example once a second; reuses the memory
 /// let text = metrics.to_string();

@@ -244,7 +244,7 @@ impl Client {
     }
 
     /// Adds a server that must have this RID. If a generation or a security identity is given, the server
-    /// must have that, too. This holds until [`Outbox::set_servers`](crate::Outbox::set_servers) leaves the
+    /// must have that, too. This holds until [`Outbox::set_server_endpoints`](crate::Outbox::set_server_endpoints) leaves the
     /// endpoint out.
     pub fn expected_server(
         mut self,
@@ -258,7 +258,7 @@ impl Client {
     }
 
     /// Lets the client register without a server, for example because its host names have not resolved yet.
-    /// [`Outbox::set_servers`](crate::Outbox::set_servers) gives it the first ones.
+    /// [`Outbox::set_server_endpoints`](crate::Outbox::set_server_endpoints) gives it the first ones.
     pub fn servers_later(mut self) -> Self {
         self.may_begin_empty = true;
         self

@@ -38,7 +38,7 @@ const FILTER_FRAME_BYTES_MAX: u32 = FILTER_BYTES_MAX as u32 + 16;
 /// larger than those of filters.
 const KEYED_FRAME_BYTES_MAX: u32 = 512;
 
-/// A publisher of one fanout channel. Register it with [`Engine::broadcast`](crate::Engine::broadcast).
+/// A publisher of one fanout channel. Register it with [`Engine::bind_publisher`](crate::Engine::bind_publisher).
 ///
 /// **Any client that can connect can block the host's thread.** libzmq handles changes of filters inside a
 /// turn or a `publish`. It continues while more changes arrive. Two limits bound the effect of one subscriber
@@ -173,7 +173,7 @@ impl Subscriber {
         self
     }
 
-    /// Adds a publisher by its descriptor. [`Outbox::set_publishers`](crate::Outbox::set_publishers) replaces
+    /// Adds a publisher by its descriptor. [`Outbox::set_publisher_descriptors`](crate::Outbox::set_publisher_descriptors) replaces
     /// all publishers.
     pub fn described_publisher(mut self, descriptor: PublisherDescriptor) -> Self {
         self.descriptors.push(descriptor);
@@ -258,7 +258,7 @@ macro_rules! queues {
             }
 
             /// Sets this end's queue for each connection, in place of
-            /// [`Config::published_records_max`](crate::Config::published_records_max). 2 to 1,000,000.
+            /// [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max). 2 to 1,000,000.
             pub fn queue_records_max(mut self, records: u32) -> Self {
                 self.queue.records_max = Some(records);
                 self
@@ -280,7 +280,7 @@ takes_tls!(Publisher, tls);
 takes_tls!(Subscriber, tls);
 
 /// Registers a publisher. Its first beacon leaves at once.
-pub(crate) fn broadcast(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
+pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
     let Publisher {
         channel,
         bind,

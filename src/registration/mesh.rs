@@ -237,7 +237,7 @@ impl MeshNode {
 
     /// Adds a node to dial, whatever its RID. `endpoint` is the `application` endpoint that the other node
     /// gave to [`listen`](Self::listen). The node itself reports its other endpoint.
-    /// [`Outbox::set_endpoints`](crate::Outbox::set_endpoints) replaces all nodes to dial.
+    /// [`Outbox::set_node_endpoints`](crate::Outbox::set_node_endpoints) replaces all nodes to dial.
     pub fn peer(self, endpoint: Endpoint) -> Self {
         self.dial(NodeEndpoint { endpoint, rid: None })
     }

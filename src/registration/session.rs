@@ -42,8 +42,8 @@ const DEFAULTS: Limits = Limits {
 /// the feature `tls`, they have the encrypted forms `tls://` and `wss://`.
 ///
 /// ```
-/// use wakeful::{Config, Engine, Event, SessionEvent, SessionListener, host_fn};
-/// let mut engine = Engine::new(Config::default())?;
+/// use wakeful::{EngineBuilder, Event, SessionEvent, SessionListener, host_fn};
+/// let mut engine = EngineBuilder::new().build()?;
 /// engine.listen_sessions(SessionListener::new("players".parse()?, "tcp://127.0.0.1:0".parse()?))?;
 /// let mut echo = host_fn(|event, outbox| {
 ///     if let Event::Session(SessionEvent::Request { packet, token, .. }) = event {

@@ -27,7 +27,7 @@ use crate::wire::HostState;
 /// person.
 ///
 /// The lists `intents`, `nodes`, `connections` and `sources` have at most
-/// [`Config::snapshot_entries_max`](crate::Config) entries each. Every other list is as long as the host's
+/// [`EngineBuilder::snapshot_entries_max`](crate::EngineBuilder::snapshot_entries_max) entries each. Every other list is as long as the host's
 /// registrations make it, or has a fixed bound.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -444,9 +444,9 @@ pub struct RoundTrip {
 pub struct Capped {
     /// Ended by the cap of 64 records.
     pub by_records: u64,
-    /// Ended by [`Config::share_bytes_max`](crate::Config).
+    /// Ended by [`EngineBuilder::share_bytes_max`](crate::EngineBuilder::share_bytes_max).
     pub by_bytes: u64,
-    /// Ended by [`Config::share_time_max`](crate::Config).
+    /// Ended by [`EngineBuilder::share_time_max`](crate::EngineBuilder::share_time_max).
     pub by_time: u64,
 }
 

@@ -22,7 +22,7 @@ pub enum Pressure {
     /// Application records are delivered.
     #[default]
     Running,
-    /// Application records are set aside, in order and within the bounds of [`Config`](crate::Config). They
+    /// Application records are set aside, in order and within the bounds of [`EngineBuilder`](crate::EngineBuilder). They
     /// are delivered when the host runs again.
     ///
     /// Replies of mesh nodes are still delivered, because they have their own lane.

@@ -215,12 +215,12 @@ pub enum Failure {
     /// The other side has no keys, and this side requires them.
     ///
     /// Both sides close the connection at once. If the other side is first, the failure is reported as
-    /// `WrongKey`. On an idle machine, one attempt in three was reported as `NoKeys`.
+    /// `WrongKey`.
     NoKeys,
     /// The other side requires keys or a secret, and this side has none.
     ///
     /// Both sides close the connection at once. If the other side is first, the failure is reported as
-    /// `NotZeroMq`. On an idle machine, one attempt in three was reported as `KeysWanted`.
+    /// `NotZeroMq`.
     KeysWanted,
     /// The connection was not admitted within 20 s of watched time, or a publisher sent no first record.
     ///

@@ -1,26 +1,25 @@
-//! The calls of a host on STREAM sessions. Each only delegates.
+//! The calls on STREAM sessions.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::Answerable;
-use super::outbox::Outbox;
-use crate::error::SendError;
+use crate::error::{RegisterError, SendError};
+use crate::host::Answerable;
+use crate::name::ChannelName;
 use crate::protocol::session::calls::{self, Earlier};
 use crate::protocol::session::closing;
+use crate::registration;
 use crate::requests::{ReplyError, RequestId};
 use crate::state::session_view::{SessionEnd, SessionId};
 use crate::wire::session::{CloseReason, Packet};
 
-/// Calls on STREAM sessions. [`reply`](Self::reply), [`decline`](Self::decline), [`forget`](Self::forget) and
-/// [`cancel`](Self::cancel) work for their requests, too.
-impl Outbox<'_> {
+calls!(
     /// Sends a one-way packet: a push to a client, or a message of a dialled session.
     ///
     /// # Errors
     ///
     /// `RouteNotConnected` after the end of the session, `WouldBlock`, `TooLarge` and `Packet` of [`SendError`].
     pub fn push(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
-        calls::push(self.core, session, &packet)
+        calls::push(self.lend().core, session, &packet)
     }
 
     /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
@@ -34,7 +33,7 @@ impl Outbox<'_> {
         sessions: impl IntoIterator<Item = SessionId>,
         packet: Packet<'_>,
     ) -> Result<usize, SendError> {
-        calls::push_many(self.core, sessions.into_iter(), &packet, Earlier::Stays)
+        calls::push_many(self.lend().core, sessions.into_iter(), &packet, Earlier::Stays)
     }
 
     /// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
@@ -45,28 +44,28 @@ impl Outbox<'_> {
     ///
     /// # Errors
     ///
-    /// The errors of [`Outbox::push`]. A packet that replaces one of at least its size never meets a full queue.
+    /// The errors of [`push`](Self::push). A packet that replaces one of at least its size never meets a full queue.
     pub fn push_latest(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
-        calls::push_latest(self.core, session, &packet)
+        calls::push_latest(self.lend().core, session, &packet)
     }
 
     /// Does the same as [`push_latest`](Self::push_latest) for many sessions, as [`push_many`](Self::push_many) does.
     ///
     /// # Errors
     ///
-    /// The errors of [`Outbox::push_many`].
+    /// The errors of [`push_many`](Self::push_many).
     pub fn push_latest_many(
         &mut self,
         sessions: impl IntoIterator<Item = SessionId>,
         packet: Packet<'_>,
     ) -> Result<usize, SendError> {
-        calls::push_many(self.core, sessions.into_iter(), &packet, Earlier::IsReplaced)
+        calls::push_many(self.lend().core, sessions.into_iter(), &packet, Earlier::IsReplaced)
     }
 
     /// Frees a session of its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns whether
     /// the session is open.
     pub fn mark_logged_in(&mut self, session: SessionId) -> bool {
-        calls::mark_logged_in(self.core, session)
+        calls::mark_logged_in(self.lend().core, session)
     }
 
     /// Sends a request on a dialled session. It ends exactly once, with
@@ -74,14 +73,14 @@ impl Outbox<'_> {
     ///
     /// # Errors
     ///
-    /// The errors of [`Outbox::push`], `TooManyRequests`, `ShuttingDown`, and `Unsupported` for an accepted session.
+    /// The errors of [`push`](Self::push), `TooManyRequests`, `ShuttingDown`, and `Unsupported` for an accepted session.
     pub fn session_request(
         &mut self,
         session: SessionId,
         packet: Packet<'_>,
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
-        calls::request(self.core, session, &packet, timeout)
+        calls::request(self.lend().core, session, &packet, timeout)
     }
 
     /// Answers the request of a session. The name of the packet is not sent.
@@ -95,7 +94,7 @@ impl Outbox<'_> {
         packet: Packet<'_>,
     ) -> Result<(), ReplyError<T>> {
         token
-            .answer(|token| calls::reply(self.core, token, &packet))
+            .answer(|token| calls::reply(self.lend().core, token, &packet))
             .map_err(|error| ReplyError { error, token })
     }
 
@@ -104,7 +103,7 @@ impl Outbox<'_> {
     ///
     /// # Errors
     ///
-    /// The errors of [`Outbox::session_reply`].
+    /// The errors of [`session_reply`](Self::session_reply).
     pub fn session_fail<T: Answerable>(
         &mut self,
         token: T,
@@ -112,7 +111,7 @@ impl Outbox<'_> {
         message: &str,
     ) -> Result<(), ReplyError<T>> {
         token
-            .answer(|token| calls::fail(self.core, token, code, message))
+            .answer(|token| calls::fail(self.lend().core, token, code, message))
             .map_err(|error| ReplyError { error, token })
     }
 
@@ -122,11 +121,24 @@ impl Outbox<'_> {
     /// Within the handler of [`Opened`](crate::SessionEvent::Opened), and before any push, this refuses the upgrade of a
     /// WebSocket client: with the HTTP status 503 for [`CloseReason::Drain`], and otherwise 403.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
-        closing::close(
-            self.core,
-            self.core.sessions.key(session),
-            SessionEnd::Closed(reason),
-            text.to_owned().into(),
-        )
+        let key = self.core.sessions.key(session);
+        closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
     }
-}
+
+    /// Drains one listener of sessions, as [`drain`](Self::drain) would: it refuses new sessions and requests, and closes each
+    /// session when its requests are answered. The host may still make calls.
+    /// [`SessionEvent::Drained`](crate::SessionEvent::Drained) comes once: after the last session, or at the deadline.
+    /// The listener drains until it is unregistered or stopped.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel` and `ShuttingDown`.
+    pub fn drain_sessions(
+        &mut self,
+        channel: &ChannelName,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        registration::session::drain(self.lend().core, channel, until)
+    }
+);

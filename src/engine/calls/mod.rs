@@ -1,0 +1,67 @@
+//! The calls that a host makes in a handler or between turns. Each is written once, and is a method of both [`Engine`]
+//! and [`Outbox`]. An engine lends itself an outbox for the one call.
+
+/// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox.
+macro_rules! calls {
+    ($($call:item)*) => {
+        impl crate::engine::Engine { $($call)* }
+        #[allow(clippy::mut_mut, reason = "the same body borrows an outbox of the engine")]
+        impl crate::host::Outbox<'_> { $($call)* }
+    };
+}
+
+mod access;
+mod peers;
+mod records;
+mod sessions;
+mod state;
+
+use super::Engine;
+use crate::error::SendError;
+use crate::host::Outbox;
+use crate::protocol::{calls, deadlines};
+use crate::requests::ReplyToken;
+use crate::requests::deadlines::RequestStatus;
+use crate::state::topology::routing::Target;
+
+impl Engine {
+    /// Returns whether a caller still waits, as [`Outbox::request_status`].
+    pub fn request_status(&mut self, token: &ReplyToken) -> Option<RequestStatus> {
+        self.outbox().request_status(token)
+    }
+
+    fn lend(&mut self) -> Outbox<'_> {
+        self.outbox()
+    }
+
+    /// While a turn is due for earlier calls, a message that only joins a pack needs no outbox, and no system call to
+    /// check for a fork.
+    #[inline]
+    fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        if !self.core.sending.is_deferred {
+            return self.outbox().send_message(to, parts);
+        }
+        let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
+        let mut outbox = self.outbox();
+        let sent = picked.and_then(|connection| calls::send_message_on(outbox.core, connection, to, parts));
+        sent.inspect_err(|error| outbox.note_refusal(*error))
+    }
+}
+
+impl Outbox<'_> {
+    /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the
+    /// request is gone.
+    pub fn request_status(&self, token: &ReplyToken) -> Option<RequestStatus> {
+        deadlines::status(self.core, token, self.core.clock_now())
+    }
+
+    #[inline]
+    fn lend(&mut self) -> &mut Self {
+        self
+    }
+
+    #[inline]
+    fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        calls::send_message(self.core, to, parts).map(drop).inspect_err(|error| self.note_refusal(*error))
+    }
+}

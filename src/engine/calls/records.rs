@@ -1,0 +1,180 @@
+//! The calls that send, answer and publish, and those that tell what has become of a record.
+
+use std::time::Duration;
+
+use crate::error::{NoRoute, SendError};
+use crate::flow::{Confirmed, Delivery};
+use crate::host::Answerable;
+use crate::name::ChannelName;
+use crate::protocol::{calls, deadlines, flushing, publishing, session};
+use crate::requests::{ReplyError, ReplyToken, RequestId};
+use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::peer::{ConnectionId, Peer, Receipt};
+use crate::state::topology::routing::Target;
+use crate::wire::{DeclineReason, Outcome};
+
+calls!(
+    /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
+    /// (contract §6).
+    ///
+    /// ```
+    /// # use wakeful::{EngineBuilder, Inbox, MeshName, MeshNode, Rid, SendError};
+    /// # let (mut engine, mut host) = (EngineBuilder::new().build()?, Inbox::default());
+    /// # let (mesh, node) = (MeshName::new("lobby")?, Rid::new("game-3")?);
+    /// # engine.join(MeshNode::new(mesh.clone(), node.clone()))?;
+    /// # let mut was_full = false;
+    /// let mut sent = 0;
+    /// while sent < 10_000 {
+    ///     match engine.send((&mesh, &node), &[b"an order"]) {
+    ///         Ok(()) => sent += 1,
+    ///         // `wait` returns when room has come. A handler waits for `Event::Writable` instead.
+    ///         Err(SendError::WouldBlock) => {
+    /// #           was_full = true;
+    ///             engine.wait(None)?;
+    ///             engine.turn(&mut host).polled()?;
+    ///         }
+    ///         Err(error) => return Err(error.into()),
+    ///     }
+    /// }
+    /// # assert!(was_full);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// * `RouteNotConnected` if no peer that takes the message is ready.
+    /// * `WouldBlock` if the queue to the peer is full.
+    /// * `TooLarge`, `NoParts` or `TooManyParts` if the message has the wrong size.
+    /// * `UnknownChannel` or `UnknownMesh` if this engine has no such client or node.
+    /// * `ShuttingDown` while this host drains or is in error, and after it has stopped. A relocating host
+    ///   gets this error for calls by channel only.
+    pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
+        self.send_message(to.into(), parts)
+    }
+
+    /// Sends a message as [`send`](Self::send) does, and returns where it went. Compare the receipt with
+    /// [`confirmed`](Self::confirmed), and at the end of its connection with [`Peer::confirmed`].
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`send`](Self::send).
+    pub fn send_with_receipt<'t>(
+        &mut self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+    ) -> Result<Receipt, SendError> {
+        let outbox = &mut self.lend();
+        let index = calls::send_message(outbox.core, to.into(), parts)
+            .inspect_err(|error| outbox.note_refusal(*error))?;
+        let connection = outbox.core.table.get(index).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
+        Ok(Receipt { connection: connection.id, number: connection.ledger.messages })
+    }
+
+    /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
+    /// [`Event::Completed`](crate::Event::Completed), at the latest after `timeout` of clock time.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`send`](Self::send), and `TooManyRequests`. After an error no request exists, and no event
+    /// follows.
+    ///
+    /// After `WouldBlock`, try again at [`Event::Writable`](crate::Event::Writable). After `TooManyRequests`,
+    /// try again when a request has ended.
+    pub fn request<'t>(
+        &mut self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<RequestId, SendError> {
+        let outbox = &mut self.lend();
+        calls::send_request(outbox.core, to.into(), parts, timeout)
+            .inspect_err(|error| outbox.note_refusal(*error))
+    }
+
+    /// Answers a request with 0 to 255 parts. An error returns the right to answer, and [`ReplyError`] says
+    /// what to do with it.
+    ///
+    /// Within the request's own handler, a reply to a caller with flow control never meets `WouldBlock`.
+    ///
+    /// Success does not mean that the caller still waits. [`request_status`](Self::request_status) tells that.
+    /// The caller's engine drops a late answer. This call, [`decline`](Self::decline), [`forget`](Self::forget) and
+    /// [`cancel`](Self::cancel) work for the requests of sessions, too.
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock`, `TooLarge`, `TooManyParts`, `RouteNotConnected` and `RequestGone` of [`SendError`].
+    pub fn reply<T: Answerable>(&mut self, token: T, parts: &[&[u8]]) -> Result<(), ReplyError<T>> {
+        self.lend().answer(token, Outcome::Reply, parts)
+    }
+
+    /// Declines a request, and tells the caller the reason. An error returns the right to answer, as in
+    /// [`reply`](Self::reply).
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock`, `RouteNotConnected` and `RequestGone` of [`SendError`].
+    pub fn decline<T: Answerable>(&mut self, token: T, reason: DeclineReason) -> Result<(), ReplyError<T>> {
+        self.lend().answer(token, Outcome::Failed(reason), &[])
+    }
+
+    /// Gives up answering a request. This frees the request's place among those that wait for an answer. The
+    /// caller waits for its own time-out. Call this method if the queue to the caller stays full and the host
+    /// will not wait. Returns whether the token was still valid.
+    pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
+        let outbox = &mut self.lend();
+        let token = token.into();
+        calls::forget(outbox.core, &token) || session::calls::forget(outbox.core, &token)
+    }
+
+    /// Cancels a request. The request ends now, and a late reply is dropped. If it has not begun to leave, it
+    /// never does. Otherwise the next turn tells the peer. Returns whether the request was still pending.
+    pub fn cancel(&mut self, request: RequestId) -> bool {
+        let outbox = &mut self.lend();
+        if outbox.core.sessions.requests.cancel(request).is_some() {
+            outbox.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
+            return true;
+        }
+        deadlines::give_up(outbox.core, request, Unanswered::Cancelled)
+    }
+
+    /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
+    /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
+    /// not connected, its record is dropped. Only the subscriber of a numbered channel learns that.
+    ///
+    /// # Errors
+    ///
+    /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
+    /// `TooLarge` above the limit of the publisher, and `TopicLimit` on a numbered channel.
+    pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
+        publishing::publish(self.lend().core, channel, topic, parts)
+    }
+
+    /// Sends what the calls so far have left in unfinished packs, as far as flow control allows. Without this call, that
+    /// happens soon in a turn, when an outbox is dropped between turns, or as
+    /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says.
+    pub fn flush(&mut self) {
+        flushing::flush_open(self.lend().core);
+    }
+
+    /// Returns what is known of the messages that this host has sent on all its present connections. This walks
+    /// them all. For a connection that has ended, see [`Peer::delivery`].
+    pub fn delivery(&self) -> Delivery {
+        self.core.delivery()
+    }
+
+    /// Returns what is known of the messages that this host has sent on one connection; `None` after its end.
+    pub fn delivery_to(&self, connection: ConnectionId) -> Option<Delivery> {
+        Some(self.core.ledger(connection)?.delivery())
+    }
+
+    /// Returns which messages the peer of a connection has confirmed; `None` after its end. A peer without flow control
+    /// confirms nothing.
+    pub fn confirmed(&self, connection: ConnectionId) -> Option<Confirmed> {
+        Some(self.core.ledger(connection)?.confirmed)
+    }
+
+    /// Returns the peer that a request went to; `None` once the request has ended.
+    pub fn peer_of_request(&self, request: RequestId) -> Option<&Peer> {
+        self.core.peer_of_request(request)
+    }
+);

@@ -1,0 +1,174 @@
+//! The calls that change the state and the pressure of the host, or of one registration.
+
+use std::time::Instant;
+
+use crate::error::{RegisterError, StateError};
+use crate::name::{ChannelName, Registration, Weight};
+use crate::protocol::{drain, host_state, pressure};
+use crate::registration;
+use crate::state::events::Pressure;
+use crate::wire::HostState;
+
+calls!(
+    /// Enters the state `Preparing`: the host prepares its handlers (contract §5). To prepare them at the start,
+    /// call this before you register anything.
+    ///
+    /// The engine notifies the peers. It still dials and admits connections, but none becomes ready before
+    /// [`resume`](Self::resume). Ready connections stay ready, but their peers make no new calls to this host. New
+    /// requests that still arrive are declined as `Unavailable`, and new messages are dropped.
+    /// [`Counters::work_refused`](crate::Counters) counts both.
+    ///
+    /// This does not apply to publishers. They become ready, and published records are delivered, in every
+    /// host state but `Stopped`. So subscribe only when the handler of these records is prepared.
+    ///
+    /// A client of this host that is in a handshake with a server cannot notify that server. The server ends
+    /// the connection after 20 s, and the client dials again.
+    ///
+    /// # Errors
+    ///
+    /// `Already` and `Stopped` of [`StateError`].
+    pub fn prepare(&mut self) -> Result<(), StateError> {
+        host_state::enter(self.lend().core, HostState::Preparing, None)
+    }
+
+    /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
+    /// `Relocating`, `Draining` or `Error`.
+    ///
+    /// The connections that waited for the handlers become ready now, or in the next turn if no turn is
+    /// running.
+    ///
+    /// # Errors
+    ///
+    /// `Already` and `Stopped` of [`StateError`].
+    pub fn resume(&mut self) -> Result<(), StateError> {
+        let outbox = &mut self.lend();
+        host_state::enter(outbox.core, HostState::Serving, None)?;
+        if !outbox.between_turns {
+            host_state::open_prepared(outbox.core);
+        }
+        Ok(())
+    }
+
+    /// Enters the state `Draining`: the host finishes its accepted work and takes no new work.
+    ///
+    /// The engine notifies the peers at once, and they make no new calls to this host. New requests that
+    /// still arrive are declined as `ShuttingDown`. Messages that were sent before their sender learned of
+    /// the drain are delivered, and later ones are dropped. [`Counters::work_refused`](crate::Counters)
+    /// counts what was refused. New peers are refused, and so are the host's own new calls. The host can
+    /// still answer requests that it has accepted, and requests that it has sent still get their replies.
+    /// [`Report::unfinished`](crate::Report) says how many requests of both kinds are left.
+    ///
+    /// With a deadline, the engine stops by itself, in the same way as [`Engine::stop`](crate::Engine::stop).
+    /// It stops when nothing is left, no new work has arrived for 200 ms, and the peers have taken all
+    /// records. It stops at the deadline in any case. The host then gets [`Event::Stopped`](crate::Event).
+    /// ZeroMQ still sends published records until the deadline, but dropping the engine waits 1 s at most.
+    ///
+    /// Without a deadline, the host stays in this state until [`resume`](Self::resume). To set, change or remove
+    /// the deadline later, call this method again.
+    ///
+    /// While the host is paused, it gets no replies to the requests that it sent as a client. So end the
+    /// pause before you drain the host. [`Peer::unhandled`](crate::Peer::unhandled) counts what the deadline has cut off. A host that must
+    /// forward its accepted work first [drains its front](Self::drain_registration).
+    ///
+    /// # Errors
+    ///
+    /// `Already`, `DeadlinePassed` and `Stopped` of [`StateError`].
+    pub fn drain(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        host_state::enter(self.lend().core, HostState::Draining, until)
+    }
+
+    /// Enters the state `Relocating`. Works like [`drain`](Self::drain), for a host that first moves its stateful
+    /// work elsewhere. The host may still call mesh nodes by RID, but no channel.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`drain`](Self::drain).
+    pub fn relocate(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        host_state::enter(self.lend().core, HostState::Relocating, until)
+    }
+
+    /// Enters the state `Error`. Only the host's own call leads to this state. A failure of a peer never
+    /// does.
+    ///
+    /// The peers make no new calls to this host, the host makes none, and new peers are refused. New requests
+    /// that still arrive are declined as `Unavailable`, and new messages are dropped.
+    ///
+    /// # Errors
+    ///
+    /// `Already` and `Stopped` of [`StateError`].
+    pub fn fail(&mut self) -> Result<(), StateError> {
+        host_state::enter(self.lend().core, HostState::Error, None)
+    }
+
+    /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`drain`](Self::drain). But
+    /// the host serves on, and may make calls, also in that mesh. So a gateway can forward what it has accepted.
+    ///
+    /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier messages, has answered
+    /// each request that it got, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
+    /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for any other kind of registration.
+    pub fn drain_registration(
+        &mut self,
+        end: &Registration,
+        deadline: impl Into<Option<Instant>>,
+    ) -> Result<(), RegisterError> {
+        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        registration::drain(self.lend().core, end, until)
+    }
+
+    /// Ends the drain of one registration. Its peers see the state of the host again.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`drain_registration`](Self::drain_registration).
+    pub fn resume_registration(&mut self, end: &Registration) -> Result<(), RegisterError> {
+        registration::resume(self.lend().core, end)
+    }
+
+    /// Sets the weight of a channel that is served here, and notifies the peers. A weight is 0 to 10,000.
+    /// Returns whether the channel is served here.
+    pub fn set_weight(&mut self, channel: &ChannelName, weight: Weight) -> bool {
+        let outbox = &mut self.lend();
+        let Some(index) = outbox.core.topologies.serving(channel) else { return false };
+        let body = outbox.core.topologies.get_mut(index).body.as_mut();
+        if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
+            registration::mesh::own_weights_changed(outbox.core, index);
+            drain::announce(outbox.core, index);
+        }
+        true
+    }
+
+    /// Sets whether the host takes application records now (contract §9). The last call counts, for every present
+    /// and future connection of a server, a client or a mesh node. Published records are still delivered.
+    /// Replies of mesh nodes are still delivered, too, because they have a lane of their own. The replies
+    /// of servers are held back, so a host that also calls should [pause only its front](Self::set_registration_pressure).
+    ///
+    /// A pause withholds credit. Between peers with flow control it costs no connection and no record.
+    ///
+    /// A peer without flow control is lost as `NoAnswerPaused` if its answers lie behind its own held records
+    /// for 15 s. If it fills `pause_records_max` or `pause_bytes_max` of [`EngineBuilder`](crate::EngineBuilder), the
+    /// engine stops reading that listening endpoint, and loses all peers there.
+    /// [`Server::require_flow_control`](crate::Server::require_flow_control) refuses such peers.
+    pub fn set_pressure(&mut self, pressure: Pressure) {
+        pressure::set(self.lend().core, None, pressure);
+    }
+
+    /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front, and still get the
+    /// replies of its back. A registration is paused while this pressure or that of [`set_pressure`](Self::set_pressure) says so.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for a publisher or a subscriber.
+    pub fn set_registration_pressure(
+        &mut self,
+        end: &Registration,
+        pressure: Pressure,
+    ) -> Result<(), RegisterError> {
+        registration::set_pressure(self.lend().core, end, pressure)
+    }
+);
