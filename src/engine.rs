@@ -16,8 +16,9 @@ use crate::io::{Io, IoError, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
+use crate::protocol::closing::{confirmed_close, host_state};
+use crate::protocol::handshake::monitor;
 use crate::protocol::session::closing;
-use crate::protocol::{host_state, monitor, parting};
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -205,26 +206,8 @@ impl Engine {
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never sleeps. Call it
     /// when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
-    /// [`EngineBuilder::receiving_time_max`] bounds the time for receiving. Apart from that, one turn handles at
-    /// most:
-    ///
-    /// * 256 verdicts;
-    /// * 256 time-outs of requests, 256 of handshakes, and 256 of reminders;
-    /// * 256 ended connections;
-    /// * 4 attempts to connect;
-    /// * on the direct transport, 64 new connections, 128 steps of handshakes or 2,048 filters, and more after a gap.
-    ///
-    /// The next turn does the rest. It is due at once, unless only reminders are left. The time for receiving
-    /// includes the time in which the host handles received records, and the events that these records cause.
-    /// It does not include the time in which the host handles other events.
-    ///
-    /// Four kinds of work have no limit:
-    ///
-    /// * If a connection ends, all its requests end in the same turn.
-    /// * If a turn comes 5 s too late or more, it sends a probe on every connection.
-    /// * After [`Outbox::prepare`] and [`Outbox::resume`], one turn makes every waiting connection ready.
-    /// * If the host relocates or drains with a deadline, one turn stops the engine. It ends every request and
-    ///   every connection, and the host gets all events.
+    /// [`EngineBuilder::receiving_time_max`] bounds the time for receiving. `docs/loop.md` has the bounds of all
+    /// other work, and the few kinds that have none.
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
         let report = self.run(begun.as_clock(), begun, None, host);
@@ -293,7 +276,7 @@ impl Engine {
         };
         self.polled.1 = false;
         let report = turn::run(&mut self.core, &mut self.buffers, now, begun, end, host);
-        self.core.turns.add(self.core.clock.now().since(begun));
+        self.core.stats.turns.add(self.core.clock.now().since(begun));
         if report.work_left {
             self.core.io.wake();
         }
@@ -403,7 +386,7 @@ impl Engine {
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        while (!self.core.leavers.parting.is_empty() || !self.core.sessions.is_unused())
+        while (!self.core.ends.confirming.is_empty() || !self.core.sessions.is_unused())
             && !std::thread::panicking()
         {
             let begun = self.core.clock.now();
@@ -413,11 +396,11 @@ impl Engine {
             }
             let _ = turn::run(&mut self.core, &mut self.buffers, now, begun, Some(end), host);
         }
-        parting::advance(&mut self.core, until);
+        confirmed_close::advance(&mut self.core, until);
         closing::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core);
         monitor::drain_events(&mut self.core);
-        turn::tell_all(&mut self.core, host);
+        turn::deliver_to_the_last(&mut self.core, host);
     }
 
     /// Returns a copy of what the engine knows now.
@@ -514,7 +497,7 @@ impl Drop for Engine {
     fn drop(&mut self) {
         let core = self.core();
         let end = core.clock.now().plus(DROP_TIME_MAX);
-        let time = core.leaving.map_or(ORDERLY, |leaving| leaving.until.since(core.clock_now()));
+        let time = core.host.leaving.map_or(ORDERLY, |leaving| leaving.until.since(core.clock_now()));
         self.stop_within(time.clamp(ORDERLY, DROP_TIME_MAX - ORDERLY), &mut host_fn(|_, _| {}));
         let core = &mut self.core;
         while core.io.lanes() > 0 {

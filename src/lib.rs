@@ -112,32 +112,6 @@
 //!
 //! The same rules apply to publishers. Their records take the place of answers.
 //!
-//! ## Words
-//!
-//! | word | meaning |
-//! |---|---|
-//! | host | the program that embeds the engine |
-//! | turn | one call of [`Engine::turn`]: all work that is due, without waiting |
-//! | topology | one registration: a server, a client, a mesh node, a publisher or a subscriber |
-//! | channel | a name to which calls or published records are addressed |
-//! | lane | one ZeroMQ socket, or one connection of the direct transport; a mesh node reaches each peer through two lanes, one for application records and one for completions (replies) |
-//! | ready | connected and verified: the peer's deadline runs, and calls may go to the peer while its host serves |
-//! | serving | the state of a host that takes new calls; a ready peer can also prepare, relocate, drain or be in error ([`Event::StateChanged`]) |
-//! | hello, admit | the first record of a dialled connection, and the record that accepts it |
-//! | probe, ACK | the record that checks a connection every 5 s, and its answer |
-//! | beacon | the record that a publisher sends every 5 s in place of probes |
-//! | watched time | the sum of the times between turns, each counted as 1 s at most; only this time counts against a peer |
-//! | look | a check that the engine makes before each verdict: is an answer of the peer still unread? |
-//! | verdict | the end of a connection because its peer was silent for 15 s of watched time |
-//! | share | the most that one connection may bring in one turn: 64 records, or the cap in bytes or in time |
-//! | held record | a record that the engine has read but handles in a later turn, because its peer has had its share or the host is paused |
-//! | paused | the host takes no application records now ([`Pressure::Paused`]) |
-//! | intent | a configured endpoint that the engine dials |
-//! | descriptor | the entry of a service registry for a node, a server or a publisher; the peer must match it |
-//! | RID | the name of a node in the protocol, 1 to 255 bytes |
-//! | generation | one run of a peer's process |
-//! | token | the right to answer one request, once |
-//!
 //! ## Coming from `zmq`
 //!
 //! | in `zmq` | in wakeful |
@@ -173,12 +147,15 @@
 //!
 //! ## Further documents
 //!
+//! * `docs/guide.md` begins the manual, and explains the words of these pages.
 //! * `docs/contract.md` states what the engine promises, and why. In these pages, `contract §n` names a section of
 //!   it.
 //! * `docs/WIRE.md` describes the protocol byte for byte. These pages call it `WIRE.md`.
 //! * `docs/architecture.md` shows how the code is built.
 #![forbid(unsafe_code)]
 #![deny(missing_docs, unreachable_pub)]
+#![warn(clippy::todo, clippy::unimplemented, clippy::dbg_macro)]
+#![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr))]
 #![allow(clippy::inline_always, reason = "on the path of a record, a call costs as much as the body")]
 
 mod authority;

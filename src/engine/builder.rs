@@ -132,12 +132,8 @@ impl EngineBuilder {
     /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
     /// itself. Its link to another node counts as two, one for each lane.
     ///
-    /// On the direct transport, an accepted connection counts only until the engine ends it, and each socket takes one
-    /// file descriptor. File descriptors on libzmq:
-    /// * An accepted connection takes 1.
-    /// * Each lane that listens or was dialled takes 7. A mesh pair has two lanes.
-    /// * Each context of 300 lanes takes 8.
-    /// * The engine takes 2.
+    /// On the direct transport, an accepted connection counts only until the engine ends it. `docs/platforms.md`
+    /// counts the file descriptors.
     ///
     /// Memory of one connection:
     /// * The engine's own data takes about 1 KiB.

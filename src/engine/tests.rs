@@ -77,7 +77,7 @@ fn without_caps_a_flood_delays_the_answers_to_a_quiet_peer() {
 #[test]
 fn nothing_is_due_after_a_stop_although_verdicts_were_left() {
     let mut engine = capped();
-    engine.core.verdicts_left = true;
+    engine.core.schedule.verdicts_left = true;
     engine.stop(&mut crate::Inbox::default());
     assert_eq!(engine.next_due(), None);
 }

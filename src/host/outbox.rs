@@ -2,7 +2,10 @@
 
 use super::Answerable;
 use crate::error::SendError;
-use crate::protocol::{calls, drain, flushing, half_close, host_state, intake, parting, session, writable};
+use crate::protocol::closing::{confirmed_close, drain, half_close, host_state};
+use crate::protocol::receiving::intake;
+use crate::protocol::transfer::writable;
+use crate::protocol::{calls, flushing, session};
 use crate::requests::incoming::ReplyError;
 use crate::state::Core;
 use crate::wire::Outcome;
@@ -90,10 +93,10 @@ fn is_due_sooner(core: &Core) -> bool {
         half_close::look_at(core),
         flushing::retry_at(core),
         host_state::leaves_at(core),
-        parting::due_at(core),
+        confirmed_close::due_at(&core.ends, &core.watch),
         drain::due_at(core),
         session::timers::due_at(core),
     ];
     let due = due.into_iter().flatten().min();
-    due.is_some_and(|due| core.reported_due.is_none_or(|told| due < told))
+    due.is_some_and(|due| core.schedule.reported.is_none_or(|told| due < told))
 }

@@ -241,7 +241,7 @@ impl Liveness {
     }
 
     /// Adds a check for a remote publisher whose first valid record arrived. The check's deadline starts now.
-    pub(crate) fn hear(&mut self, owner: u32, moment: &Moment) -> CheckKey {
+    pub(crate) fn begin_passive(&mut self, owner: u32, moment: &Moment) -> CheckKey {
         let key = self.insert(owner, Duty::Hear, moment);
         self.armed.join(&mut self.checks, key.index);
         key

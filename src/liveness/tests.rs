@@ -192,7 +192,7 @@ fn an_extra_probe_can_be_answered_and_does_not_change_the_grid() {
     assert!(rig.answer(key, second));
 
     rig.turn(s(1));
-    let publisher = rig.liveness.hear(2, &rig.moment);
+    let publisher = rig.liveness.begin_passive(2, &rig.moment);
     let beacon = rig.liveness.beacon(3, &rig.moment);
     rig.liveness.end(key);
     for key in [publisher, beacon, key] {
@@ -668,8 +668,8 @@ fn verdicts_beyond_the_limit_of_a_turn_wait_for_the_next_turn() {
 #[test]
 fn a_silent_publisher_is_judged_and_any_record_of_it_is_evidence() {
     let mut rig = Rig::new();
-    let quiet = rig.liveness.hear(1, &rig.moment);
-    let loud = rig.liveness.hear(2, &rig.moment);
+    let quiet = rig.liveness.begin_passive(1, &rig.moment);
+    let loud = rig.liveness.begin_passive(2, &rig.moment);
     let mut verdicts = Vec::new();
     for second in 1..=40 {
         rig.pass(s(1));

@@ -8,7 +8,7 @@ impl Metrics {
     /// Replaces all values with the engine's present ones.
     pub(crate) fn take(&mut self, core: &Core) {
         self.snapshot.take(core, 0);
-        self.turns = core.turns;
+        self.turns = core.stats.turns;
         self.totals.clear();
         self.totals.extend(core.topologies.iter().map(|(_, topology)| topology.totals.clone()));
         self.flows.clear();

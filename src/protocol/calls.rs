@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::writable::{self, has_room};
-use super::{egress, lifecycle};
+use super::lifecycle;
+use super::transfer::writable::has_room;
+use super::transfer::{egress, writable};
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level};
 use crate::name::{ChannelName, TopologyName};
@@ -14,6 +15,7 @@ use crate::state::Core;
 use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
+use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::{Topology, handover, selection};
 use crate::wire::calls::millis;
@@ -63,7 +65,7 @@ pub(crate) fn send_message_on(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<(), SendError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
     let named = peer_channel(core, to, parts, false)?;
@@ -168,7 +170,7 @@ pub(crate) fn send_reply(
         return Err(LOST);
     }
     let record = Record::Reply { correlation, outcome };
-    send_answer(core, reply_lane(core, index), &record, parts, core.replies.is_in_handler(token))?;
+    send_answer(core, reply_lane(&core.table, index), &record, parts, core.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
 }
@@ -177,7 +179,7 @@ pub(crate) fn send_reply(
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.replies.take(token) else { return false };
     if let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) {
-        core.leavers.touch(connection);
+        core.ends.touch(connection);
     }
     true
 }
@@ -191,8 +193,8 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
     if open.is_some_and(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
         return;
     }
-    core.counters.unclaimed += 1;
-    let unclaimed = core.counters.unclaimed;
+    core.stats.counters.unclaimed += 1;
+    let unclaimed = core.stats.counters.unclaimed;
     // Log again each time the count has doubled.
     if unclaimed.is_power_of_two() {
         core.log(
@@ -212,10 +214,10 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
 /// dropped. The caller's own time-out then ends the request.
 pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correlation, kind: DeclineReason) {
     let (lane, record) =
-        (reply_lane(core, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
+        (reply_lane(&core.table, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
     // A request can still arrive after its connection has ended, or has said so.
     let is_open =
-        |each: &&mut Connection| !each.has_ended() && each.parting.is_none_or(|it| !it.says_stopped);
+        |each: &&mut Connection| !each.has_ended() && each.confirmed_close.is_none_or(|it| !it.says_stopped);
     let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
     if connection.has_credit() || connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
         let _ = send_answer(core, lane, &record, &[], true);
@@ -236,7 +238,7 @@ fn send_answer(
 ) -> Result<(), SendError> {
     send_payload(core, lane, record, parts, size(record, parts), is_in_handler)?;
     if core.table.get(lane).is_some_and(|it| it.queue.is_full() && it.has_credit()) {
-        egress::back_up(core, lane);
+        egress::back_up(&mut core.table, lane);
     }
     Ok(())
 }
@@ -253,7 +255,7 @@ fn pick(
     check_parts(parts, 1)?;
     // A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
     // nodes by RID, to move its work there.
-    let may_call = match core.host_state {
+    let may_call = match core.host.state {
         HostState::Preparing | HostState::Serving => true,
         HostState::Relocating => matches!(to, Target::Node(..) | Target::Peer(_)),
         HostState::Draining | HostState::Stopped | HostState::Error => false,
@@ -386,8 +388,8 @@ fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
 }
 
 /// Returns the lane that carries replies to the peer of an application lane.
-fn reply_lane(core: &Core, index: ConnectionIx) -> ConnectionIx {
-    core.table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
+fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
+    table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }
 
 #[inline]

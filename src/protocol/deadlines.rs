@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::{calls, egress};
+use super::calls;
+use super::transfer::egress;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::requests::deadlines::{Asked, RequestStatus};
@@ -28,7 +29,7 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     core.end_unanswered(request, owner, why);
     let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
-    core.leavers.touch(connection);
+    core.ends.touch(connection);
     let number = place.number - connection.ledger.withdrawn.before(place.serial);
     let entry = GivenUp::new(number, why == Unanswered::TimedOut);
     if let Side::Loopback = connection.side {
@@ -83,7 +84,7 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Pla
 }
 
 /// Queues the cancel records. Only a turn does this, so that many cancellations share a frame.
-pub(crate) fn tell_peers(core: &mut Core) {
+pub(crate) fn send_cancels(core: &mut Core) {
     while let Some(id) = core.sending.cancelling.pop() {
         let Some(connection) = core.table.find_mut(id) else { continue };
         // The peer keeps them in ascending order.
@@ -136,10 +137,10 @@ pub(super) fn open(
     let policy = core.topologies.get(connection.topology).policy;
     let mut reason = DeclineReason::CapacityExceeded;
     if policy.skips_expired && status_on(connection, &asked, now).is_expired() {
-        core.counters.requests_expired += 1;
+        core.stats.counters.requests_expired += 1;
         reason = DeclineReason::DeadlineExceeded;
     } else if policy.request_wait_max.is_some_and(|most| now.since(arrived) > most) {
-        core.counters.requests_shed += 1;
+        core.stats.counters.requests_shed += 1;
     } else if let Ok(token) = core.replies.open(index.number(), correlation.get()) {
         core.replies.describe(&token, asked);
         return Some(token);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use super::fanout::publishing;
+use super::lifecycle;
 use super::session::output;
-use super::{lifecycle, publishing};
 use crate::clock::{ClockTime, RealTime};
 use crate::state::Core;
 

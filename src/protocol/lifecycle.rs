@@ -8,18 +8,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{credit, egress};
+use super::transfer::{credit, egress};
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
 use crate::logs::{About, Level};
 use crate::name::{Rid, TopologyName};
+use crate::state::Core;
 use crate::state::connection::phase::{End, HalfClosed, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
+use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
-use crate::state::{Core, Handlers};
+use crate::state::table::Table;
 use crate::wire::pack;
 use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
 
@@ -159,7 +161,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         core.table.bind_rid(index, &peer.rid);
     }
     match (phase, peer) {
-        (Phase::Admitted, Some(peer)) => core.tell(HostEvent::Admitted(peer)),
+        (Phase::Admitted, Some(peer)) => core.emit(HostEvent::Admitted(peer)),
         (Phase::CompletionAdmitted, _) => return pair_admitted(core, index),
         _ => {}
     }
@@ -175,7 +177,7 @@ fn pair_admitted(core: &mut Core, completion: ConnectionIx) {
     }
     connection.enter(Phase::Admitted);
     if let Some(peer) = connection.peer.clone() {
-        core.tell(HostEvent::Admitted(peer));
+        core.emit(HostEvent::Admitted(peer));
     }
 }
 
@@ -217,11 +219,11 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
-    connection.check = Some(core.liveness.hear(index.number(), &moment));
+    connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
     connection.source = Some(source.clone());
     let (topology, has_ended) = (connection.topology, connection.transport_is_lost);
     core.topologies.get_mut(topology).totals.opened += 1;
-    core.tell(HostEvent::PublisherReady(source));
+    core.emit(HostEvent::PublisherReady(source));
     if has_ended {
         half_close(core, index, LostReason::Transport);
     }
@@ -230,7 +232,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
 /// Makes a connection ready after both sides have admitted each other on every lane. Before this host has
 /// prepared its handlers, the connection only becomes admitted. Returns whether the connection is ready.
 pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
-    if core.handlers != Handlers::Unprepared {
+    if core.host.handlers != Handlers::Unprepared {
         make_ready(core, index);
         return true;
     }
@@ -239,7 +241,7 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
     if connection.phase() != Phase::Admitted {
         connection.enter(Phase::Admitted);
         core.table.bind_rid(index, &peer.rid);
-        core.tell(HostEvent::Admitted(peer));
+        core.emit(HostEvent::Admitted(peer));
     }
     false
 }
@@ -251,7 +253,7 @@ pub(super) fn probed_early(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.route().is_some()) else { return };
     match connection.check {
         Some(key) => core.liveness.heard(key, &moment),
-        None => connection.check = Some(core.liveness.hear(index.number(), &moment)),
+        None => connection.check = Some(core.liveness.begin_passive(index.number(), &moment)),
     }
 }
 
@@ -273,19 +275,19 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
         core.table.bind_rid(index, &peer.rid);
     }
     if is_new {
-        core.tell(HostEvent::Admitted(peer.clone()));
+        core.emit(HostEvent::Admitted(peer.clone()));
     }
-    core.tell(HostEvent::Ready(peer));
-    tell_state(core, index, HostState::Serving);
+    core.emit(HostEvent::Ready(peer));
+    emit_state(core, index, HostState::Serving);
     send_probe(core, index, id);
 }
 
 /// Notifies this host if the state of a ready peer is no longer `before`.
-pub(super) fn tell_state(core: &mut Core, index: ConnectionIx, before: HostState) {
+pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState) {
     let Some(connection) = core.table.get(index).filter(|connection| connection.is_ready()) else { return };
     let (peer, state) = (connection.peer.clone(), connection.peer_state);
     if let Some(peer) = peer.filter(|_| state != before) {
-        core.tell(HostEvent::StateChanged { peer, state });
+        core.emit(HostEvent::StateChanged { peer, state });
     }
 }
 
@@ -339,8 +341,8 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             continue;
         }
         connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until, frames_left)));
-        core.half_closed.push(each);
-        core.leavers.touch(connection);
+        core.ends.half_closed.push(each);
+        core.ends.touch(connection);
         egress::emit_writable(core, each);
     }
 }
@@ -350,10 +352,10 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
 pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let head = core.table.application_lane_of(index);
     let partner = core.table.get(head).and_then(|connection| connection.partner);
-    // The close of a peer is the end that a parting connection waits for.
-    let end = match (end, core.table.get(head).and_then(|connection| connection.parting)) {
-        (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(parting)) => {
-            End::Lost(parting.reason)
+    // The close of a peer is the end that a confirmed close waits for.
+    let end = match (end, core.table.get(head).and_then(|connection| connection.confirmed_close)) {
+        (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(close)) => {
+            End::Lost(close.reason)
         }
         _ => end,
     };
@@ -367,8 +369,8 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         if !matches!(connection.phase(), Phase::Closing(_)) {
             connection.enter(Phase::Closing(end));
             connection.linger = linger;
-            core.leavers.forget(connection);
-            core.closing.push_back(connection.id.index());
+            core.ends.forget(connection);
+            core.ends.closing.push_back(connection.id.index());
         }
     }
     egress::let_requests_pass(core, head);
@@ -393,8 +395,8 @@ pub(crate) fn end_locally(core: &mut Core, index: ConnectionIx, reason: LostReas
 /// Drops the failure of a connection attempt that has just ended. Call this if the host has changed the
 /// intent, or if the engine must dial it again. The old failure must not reach the host or stop the next
 /// attempt.
-pub(crate) fn suppress_failure(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get_mut(index) else { return };
+pub(crate) fn suppress_failure(table: &mut Table, index: ConnectionIx) {
+    let Some(connection) = table.get_mut(index) else { return };
     if let Phase::Closing(End::Failed(_)) = connection.phase() {
         connection.enter(Phase::Closing(End::Unadmitted));
     }
@@ -414,7 +416,7 @@ fn local_end(connection: &Connection, reason: LostReason) -> End {
 /// Refuses an accepted connection: sends the reason if the queue to the peer has a free slot, then ends it.
 pub(crate) fn refuse(core: &mut Core, index: ConnectionIx, reason: RejectReason) {
     // `NotRequired` is no failure (contract §3).
-    core.counters.refused += u64::from(reason != RejectReason::NotRequired);
+    core.stats.counters.refused += u64::from(reason != RejectReason::NotRequired);
     if let Some(connection) = core.table.get(index) {
         let now = core.watch.moment().now;
         let topology = core.topologies.get_mut(connection.topology);

@@ -1,29 +1,29 @@
 //! Servers and clients of ClientServer channels: their settings, their registration, and changes of them.
 
-use std::time::Duration;
-
 use super::keys::ClientKind;
-use super::queues::{FrameBound, sizes_its_queues};
+use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::{self, Duties, takes_tls};
 use super::{intents, keys, registry};
+use crate::config::Tuning;
 use crate::config::{MESSAGE_BYTES_MIN, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
-use crate::protocol::credit;
+use crate::protocol::transfer::credit;
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::listener::Listener;
 use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
+use crate::state::host::HostStatus;
 use crate::state::ids::TopologyIx;
 use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
-use crate::state::topology::routing::Balancing;
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
@@ -152,6 +152,8 @@ says_of_itself!(Server);
 says_of_itself!(Client);
 sizes_its_queues!(Server);
 sizes_its_queues!(Client);
+takes_calls!(Server);
+makes_calls!(Client);
 takes_tls!(Server, node.tls);
 takes_tls!(Client, node.tls);
 
@@ -198,28 +200,6 @@ impl Server {
     /// Sets the weight with which clients pick this server, 0 to 10,000.
     pub fn weight(mut self, weight: Weight) -> Self {
         self.weight = weight;
-        self
-    }
-
-    /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
-    /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
-    /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
-    pub fn require_flow_control(mut self) -> Self {
-        self.policy.requires_credit = true;
-        self
-    }
-
-    /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
-    /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
-    pub fn skip_expired_requests(mut self) -> Self {
-        self.policy.skips_expired = true;
-        self
-    }
-
-    /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
-    /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
-    pub fn request_wait_max(mut self, time: Duration) -> Self {
-        self.policy.request_wait_max = Some(time);
         self
     }
 }
@@ -271,34 +251,19 @@ impl Client {
         self.descriptors.get_or_insert_default().extend(servers);
         self
     }
-
-    /// Keeps the calls of each key in order when it moves to another member. A moved key then meets `WouldBlock` until
-    /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
-    /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
-    /// goes to its new owner at once.
-    pub fn keep_key_order(mut self) -> Self {
-        self.policy.keeps_key_order = true;
-        self
-    }
-
-    /// Sets how calls by channel are spread over the members.
-    pub fn balancing(mut self, balancing: Balancing) -> Self {
-        self.policy.balancing = balancing;
-        self
-    }
 }
 
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {
     let Server { channel, node, bind, advertised, weight, allowed, policy } = server;
-    check(core, &node, &policy)?;
+    check(&core.host, &node, &policy)?;
     if core.topologies.is_server(&channel) {
         return Err(RegisterError::SecondServer { channel });
     }
     let topology = core.topologies.client_server(&channel)?;
     keys::check_schemes(advertised.iter().map(Endpoint::as_str))?;
-    let secured = tls::settle(core, node.tls.as_ref(), Duties::LISTENS)?;
-    let keys = keys::settle_listener(core, node.keys.clone(), std::iter::once(&bind))?;
+    let secured = tls::settle(&core.io, &core.tuning, node.tls.as_ref(), Duties::LISTENS)?;
+    let keys = keys::settle_listener(&core.io, node.keys.clone(), std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
     let lane = core.table.next_lane();
@@ -316,7 +281,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
     let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(core, service, &node, endpoint, vec![(channel.clone(), weight)]);
+    let body = body(&core.host, &core.tuning, service, &node, endpoint, vec![(channel.clone(), weight)]);
     let key = core.rotation.add_shared(lane.number());
     let end = TopologyEnd::Server { lane, bound: bound.clone() };
     let index = core.next_topology();
@@ -333,7 +298,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
 /// Registers a client. Its first attempts to connect are due at once.
 pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterError> {
     let Client { channel, node, servers, descriptors, may_begin_empty, policy } = client;
-    check(core, &node, &policy)?;
+    check(&core.host, &node, &policy)?;
     if core.topologies.client(&channel).is_some() {
         return Err(RegisterError::SecondClient { channel });
     }
@@ -347,11 +312,11 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     };
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
-    let secured = tls::settle(core, node.tls.as_ref(), Duties::DIALS)?;
-    let keys = keys::settle(core, node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let secured = tls::settle(&core.io, &core.tuning, node.tls.as_ref(), Duties::DIALS)?;
+    let keys = keys::settle(&core.io, node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(core, service, &node, None, Vec::new());
+    let body = body(&core.host, &core.tuning, service, &node, None, Vec::new());
     let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
     let index = core.next_topology();
     let (body, bytes_max, is_described) = (Some(body), node.bytes_max, registry.is_some());
@@ -374,7 +339,7 @@ pub(crate) fn set_servers(
     channel: &ChannelName,
     endpoints: &[Endpoint],
 ) -> Result<(), RegisterError> {
-    let index = registered(core, channel)?;
+    let index = registered(&core.host, &core.topologies, channel)?;
     if core.topologies.get(index).registry.is_some() {
         return Err(RegisterError::MixedSources { channel: channel.clone() });
     }
@@ -401,8 +366,8 @@ pub(crate) fn set_descriptors(
     channel: &ChannelName,
     snapshot: Descriptors<'_, ServerDescriptor>,
 ) -> Result<(), RegisterError> {
-    let index = registered(core, channel)?;
-    registry::judge(core, index, snapshot)?;
+    let index = registered(&core.host, &core.topologies, channel)?;
+    registry::judge(&core.topologies, index, snapshot)?;
     let Topology { name, body, .. } = core.topologies.get(index);
     let wanted = wanted_of(snapshot.entries)?;
     intents::check_once(name, &wanted)?;
@@ -415,11 +380,15 @@ pub(crate) fn set_descriptors(
     Ok(())
 }
 
-fn registered(core: &Core, channel: &ChannelName) -> Result<TopologyIx, RegisterError> {
-    if core.host_state == HostState::Stopped {
+fn registered(
+    host: &HostStatus,
+    topologies: &Topologies,
+    channel: &ChannelName,
+) -> Result<TopologyIx, RegisterError> {
+    if host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    core.topologies.client(channel).ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })
+    topologies.client(channel).ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })
 }
 
 fn wanted_of(descriptors: &[ServerDescriptor]) -> Result<Vec<Wanted>, RegisterError> {
@@ -450,8 +419,8 @@ fn is_wanted_by(client: TopologyIx, intent: &Intent) -> bool {
 }
 
 /// Checks that the host has not stopped, and that the limits are valid.
-fn check(core: &Core, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+fn check(host: &HostStatus, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
+    if host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     check_window(policy.window_bytes_max)?;
@@ -467,7 +436,8 @@ pub(crate) fn check_limit(bytes: u32) -> Result<(), RegisterError> {
 }
 
 fn body(
-    core: &Core,
+    host: &HostStatus,
+    tuning: &Tuning,
     service: Service,
     node: &Node,
     endpoint: Option<Endpoint>,
@@ -480,6 +450,6 @@ fn body(
         security: node.security.clone(),
         endpoint,
     };
-    AdmissionBody::new(identity, core.host_state, channels, credit::extensions(core, node.bytes_max, false))
+    AdmissionBody::new(identity, host.state, channels, credit::extensions(tuning, node.bytes_max, false))
         .expect("one channel always fits an admission")
 }

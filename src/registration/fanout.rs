@@ -13,7 +13,8 @@ use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
-use crate::protocol::publishing::{self, RECORDS_PER_REFRESH};
+use crate::protocol::fanout::publishing;
+use crate::protocol::fanout::publishing::RECORDS_PER_REFRESH;
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -297,15 +298,15 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     if core.topologies.publisher(&channel).is_some() {
         return Err(RegisterError::SecondPublisher { channel });
     }
     let topology = core.topologies.fanout(&channel)?;
-    let secured = tls::settle(core, tls.as_ref(), Duties::LISTENS)?;
-    let keys = keys::settle_listener(core, keys, std::iter::once(&bind))?;
+    let secured = tls::settle(&core.io, &core.tuning, tls.as_ref(), Duties::LISTENS)?;
+    let keys = keys::settle_listener(&core.io, keys, std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
     let lane = core.table.next_lane();
@@ -348,7 +349,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
     let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret, tls } = subscriber;
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
@@ -364,8 +365,8 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let manual = endpoints.into_iter().map(|endpoint| (endpoint, Expected::default()));
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
-    let secured = tls::settle(core, tls.as_ref(), Duties::DIALS)?;
-    let keys = keys::settle(core, keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let secured = tls::settle(&core.io, &core.tuning, tls.as_ref(), Duties::DIALS)?;
+    let keys = keys::settle(&core.io, keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
     // once, so one removal is enough.
@@ -393,7 +394,7 @@ pub(crate) fn set_publishers(
     snapshot: Descriptors<'_, PublisherDescriptor>,
 ) -> Result<(), RegisterError> {
     let (index, _) = subscription(core, channel)?;
-    registry::judge(core, index, snapshot)?;
+    registry::judge(&core.topologies, index, snapshot)?;
     let wanted = wanted_of(snapshot.entries)?;
     intents::check_once(&TopologyName::Fanout(channel.clone()), &wanted)?;
     keys::settle_again(core, index, &wanted, true)?;
@@ -411,7 +412,7 @@ pub(crate) fn set_endpoints(
     let (index, _) = subscription(core, channel)?;
     let had_snapshot = |registry: &Registry| registry.taken.is_some();
     let is_described = core.topologies.get(index).registry.as_ref().is_some_and(had_snapshot)
-        || !keys::endpoints(core, index, |intent| intent.is_described).is_empty();
+        || !keys::endpoints(&core.table, index, |intent| intent.is_described).is_empty();
     if is_described {
         return Err(RegisterError::MixedSources { channel: channel.clone() });
     }
@@ -466,7 +467,7 @@ fn subscription<'a>(
     core: &'a mut Core,
     channel: &ChannelName,
 ) -> Result<(TopologyIx, &'a mut Subscribing), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let unknown = || RegisterError::UnknownChannel { channel: channel.clone() };

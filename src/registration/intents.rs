@@ -7,14 +7,16 @@ use crate::endpoint::Endpoint;
 use crate::error::RegisterError;
 use crate::liveness::PEER_DEADLINE;
 use crate::name::{Rid, TopologyName};
+use crate::protocol::closing::confirmed_close;
+use crate::protocol::handshake::{client_server, mesh};
 use crate::protocol::lifecycle;
-use crate::protocol::{client_server, mesh, parting};
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
 use crate::state::ids::{IntentIx, TopologyIx};
 use crate::state::peer::LostReason;
+use crate::state::table::Table;
 
 /// Retires an intent that the host no longer wants. Its connection ends, and the engine does not dial again.
 fn retire(core: &mut Core, intent: IntentIx) {
@@ -28,7 +30,7 @@ fn retire(core: &mut Core, intent: IntentIx) {
 
 /// Ends new calls on a connection. Its pending requests and queued records get time to finish.
 fn let_finish(core: &mut Core, connection: ConnectionIx) {
-    parting::begin(core, connection, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
+    confirmed_close::begin(core, connection, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
 }
 
 /// Makes a connection the target of calls again, because the list names its peer again.
@@ -63,14 +65,14 @@ fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Exp
                     .is_some_and(|admission| entry.expected.judge(&admission.read()).is_ok())
         });
         let is_there = entry.dialled.as_ref().is_some_and(|(dialled, _)| *dialled == entry.endpoint);
-        if still_fits && is_there && parting::take_back(core, connection) {
+        if still_fits && is_there && confirmed_close::take_back(core, connection) {
             resume(core, intent, connection);
         } else if still_fits {
             let_finish(core, connection);
         } else {
             lifecycle::end_locally(core, connection, LostReason::Retired);
         }
-        lifecycle::suppress_failure(core, connection);
+        lifecycle::suppress_failure(&mut core.table, connection);
     } else {
         core.timers.retry(moment.now, intent);
     }
@@ -115,11 +117,11 @@ pub(crate) fn replace(core: &mut Core, topology: TopologyIx, wanted: Vec<Wanted>
     }
     // Entries that match an old intent by its endpoint choose first. Entries that match only by RID choose
     // after them.
-    coming.sort_by_cached_key(|new| predecessor(core, &going, new, has_endpoint).is_none());
+    coming.sort_by_cached_key(|new| predecessor(&core.table, &going, new, has_endpoint).is_none());
     let mut fresh = Vec::new();
     for new in coming {
-        let place = predecessor(core, &going, &new, has_endpoint)
-            .or_else(|| predecessor(core, &going, &new, has_rid));
+        let place = predecessor(&core.table, &going, &new, has_endpoint)
+            .or_else(|| predecessor(&core.table, &going, &new, has_rid));
         if let Some(place) = place {
             redirect(core, going.swap_remove(place), new.0, new.1);
         } else {
@@ -143,12 +145,12 @@ fn has_rid(intent: &Intent, (_, expected): &Wanted) -> bool {
 
 /// Returns the first old intent that a new entry can take over.
 fn predecessor(
-    core: &Core,
+    table: &Table,
     going: &[IntentIx],
     new: &Wanted,
     fits: fn(&Intent, &Wanted) -> bool,
 ) -> Option<usize> {
-    going.iter().position(|intent| fits(core.table.intent(*intent), new))
+    going.iter().position(|intent| fits(table.intent(*intent), new))
 }
 
 /// Checks that no node is described twice. A node is identified by its RID, or by RID and generation if two

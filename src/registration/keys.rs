@@ -5,8 +5,10 @@ use super::verify;
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::io;
+use crate::io::Io;
 use crate::keys::{KeyPair, PublicKey};
-use crate::protocol::{authentication, lifecycle};
+use crate::protocol::handshake::authentication;
+use crate::protocol::lifecycle;
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -14,13 +16,15 @@ use crate::state::dial::descriptor::Wanted;
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::LostReason;
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::allowed::{Allowed, AllowedKey};
 
 /// Returns the keys of a topology that dials these endpoints. These are its own keys if it has some, or new
 /// ones if only its peers have keys. Without any key, returns `None`.
 pub(super) fn settle<'e>(
-    core: &Core,
+    io: &Io,
     own: Option<KeyPair>,
     listens: bool,
     endpoints: impl Iterator<Item = &'e Endpoint> + Clone,
@@ -29,7 +33,7 @@ pub(super) fn settle<'e>(
     if own.is_none() && endpoints.clone().all(|endpoint| endpoint.key().is_none()) {
         return Ok(None);
     }
-    check_curve(core)?;
+    check_curve(io)?;
     for endpoint in endpoints {
         if endpoint.is_ipc() {
             return Err(RegisterError::KeysOverIpc { path: endpoint.as_str().into() });
@@ -50,13 +54,13 @@ pub(super) fn settle<'e>(
 
 /// Returns the keys of a topology that listens at these endpoints.
 pub(super) fn settle_listener<'b>(
-    core: &Core,
+    io: &Io,
     own: Option<KeyPair>,
     binds: impl Iterator<Item = &'b BindEndpoint> + Clone,
 ) -> Result<Option<KeyPair>, RegisterError> {
     check_schemes(binds.clone().map(BindEndpoint::as_str))?;
     let Some(own) = own else { return Ok(None) };
-    check_curve(core)?;
+    check_curve(io)?;
     for bind in binds {
         if bind.as_str().starts_with("ipc://") {
             return Err(RegisterError::KeysOverIpc { path: bind.as_str().into() });
@@ -85,10 +89,10 @@ pub(super) fn settle_again(
     is_described: bool,
 ) -> Result<(), RegisterError> {
     let topology = core.topologies.get(index);
-    let others = endpoints(core, index, |intent| intent.is_described != is_described);
+    let others = endpoints(&core.table, index, |intent| intent.is_described != is_described);
     let all = wanted.iter().map(|(endpoint, _)| endpoint).chain(others.iter().copied());
     let listens = topology.end.listening()[0].is_some();
-    let keys = settle(core, topology.keys.clone(), listens, all)?;
+    let keys = settle(&core.io, topology.keys.clone(), listens, all)?;
     check_alone(keys.as_ref(), topology.secret.as_ref())?;
     core.topologies.get_mut(index).keys = keys;
     Ok(())
@@ -96,10 +100,10 @@ pub(super) fn settle_again(
 
 /// Returns the endpoints of a topology's intents. Retired intents do not count, because they may belong to an
 /// earlier registration.
-pub(super) fn endpoints(core: &Core, index: TopologyIx, which: impl Fn(&Intent) -> bool) -> Vec<&Endpoint> {
+pub(super) fn endpoints(table: &Table, index: TopologyIx, which: impl Fn(&Intent) -> bool) -> Vec<&Endpoint> {
     let is_wanted =
         |intent: &Intent| intent.topology == index && intent.phase != IntentPhase::Retired && which(intent);
-    let wanted = core.table.intents().filter(|(_, intent)| is_wanted(intent));
+    let wanted = table.intents().filter(|(_, intent)| is_wanted(intent));
     wanted.map(|(_, intent)| &intent.endpoint).collect()
 }
 
@@ -153,7 +157,9 @@ pub(super) fn set_allowed(
 ) -> Result<(), RegisterError> {
     let topology = core.topologies.get_mut(index);
     topology.allowed = settle_allowed(topology.keys.as_ref(), ClientKind::at(&topology.end), list)?;
-    verify::end_unfit(core, index, LostReason::KeyRevoked, authentication::judge_key);
+    verify::end_unfit(core, index, LostReason::KeyRevoked, |_, topologies, connection, admission| {
+        authentication::judge_key(topologies, connection, admission)
+    });
     Ok(())
 }
 
@@ -165,8 +171,8 @@ pub(super) fn set_own(core: &mut Core, index: TopologyIx, own: KeyPair) -> Resul
         return Err(RegisterError::ListenerKeysFixed);
     }
     check_alone(Some(&own), topology.secret.as_ref())?;
-    let wanted = endpoints(core, index, |_| true);
-    let keys = settle(core, Some(own), false, wanted.iter().copied())?;
+    let wanted = endpoints(&core.table, index, |_| true);
+    let keys = settle(&core.io, Some(own), false, wanted.iter().copied())?;
     let topology = core.topologies.get_mut(index);
     let is_new = topology.keys != keys;
     topology.keys = keys;
@@ -187,8 +193,12 @@ pub(super) fn check_alone(keys: Option<&KeyPair>, secret: Option<&Secret>) -> Re
     if keys.is_some() && secret.is_some() { Err(RegisterError::SecretWithKeys) } else { Ok(()) }
 }
 
-pub(super) fn set_secret(core: &mut Core, index: TopologyIx, secret: Secret) -> Result<(), RegisterError> {
-    let topology = core.topologies.get_mut(index);
+pub(super) fn set_secret(
+    topologies: &mut Topologies,
+    index: TopologyIx,
+    secret: Secret,
+) -> Result<(), RegisterError> {
+    let topology = topologies.get_mut(index);
     check_alone(topology.keys.as_ref(), Some(&secret))?;
     if topology.secret.is_none() && ClientKind::at(&topology.end) != ClientKind::Nobody {
         return Err(RegisterError::ListenerWithoutSecret);
@@ -198,8 +208,8 @@ pub(super) fn set_secret(core: &mut Core, index: TopologyIx, secret: Secret) -> 
 }
 
 /// Refuses keys where the engine cannot encrypt.
-fn check_curve(core: &Core) -> Result<(), RegisterError> {
-    if !core.io.takes_keys() {
+fn check_curve(io: &Io) -> Result<(), RegisterError> {
+    if !io.takes_keys() {
         return Err(RegisterError::KeysNeedLibzmq);
     }
     if io::has_curve() { Ok(()) } else { Err(RegisterError::NoCurve) }

@@ -1,10 +1,9 @@
 //! Mesh nodes: their settings, their registration, and changes of their peers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::keys::ClientKind;
-use super::queues::{FrameBound, sizes_its_queues};
+use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::{self, Duties, takes_tls};
 use super::{client_server, intents, keys, registry, verify};
 use crate::config::{SERVES_MAX, check_window};
@@ -13,8 +12,9 @@ use crate::error::RegisterError;
 use crate::io::{Linger, Listen, Mechanism};
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, TopologyName, Weight};
-use crate::protocol::credit;
-use crate::protocol::{self, dialling};
+use crate::protocol;
+use crate::protocol::handshake::dialling;
+use crate::protocol::transfer::credit;
 use crate::rng::random;
 use crate::rotation::AccountKey;
 use crate::secret::Secret;
@@ -24,30 +24,33 @@ use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
+use crate::state::host::HostStatus;
 use crate::state::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, Peer};
 use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
-use crate::state::topology::routing::Balancing;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
 use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
 /// own channels.
-pub(crate) fn own_weights_changed(core: &mut Core, topology: TopologyIx) {
-    let Some(body) = &core.topologies.get(topology).body else { return };
+pub(crate) fn own_weights_changed(topologies: &mut Topologies, topology: TopologyIx) {
+    let Some(body) = &topologies.get(topology).body else { return };
     let (rid, serves) = (body.identity().rid.clone(), body.channels().to_vec());
-    if let Some(mesh) = core.topologies.node_mut(topology) {
+    if let Some(mesh) = topologies.node_mut(topology) {
         mesh.members.reweighed(&rid, serves);
     }
 }
 
 /// Ends the connections that do not fit the mesh's new descriptors.
 pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
-    verify::end_unfit(core, topology, LostReason::Unverified, protocol::mesh::judge_described);
+    verify::end_unfit(core, topology, LostReason::Unverified, |_, topologies, connection, admission| {
+        protocol::handshake::mesh::judge_described(topologies, connection, admission)
+    });
 }
 
 /// A node of a RouteMesh. Register it with [`Engine::join`](crate::Engine::join).
@@ -95,6 +98,8 @@ pub struct NodeEndpoint {
 }
 
 sizes_its_queues!(MeshNode);
+takes_calls!(MeshNode);
+makes_calls!(MeshNode);
 takes_tls!(MeshNode, tls);
 
 impl MeshNode {
@@ -139,21 +144,6 @@ impl MeshNode {
     /// (contract §3).
     pub fn role(mut self, role: ObjectRole) -> Self {
         self.role = role;
-        self
-    }
-
-    /// Keeps the calls of each key in order when it moves to another member. A moved key then meets `WouldBlock` until
-    /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
-    /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
-    /// goes to its new owner at once.
-    pub fn keep_key_order(mut self) -> Self {
-        self.policy.keeps_key_order = true;
-        self
-    }
-
-    /// Sets how calls by channel are spread over the members.
-    pub fn balancing(mut self, balancing: Balancing) -> Self {
-        self.policy.balancing = balancing;
         self
     }
 
@@ -213,28 +203,6 @@ impl MeshNode {
         self
     }
 
-    /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
-    /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
-    /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
-    pub fn require_flow_control(mut self) -> Self {
-        self.policy.requires_credit = true;
-        self
-    }
-
-    /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
-    /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
-    pub fn skip_expired_requests(mut self) -> Self {
-        self.policy.skips_expired = true;
-        self
-    }
-
-    /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
-    /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
-    pub fn request_wait_max(mut self, time: Duration) -> Self {
-        self.policy.request_wait_max = Some(time);
-        self
-    }
-
     /// Adds a node to dial, whatever its RID. `endpoint` is the `application` endpoint that the other node
     /// gave to [`listen`](Self::listen). The node itself reports its other endpoint.
     /// [`Outbox::set_node_endpoints`](crate::Outbox::set_node_endpoints) replaces all nodes to dial.
@@ -255,13 +223,18 @@ impl MeshNode {
 
 /// Registers a mesh node and makes it listen. Its first attempts to connect are due at once.
 pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {
-    check(core, &node)?;
+    check(&core.host, &core.topologies, &node)?;
     let name = TopologyName::RouteMesh(node.mesh.clone());
     let wanted = wanted_of(&name, &node.rid, &node.peers)?;
     keys::check_schemes(node.advertised.iter().flat_map(Lanes::as_array).map(Endpoint::as_str))?;
-    let secured = tls::settle(core, node.tls.as_ref(), Duties { listens: node.bind.is_some(), dials: true })?;
-    let own = keys::settle_listener(core, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
-    let keys = keys::settle(core, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
+    let secured = tls::settle(
+        &core.io,
+        &core.tuning,
+        node.tls.as_ref(),
+        Duties { listens: node.bind.is_some(), dials: true },
+    )?;
+    let own = keys::settle_listener(&core.io, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
+    let keys = keys::settle(&core.io, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let enters = if node.bind.is_some() { ClientKind::AsPeer } else { ClientKind::Nobody };
     let allowed = keys::settle_allowed(keys.as_ref(), enters, node.allowed.as_deref())?;
@@ -294,8 +267,8 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         security: node.security.clone(),
         endpoint,
     };
-    let extensions = credit::extensions(core, node.bytes_max, true);
-    let body = AdmissionBody::new(identity, core.host_state, node.serves.clone(), extensions)
+    let extensions = credit::extensions(&core.tuning, node.bytes_max, true);
+    let body = AdmissionBody::new(identity, core.host.state, node.serves.clone(), extensions)
         .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
     let loopback = loopback_connection(core, index, &name, &node);
@@ -312,11 +285,11 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     Ok(bound)
 }
 
-fn check(core: &Core, node: &MeshNode) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+fn check(host: &HostStatus, topologies: &Topologies, node: &MeshNode) -> Result<(), RegisterError> {
+    if host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    if core.topologies.mesh(&node.mesh).is_some() {
+    if topologies.mesh(&node.mesh).is_some() {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
     client_server::check_limit(node.bytes_max)?;
@@ -329,7 +302,7 @@ fn check(core: &Core, node: &MeshNode) -> Result<(), RegisterError> {
         if node.serves[..at].iter().any(|(earlier, _)| earlier == channel) {
             return Err(RegisterError::ChannelTwice { channel: channel.clone() });
         }
-        if let Some(there) = core.topologies.elsewhere(channel, &topology) {
+        if let Some(there) = topologies.elsewhere(channel, &topology) {
             return Err(RegisterError::ChannelElsewhere {
                 channel: channel.clone(),
                 topology: there.clone(),
@@ -409,7 +382,7 @@ fn loopback_connection(
     });
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
-    (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host_state, true);
+    (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host.state, true);
     connection.calls.is_extended = true;
     connection.peer_bytes_max = node.bytes_max;
     core.table.insert(connection)
@@ -423,8 +396,8 @@ pub(crate) fn set_descriptors(
     name: &MeshName,
     snapshot: Descriptors<'_, NodeDescriptor>,
 ) -> Result<(), RegisterError> {
-    let index = registered(core, name)?;
-    registry::judge(core, index, snapshot)?;
+    let index = registered(&core.host, &core.topologies, name)?;
+    registry::judge(&core.topologies, index, snapshot)?;
     let descriptors = snapshot.entries;
     intents::check_described_once(descriptors.iter().map(|descriptor| (&descriptor.rid, ())))?;
     let topology = core.topologies.get(index);
@@ -489,7 +462,7 @@ pub(crate) fn set_endpoints(
     configuration: u64,
     endpoints: &[NodeEndpoint],
 ) -> Result<(), RegisterError> {
-    let index = registered(core, name)?;
+    let index = registered(&core.host, &core.topologies, name)?;
     let Topology { name, body, .. } = core.topologies.get(index);
     let Some(body) = body else { return Ok(()) };
     let wanted = wanted_of(name, &body.identity().rid, endpoints)?;
@@ -497,7 +470,7 @@ pub(crate) fn set_endpoints(
     intents::replace(core, index, wanted, false);
     // The new list may name another key for a RID. Then the owner of the old key may no longer use that RID,
     // and its connection ends.
-    verify::end_unfit(core, index, LostReason::KeyRevoked, protocol::mesh::judge_dialled_rid);
+    verify::end_unfit(core, index, LostReason::KeyRevoked, protocol::handshake::mesh::judge_dialled_rid);
     let Some(mesh) = core.topologies.node_mut(index) else { return Ok(()) };
     if std::mem::replace(&mut mesh.configuration, configuration) == configuration {
         return Ok(());
@@ -526,11 +499,15 @@ pub(crate) fn set_endpoints(
     Ok(())
 }
 
-fn registered(core: &Core, name: &MeshName) -> Result<TopologyIx, RegisterError> {
-    if core.host_state == HostState::Stopped {
+fn registered(
+    host: &HostStatus,
+    topologies: &Topologies,
+    name: &MeshName,
+) -> Result<TopologyIx, RegisterError> {
+    if host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    core.topologies.mesh(name).ok_or_else(|| RegisterError::UnknownMesh { mesh: name.clone() })
+    topologies.mesh(name).ok_or_else(|| RegisterError::UnknownMesh { mesh: name.clone() })
 }
 
 fn wanted_of(

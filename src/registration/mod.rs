@@ -6,7 +6,7 @@ pub(crate) mod fanout;
 pub(crate) mod intents;
 mod keys;
 pub(crate) mod mesh;
-mod queues;
+mod policy;
 pub(crate) mod registry;
 pub(crate) mod session;
 pub(crate) mod tls;
@@ -16,7 +16,8 @@ use crate::clock::ClockTime;
 use crate::error::RegisterError;
 use crate::keys::KeyPair;
 pub use crate::name::Registration;
-use crate::protocol::{drain, host_state, pressure};
+use crate::protocol::closing::{drain, host_state};
+use crate::protocol::transfer::pressure;
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::events::Pressure;
@@ -49,7 +50,7 @@ pub(crate) fn set_keys(core: &mut Core, end: &Registration, own: KeyPair) -> Res
 
 pub(crate) fn set_secret(core: &mut Core, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
     let index = registered(core, end)?;
-    keys::set_secret(core, index, secret)
+    keys::set_secret(&mut core.topologies, index, secret)
 }
 
 #[cfg(feature = "tls")]
@@ -100,7 +101,7 @@ fn serving(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError>
 }
 
 fn registered(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let topologies = &core.topologies;

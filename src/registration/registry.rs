@@ -8,16 +8,17 @@ use crate::logs::{About, Level};
 use crate::name::TopologyName;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
+use crate::state::topology::Topologies;
 use crate::state::topology::registry::{Descriptors, Outdated, Registry};
 use crate::wire::HostState;
 
 /// Checks that the topology takes snapshots, and that this one is not outdated.
 pub(super) fn judge<T: Hash>(
-    core: &Core,
+    topologies: &Topologies,
     index: TopologyIx,
     snapshot: Descriptors<'_, T>,
 ) -> Result<(), RegisterError> {
-    let topology = core.topologies.get(index);
+    let topology = topologies.get(index);
     let Some(registry) = &topology.registry else {
         return match &topology.name {
             TopologyName::RouteMesh(_) => Ok(()),
@@ -53,7 +54,7 @@ pub(super) fn take<T: Hash>(core: &mut Core, index: TopologyIx, snapshot: Descri
 
 /// Notes that the registry of a topology cannot be read.
 pub(crate) fn unavailable(core: &mut Core, name: &TopologyName) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let (index, unknown) = match name {

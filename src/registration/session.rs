@@ -14,6 +14,8 @@ use crate::name::ChannelName;
 use crate::protocol::session::{accepting, closing, draining};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
+use crate::state::host::HostStatus;
+use crate::state::sessions::Sessions;
 use crate::state::sessions::{Limits, Origin, Port, Role, SessionTotals};
 use crate::tls::Tls;
 use crate::wire::HostState;
@@ -221,7 +223,7 @@ limits!(SessionListener SessionDialler);
 
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
     let SessionListener { channel, bind, limits, tls } = listener;
-    check(core, &channel, &limits, true)?;
+    check(&core.host, &core.sessions, &channel, &limits, true)?;
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
     check_scheme(scheme, tls.as_ref(), Duties::LISTENS)?;
     let (socket, bound) = core
@@ -235,7 +237,7 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
 
 pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), RegisterError> {
     let SessionDialler { channel, endpoint, target, limits, tls } = dialler;
-    check(core, &channel, &limits, false)?;
+    check(&core.host, &core.sessions, &channel, &limits, false)?;
     let (scheme, address) =
         endpoint.port().filter(|_| endpoint.key().is_none()).ok_or(RegisterError::NotPlainTcp)?;
     check_scheme(scheme, tls.as_ref(), Duties::DIALS)?;
@@ -250,7 +252,7 @@ pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), Regis
 }
 
 pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     if !closing::unregister(core, |origin| origin.channel == *channel) {
@@ -266,7 +268,7 @@ pub(crate) fn drain(
     channel: &ChannelName,
     until: Option<ClockTime>,
 ) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let is_chosen = |it: &Origin| it.channel == *channel && it.is_listener();
@@ -276,7 +278,7 @@ pub(crate) fn drain(
     core.sessions.drains.retain(|(each, _)| *each != key);
     core.sessions.drains.push((key, until));
     accepting::wake_listeners(core);
-    draining::begin(core);
+    draining::begin(&mut core.sessions);
     core.log(About::Topology, Level::Info, format_args!("sessions {channel}: the listener drains"));
     Ok(())
 }
@@ -311,7 +313,7 @@ fn add(
 /// Replaces the settings of the listener and the dialler of this name, as far as they have some.
 #[cfg(feature = "tls")]
 pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     let named = || core.sessions.origins.iter().filter(|(_, it)| it.channel == *channel);
@@ -344,11 +346,17 @@ fn check_scheme(scheme: Scheme, tls: Option<&Tls>, duties: Duties) -> Result<(),
     }
 }
 
-fn check(core: &Core, channel: &ChannelName, limits: &Limits, listens: bool) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+fn check(
+    host: &HostStatus,
+    sessions: &Sessions,
+    channel: &ChannelName,
+    limits: &Limits,
+    listens: bool,
+) -> Result<(), RegisterError> {
+    if host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
-    if core.sessions.origins.iter().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
+    if sessions.origins.iter().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
         let channel = channel.clone();
         return Err(if listens {
             RegisterError::SecondServer { channel }

@@ -2,9 +2,12 @@
 //! topology uses TLS for all its connections or for none.
 #![cfg_attr(not(feature = "tls"), allow(dead_code))]
 
+use crate::config::Tuning;
 use crate::error::RegisterError;
+use crate::io::Io;
+use crate::protocol::handshake::authentication;
+use crate::protocol::lifecycle;
 use crate::protocol::session::securing;
-use crate::protocol::{authentication, lifecycle};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
@@ -57,12 +60,13 @@ impl Duties {
 
 /// Returns the settings of a new topology: its own, or else the engine's.
 pub(super) fn settle(
-    core: &Core,
+    io: &Io,
+    tuning: &Tuning,
     own: Option<&Tls>,
     duties: Duties,
 ) -> Result<Option<Secured>, RegisterError> {
-    let Some(settings) = own.or(core.tuning.tls.as_ref()) else { return Ok(None) };
-    if !core.io.takes_tls() {
+    let Some(settings) = own.or(tuning.tls.as_ref()) else { return Ok(None) };
+    if !io.takes_tls() {
         return Err(RegisterError::TlsNeedsDirect);
     }
     duties.check(settings).map(|()| Some(Secured { settings: settings.clone(), is_shared: own.is_none() }))
@@ -89,7 +93,7 @@ pub(super) fn replace(core: &mut Core, index: TopologyIx, settings: Tls) -> Resu
 
 /// Replaces the settings of the engine, and of each topology that has them.
 pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), RegisterError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(RegisterError::ShuttingDown);
     }
     core.tuning.tls.as_ref().ok_or(RegisterError::WithoutTls)?;

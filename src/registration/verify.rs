@@ -7,6 +7,8 @@ use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::wire::{Admission, RejectReason};
 
 /// Checks the admission of every connection of a topology with `judge`, and ends the connections that it
@@ -16,11 +18,11 @@ pub(super) fn end_unfit(
     core: &mut Core,
     topology: TopologyIx,
     lost: LostReason,
-    judge: impl Fn(&Core, &Connection, &Admission<'_>) -> Result<(), RejectReason>,
+    judge: impl Fn(&Table, &Topologies, &Connection, &Admission<'_>) -> Result<(), RejectReason>,
 ) {
     let fault = |connection: &Connection| {
         let admission = connection.admission.as_ref()?.read();
-        judge(core, connection, &admission).err()
+        judge(&core.table, &core.topologies, connection, &admission).err()
     };
     let is_checked = |connection: &Connection| {
         let is_half_closed = matches!(connection.phase(), Phase::HalfClosed(_));

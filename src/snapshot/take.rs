@@ -8,8 +8,10 @@ use super::{
     LossStatus, MeshStatus, NodeStatus, RegistryStatus, RoundTrip, RouteState, Snapshot, SourceStatus,
     StallStatus, Tally, TopologyState, TopologyStatus, Volume,
 };
+use crate::clock::Watch;
 use crate::clock::{ClockTime, Stall};
 use crate::flow::Delivery;
+use crate::liveness::Liveness;
 use crate::liveness::Standing;
 use crate::name::TopologyName;
 use crate::registration::mesh::dialler;
@@ -22,6 +24,8 @@ use crate::state::events::Loss;
 use crate::state::ids::TopologyIx;
 use crate::state::peer::{Peer, PublisherInfo};
 use crate::state::stats::traffic::Measured;
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::{HostState, PairLane};
 
@@ -31,9 +35,9 @@ impl Snapshot {
     pub(crate) fn take(&mut self, core: &Core, limit: usize) {
         let watch = &core.watch;
         let now = watch.moment().now;
-        self.host = core.host_state;
-        self.leaves_within = core.leaving.map(|leaving| leaving.until.since(now));
-        self.pressure = core.pressure;
+        self.host = core.host.state;
+        self.leaves_within = core.host.leaving.map(|leaving| leaving.until.since(now));
+        self.pressure = core.host.pressure;
         (self.stalls, self.unwatched, self.longest_gap) =
             (watch.stalls(), watch.unwatched(), watch.longest_gap());
         self.silent = core.table.silent() + core.io.silent();
@@ -41,10 +45,10 @@ impl Snapshot {
             core.file_descriptors.exhausted_since().map(|since| now.since(since));
         (self.requests, self.replies, self.contexts) =
             (core.unfinished().requests, core.unfinished().replies, core.io.contexts());
-        (self.counters, self.window_budget_free) = (core.counters, core.budget.free());
+        (self.counters, self.window_budget_free) = (core.stats.counters, core.receiving.budget.free());
         self.left_out = LeftOut::default();
         refill(&mut self.last_stalls, watch.recent_stalls().map(|stall| stall_status(stall, now)));
-        refill(&mut self.losses, core.losses.iter().rev().map(|loss| loss_status(loss, now)));
+        refill(&mut self.losses, core.stats.losses.iter().rev().map(|loss| loss_status(loss, now)));
         let each = || core.topologies.iter().map(|(_, topology)| topology);
         refill(&mut self.servers, each().filter_map(server_status));
         refill(&mut self.publishers, each().filter_map(publisher_status));
@@ -126,7 +130,7 @@ impl Snapshot {
     fn take_intents(&mut self, core: &Core, limit: usize) {
         self.intents.clear();
         for (_, intent) in core.table.intents().filter(|(_, intent)| intent.phase != IntentPhase::Retired) {
-            let state = intent_state(core, intent);
+            let state = intent_state(&core.table, intent);
             if let Some((topology, tally)) = self.topology(intent.topology) {
                 let is_covered = matches!(intent.phase, IntentPhase::Covered { .. });
                 if intent.phase == IntentPhase::NotRequired || is_covered && state == RouteState::Ready {
@@ -142,7 +146,7 @@ impl Snapshot {
             if self.intents.len() == limit {
                 self.left_out.intents += 1;
             } else {
-                self.intents.push(intent_status(core, intent, state));
+                self.intents.push(intent_status(&core.topologies, &core.watch, intent, state));
             }
         }
     }
@@ -159,7 +163,7 @@ impl Snapshot {
             if matches!(connection.side, Side::Loopback) {
                 continue;
             }
-            let standing = standing(core, connection);
+            let standing = standing(&core.liveness, &core.watch, connection);
             if state == RouteState::Ready && connection.pair_lane == PairLane::Application {
                 if let Some((topology, _)) = self.topology(connection.topology) {
                     topology.ready += 1;
@@ -229,7 +233,7 @@ fn publisher_status(topology: &Topology) -> Option<ListenerStatus> {
     Some(ListenerStatus { topology: topology.name.clone(), bound: bound.clone() })
 }
 
-fn intent_state(core: &Core, intent: &Intent) -> RouteState {
+fn intent_state(table: &Table, intent: &Intent) -> RouteState {
     let on_its_way = if intent.was_ready { RouteState::Reconnecting } else { RouteState::Connecting };
     match intent.phase {
         IntentPhase::NotRequired => RouteState::NotRequired,
@@ -239,7 +243,7 @@ fn intent_state(core: &Core, intent: &Intent) -> RouteState {
         }
         IntentPhase::Waiting { .. } => on_its_way,
         IntentPhase::Connected { connection } | IntentPhase::Covered { connection } => {
-            match core.table.get(connection) {
+            match table.get(connection) {
                 Some(connection) if connection.is_in_use() => RouteState::Ready,
                 Some(connection) if connection.phase() == Phase::Admitted => RouteState::Admitted,
                 Some(connection) if connection.ready_at.is_some() => RouteState::Reconnecting,
@@ -249,8 +253,8 @@ fn intent_state(core: &Core, intent: &Intent) -> RouteState {
     }
 }
 
-fn intent_status(core: &Core, intent: &Intent, state: RouteState) -> IntentStatus {
-    let now = core.watch.moment().now;
+fn intent_status(topologies: &Topologies, watch: &Watch, intent: &Intent, state: RouteState) -> IntentStatus {
+    let now = watch.moment().now;
     let last_failure = intent.last_end.and_then(|end| match end {
         End::Failed(failure) => Some(LastFailure::Failed(failure)),
         End::Lost(reason) => Some(LastFailure::Lost(reason)),
@@ -260,7 +264,7 @@ fn intent_status(core: &Core, intent: &Intent, state: RouteState) -> IntentStatu
     // failures then no longer count.
     let outage = if state == RouteState::Ready { &Outage::default() } else { &intent.outage };
     IntentStatus {
-        topology: core.topologies.get(intent.topology).name.clone(),
+        topology: topologies.get(intent.topology).name.clone(),
         endpoint: intent.endpoint.clone(),
         state,
         attempts_failed: outage.attempts,
@@ -339,8 +343,8 @@ impl ConnectionStatus {
         let trips = &connection.round_trips;
         self.state = state;
         self.host_state = connection.peer_state;
-        self.last_received = last_received(core, connection);
-        self.ready_for = ready_for(core, connection);
+        self.last_received = last_received(&core.watch, connection);
+        self.ready_for = ready_for(&core.watch, connection);
         self.deadline_left = standing.map(|standing| standing.left);
         self.asks = standing.map_or(0, |standing| standing.asks);
         self.asked_ago = trips.asked_at().map(|at| now.since(at));
@@ -385,24 +389,24 @@ fn source_status(
     state: RouteState,
 ) -> SourceStatus {
     let counted = core.rotation.counters(connection.account).unwrap_or_default();
-    let standing = standing(core, connection);
+    let standing = standing(&core.liveness, &core.watch, connection);
     SourceStatus {
         source: source.clone(),
         state,
-        last_received: last_received(core, connection),
-        ready_for: ready_for(core, connection),
+        last_received: last_received(&core.watch, connection),
+        ready_for: ready_for(&core.watch, connection),
         deadline_left: standing.map(|standing| standing.left),
         received: Volume { records: counted.served, bytes: counted.bytes },
         capped: capped(counted),
     }
 }
 
-fn standing(core: &Core, connection: &Connection) -> Option<Standing> {
-    core.liveness.standing(connection.check?, &core.watch.moment())
+fn standing(liveness: &Liveness, watch: &Watch, connection: &Connection) -> Option<Standing> {
+    liveness.standing(connection.check?, &watch.moment())
 }
 
-fn ready_for(core: &Core, connection: &Connection) -> Option<Duration> {
-    let now = core.watch.moment().now;
+fn ready_for(watch: &Watch, connection: &Connection) -> Option<Duration> {
+    let now = watch.moment().now;
     connection.ready_at.map(|at| now.since(at))
 }
 
@@ -424,8 +428,8 @@ fn state_of(connection: &Connection) -> Option<RouteState> {
     }
 }
 
-fn last_received(core: &Core, connection: &Connection) -> Option<Duration> {
-    let now = core.watch.moment().now;
+fn last_received(watch: &Watch, connection: &Connection) -> Option<Duration> {
+    let now = watch.moment().now;
     connection.last_received.map(|at| now.since(at))
 }
 

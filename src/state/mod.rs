@@ -3,10 +3,11 @@
 
 pub(crate) mod connection;
 pub(crate) mod dial;
+pub(crate) mod ends;
 pub(crate) mod events;
 pub(crate) mod file_descriptors;
+pub(crate) mod host;
 pub(crate) mod ids;
-pub(crate) mod leavers;
 pub(crate) mod peer;
 pub(crate) mod session_view;
 pub(crate) mod sessions;
@@ -20,7 +21,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::clock::{Clock, ClockTime, Watch};
-use crate::collections::histogram::Histogram;
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
 use crate::flow::{Budget, Delivery, Ledger};
@@ -40,148 +40,103 @@ use connection::sending::Sending;
 use dial::backoff::Backoff;
 use dial::descriptor::Wanted;
 use dial::intents::{Intent, IntentPhase, Outage};
-use events::{Counters, HostEvent, LOSSES_KEPT, Loss, Pressure, Unanswered, Unfinished, Whom};
+use ends::Ends;
+use events::{HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
+use host::{Handlers, HostStatus, Leaving};
 use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use leavers::Leavers;
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
+use stats::Stats;
 use stats::log_text::{self, Carried};
 use stats::traffic::Sent;
 use table::{Attached, LaneEntry, Table, Traffic};
-use timers::Timers;
+use timers::{Schedule, Timers};
 use topology::{Topologies, Topology};
-
-/// A host that relocates or drains with a deadline.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Leaving {
-    /// The latest time at which the host stops.
-    pub(crate) until: ClockTime,
-    /// When the host last had to refuse new work, or began to leave.
-    pub(crate) quiet_since: ClockTime,
-}
-
-/// Whether the host has prepared its handlers. No connection becomes ready before that, whatever state the
-/// host enters meanwhile.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handlers {
-    /// The host has called `prepare`, and not `resume` since then.
-    Unprepared,
-    /// The host has called `resume` since the last turn. The next turn makes the connections ready that
-    /// waited for that call.
-    JustPrepared,
-    Prepared,
-}
 
 /// The whole state of one engine, except the host and the buffers of the running turn.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) tuning: Tuning,
+    pub(crate) host: HostStatus,
+
     pub(crate) clock: Clock,
     pub(crate) watch: Watch,
-    pub(crate) io: Io,
-    pub(crate) liveness: Liveness,
-    pub(crate) rotation: Rotation<Inbound>,
-    pub(crate) table: Table,
-    pub(crate) topologies: Topologies,
-    pub(crate) requests: Requests,
-    pub(crate) replies: Replies,
     pub(crate) timers: Timers,
-    pub(crate) host_state: HostState,
-    pub(crate) handlers: Handlers,
-    /// Set while the host relocates or drains with a deadline.
-    pub(crate) leaving: Option<Leaving>,
-    pub(crate) pressure: Pressure,
-    pub(crate) counters: Counters,
-    /// The last losses, the newest at the back.
-    pub(crate) losses: VecDeque<Loss>,
-    /// The durations of all turns.
-    pub(crate) turns: Histogram,
+    pub(crate) schedule: Schedule,
+    pub(crate) liveness: Liveness,
+
+    pub(crate) io: Io,
     pub(crate) file_descriptors: FileDescriptors,
-    pub(crate) sending: Sending,
-    pub(crate) budget: Budget,
+    pub(crate) topologies: Topologies,
+    pub(crate) table: Table,
+    pub(crate) ends: Ends,
     pub(crate) sessions: Sessions,
-    /// The record being read, and spare buffers. The reader takes them out meanwhile.
-    pub(crate) records: Records,
-    pub(crate) leavers: Leavers,
-    /// Registrations that the host drains, until it has heard that they are done.
-    pub(crate) draining: Vec<TopologyIx>,
-    /// Topologies that have stopped, with the listening lanes that close after their last parting.
-    pub(crate) stopping: Vec<(TopologyIx, [Option<LaneIx>; 2])>,
-    /// What the host had left undone at its stop, until it gets `Event::Stopped`.
-    pub(crate) undone: Option<Unfinished>,
-    /// Ended connections whose last records are still being read.
-    pub(crate) half_closed: Vec<ConnectionIx>,
-    /// Ended connections that the sweep has not closed yet.
-    pub(crate) closing: VecDeque<ConnectionIx>,
-    /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
-    /// table. The number of these rejects is limited. All such clients share the limit, because they have no
-    /// state of their own.
-    pub(crate) unplaced_rejects: (ClockTime, u32),
-    pub(crate) logs: Logs,
-    /// The due time of the next turn, as last reported to the host.
-    pub(crate) reported_due: Option<ClockTime>,
-    /// The engine expects the next turn by this time. Only a much later turn can be a stall.
-    pub(crate) wanted_at: Option<ClockTime>,
-    /// Whether verdicts are left for the next turn, because one turn gives only a limited number.
-    pub(crate) verdicts_left: bool,
-    /// Events that the host has not received yet.
-    pub(crate) events: VecDeque<HostEvent>,
+
+    pub(crate) rotation: Rotation<Inbound>,
+    pub(crate) receiving: Receiving,
+    pub(crate) sending: Sending,
     /// Records that mesh nodes of this engine sent to themselves.
     pub(crate) loopback: Loopback,
-    /// The peer of the last record that the host received. [`Core::peer_of`] reuses this `Arc`.
-    pub(crate) last_peer: Option<Arc<Peer>>,
-    /// The buffer for the head of the record that is being sent.
-    pub(crate) head: Vec<u8>,
+    pub(crate) requests: Requests,
+    pub(crate) replies: Replies,
+
+    /// Events that the host has not received yet.
+    pub(crate) events: VecDeque<HostEvent>,
+    pub(crate) stats: Stats,
+    pub(crate) logs: Logs,
+
     /// The place at which each selection begins.
     pub(crate) first_pick: u64,
     draws: Draws,
 }
 
+/// What the receiving of all connections shares.
+#[derive(Debug)]
+pub(crate) struct Receiving {
+    pub(crate) budget: Budget,
+    /// The record being read, and spare buffers. The reader takes them out meanwhile.
+    pub(crate) records: Records,
+    /// The peer of the last record that the host received. [`Core::peer_of`] reuses this `Arc`.
+    pub(crate) last_peer: Option<Arc<Peer>>,
+    /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
+    /// table. The number of these rejects is limited. All such clients share the limit, because they have no
+    /// state of their own.
+    pub(crate) unplaced_rejects: (ClockTime, u32),
+}
+
 impl Core {
     pub(crate) fn new(config: Config, tuning: Tuning, clock: Clock, watch: Watch, io: Io) -> Self {
-        let (requests_max, replies_max, seed) =
-            (config.requests_max, config.replies_max, config.seed.unwrap_or_else(random));
         let (engine, now) = (EngineNumber::next(), watch.moment().now);
+        let seed = config.seed.unwrap_or_else(random);
         Self {
+            host: HostStatus::SERVING,
             clock,
             watch,
-            io,
-            liveness: Liveness::new(),
-            rotation: Rotation::new(config.caps()),
-            table: Table::new(engine),
-            topologies: Topologies::default(),
-            requests: Requests::new(requests_max, engine),
-            replies: Replies::new(replies_max, engine),
             timers: Timers::default(),
-            host_state: HostState::Serving,
-            handlers: Handlers::Prepared,
-            leaving: None,
-            pressure: Pressure::Running,
-            counters: Counters::default(),
-            losses: VecDeque::with_capacity(LOSSES_KEPT),
-            turns: Histogram::default(),
+            schedule: Schedule::default(),
+            liveness: Liveness::new(),
+            io,
             file_descriptors: FileDescriptors::new(now),
-            sending: Sending::default(),
-            budget: Budget::new(tuning.window_budget_bytes),
-            records: Records::default(),
+            topologies: Topologies::default(),
+            table: Table::new(engine),
+            ends: Ends::default(),
             sessions: Sessions::new(&config),
-            leavers: Leavers::default(),
-            draining: Vec::new(),
-            stopping: Vec::new(),
-            undone: None,
-            half_closed: Vec::new(),
-            closing: VecDeque::new(),
-            unplaced_rejects: (now, 0),
-            logs: Logs::new(now),
-            reported_due: None,
-            wanted_at: None,
-            verdicts_left: false,
-            events: VecDeque::new(),
+            rotation: Rotation::new(config.caps()),
+            receiving: Receiving {
+                budget: Budget::new(tuning.window_budget_bytes),
+                records: Records::default(),
+                last_peer: None,
+                unplaced_rejects: (now, 0),
+            },
+            sending: Sending::default(),
             loopback: Loopback::default(),
-            last_peer: None,
-            head: Vec::new(),
+            requests: Requests::new(config.requests_max, engine),
+            replies: Replies::new(config.replies_max, engine),
+            events: VecDeque::new(),
+            stats: Stats { losses: VecDeque::with_capacity(LOSSES_KEPT), ..Stats::default() },
+            logs: Logs::new(now),
             first_pick: Draws::new(!seed).next(),
             draws: Draws::new(seed),
             tuning,
@@ -201,7 +156,7 @@ impl Core {
     #[inline]
     pub(crate) fn peer_of(&mut self, index: ConnectionIx) -> Option<Arc<Peer>> {
         let peer = self.table.get(index)?.peer.as_ref()?;
-        match self.last_peer.take() {
+        match self.receiving.last_peer.take() {
             Some(last_peer) if Arc::ptr_eq(&last_peer, peer) => Some(last_peer),
             _ => Some(peer.clone()),
         }
@@ -238,12 +193,12 @@ impl Core {
 
     /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.
     pub(crate) fn state_in(&self, topology: TopologyIx) -> HostState {
-        self.topologies.get(topology).body.as_ref().map_or(self.host_state, AdmissionBody::state)
+        self.topologies.get(topology).body.as_ref().map_or(self.host.state, AdmissionBody::state)
     }
 
     /// Returns how long the last records of a lane may take to leave after an orderly close.
     pub(crate) fn orderly_linger(&self) -> Linger {
-        match self.leaving {
+        match self.host.leaving {
             Some(Leaving { until, .. }) => Linger::For(until.since(self.clock_now())),
             None => Linger::Orderly,
         }
@@ -267,13 +222,13 @@ impl Core {
     /// Returns whether the host has paused a topology, alone or with all others.
     #[inline]
     pub(crate) fn is_paused(&self, topology: TopologyIx) -> bool {
-        self.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
+        self.host.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
     }
 
     /// Adds a lane. If the host is paused, the lane is paused before any peer can use it. A new registration has
     /// no pressure of its own yet, so it passes no `topology`.
     pub(crate) fn add_lane(&mut self, entry: LaneEntry, topology: Option<TopologyIx>) -> LaneIx {
-        let is_paused = topology.map_or(self.pressure == Pressure::Paused, |it| self.is_paused(it));
+        let is_paused = topology.map_or(self.host.pressure == Pressure::Paused, |it| self.is_paused(it));
         if is_paused && entry.traffic == Traffic::Application {
             self.rotation.pause(entry.key, self.config.pause_limits());
         }
@@ -366,19 +321,19 @@ impl Core {
         if let Some(connection) = self.table.get(ConnectionIx::of_number(owner)) {
             self.topologies.get_mut(connection.topology).totals.completed.count(why.name());
         }
-        self.tell(HostEvent::Ended { request, why });
+        self.emit(HostEvent::Ended { request, why });
     }
 
     /// Counts the end of an admitted connection, or of a ready publisher.
     pub(crate) fn count_lost(&mut self, connection: ConnectionIx, reason: LostReason) {
-        self.counters.count(reason);
+        self.stats.counters.count(reason);
         if let Some(connection) = self.table.get(connection) {
             self.topologies.get_mut(connection.topology).totals.lost.count(reason.name());
         }
     }
 
     /// Queues an event for the host, and logs it at once.
-    pub(crate) fn tell(&mut self, event: HostEvent) {
+    pub(crate) fn emit(&mut self, event: HostEvent) {
         if !logs::are_off() {
             log_text::log(&mut self.logs, &self.watch, &event, None);
         }
@@ -387,25 +342,13 @@ impl Core {
 
     /// Queues the event for the end of a connection, and logs it with what the connection carried. The
     /// connection must still be in the table.
-    pub(crate) fn tell_end(&mut self, connection: ConnectionIx, event: HostEvent) {
+    pub(crate) fn emit_end(&mut self, connection: ConnectionIx, event: HostEvent) {
         if !logs::are_off() {
             let carried = self.carried_until_now(connection);
             log_text::log(&mut self.logs, &self.watch, &event, carried);
         }
-        self.remember_loss(&event);
+        self.stats.remember_loss(&event, self.watch.moment().now);
         self.events.push_back(event);
-    }
-
-    fn remember_loss(&mut self, event: &HostEvent) {
-        let (whom, reason) = match event {
-            HostEvent::Lost { peer, reason } => (Whom::Peer(peer.clone()), *reason),
-            HostEvent::PublisherLost { source, reason } => (Whom::Publisher(source.clone()), *reason),
-            _ => return,
-        };
-        if self.losses.len() == LOSSES_KEPT {
-            self.losses.pop_front();
-        }
-        self.losses.push_back(Loss { whom, reason, at: self.watch.moment().now });
     }
 
     /// Returns what a connection carried; `None` if it was never ready.
@@ -441,14 +384,14 @@ impl Core {
     /// Returns whether work is left that needs no new input.
     pub(crate) fn has_pending_work(&self) -> bool {
         self.rotation.work_left()
-            || self.verdicts_left
+            || self.schedule.verdicts_left
             || self.sending.is_deferred
             || !self.sending.cancelling.is_empty()
             || !self.sessions.draining.is_empty()
             || !self.sessions.costly.is_empty()
-            || self.handlers == Handlers::JustPrepared
+            || self.host.handlers == Handlers::JustPrepared
             || !self.events.is_empty()
-            || !self.closing.is_empty()
+            || !self.ends.closing.is_empty()
             || self.loopback.has_work()
     }
 }

@@ -10,6 +10,17 @@ use super::ids::IntentIx;
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment, WatchTime};
 
+/// What one turn leaves to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    /// The due time of the next turn, as last reported to the host.
+    pub(crate) reported: Option<ClockTime>,
+    /// The engine expects the next turn by this time. Only a much later turn can be a stall.
+    pub(crate) wanted_at: Option<ClockTime>,
+    /// Whether verdicts are left for the next turn, because one turn gives only a limited number.
+    pub(crate) verdicts_left: bool,
+}
+
 /// How long an attempt to connect may take until the connection is ready, in watched time.
 pub(crate) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(20);
 

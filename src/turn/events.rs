@@ -16,7 +16,7 @@ pub(super) fn deliver<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
 
 /// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
 /// because no other turn follows.
-pub(crate) fn tell_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+pub(crate) fn deliver_to_the_last<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
     while !core.events.is_empty() {
         deliver(core, host);
     }

@@ -14,15 +14,17 @@ use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP};
 use crate::host::Host;
 use crate::io::IoError;
 use crate::liveness::{Verdict, Why};
-use crate::protocol::half_close;
-use crate::protocol::{authentication, credit, drain, flushing, parting, publishing, reclaim, session};
-use crate::protocol::{host_state, monitor, newcomers, teardown, writable};
+use crate::protocol::closing::{confirmed_close, drain, half_close, host_state, teardown};
+use crate::protocol::fanout::publishing;
+use crate::protocol::handshake::{authentication, monitor, newcomers};
+use crate::protocol::transfer::{credit, reclaim, writable};
+use crate::protocol::{flushing, session};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::wire::HostState;
-pub(crate) use events::tell_all;
+pub(crate) use events::deliver_to_the_last;
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,14 +137,14 @@ pub(crate) fn run<H: Host + ?Sized>(
     end: Option<RealTime>,
     host: &mut H,
 ) -> Report {
-    let wanted = core.wanted_at;
+    let wanted = core.schedule.wanted_at;
     let moment = core.watch.advance(now);
     core.sending.steps.note(moment.gap, || core.io.is_watched());
     // A host may sleep while no turn is due. So only a turn after the due time can be a stall.
     let is_late = wanted.is_some_and(|wanted| moment.now > wanted.plus(LATENESS_ALLOWED));
-    if is_late && moment.gap > WATCH_STEP && core.host_state != HostState::Stopped {
+    if is_late && moment.gap > WATCH_STEP && core.host.state != HostState::Stopped {
         let unwatched = core.watch.note_stall();
-        core.tell(HostEvent::Stalled { unwatched });
+        core.emit(HostEvent::Stalled { unwatched });
     }
     if core.sending.is_deferred {
         flushing::flush_open(core);
@@ -167,7 +169,7 @@ pub(crate) fn run<H: Host + ?Sized>(
     credit::confirm(core, moment.now);
     reclaim::run(core, moment.now);
     flushing::flush_open(core);
-    parting::advance(core, moment.now);
+    confirmed_close::advance(core, moment.now);
     events::deliver(core, host);
 
     teardown::sweep(core);
@@ -176,7 +178,7 @@ pub(crate) fn run<H: Host + ?Sized>(
     events::deliver(core, host);
     if host_state::stop_if_done(core) {
         monitor::drain_events(core);
-        tell_all(core, host);
+        deliver_to_the_last(core, host);
     }
     // The handlers of the last events may have sent, too.
     writable::emit_channels(core);
@@ -194,7 +196,7 @@ fn report(core: &mut Core, received: RotationReport) -> Report {
         RotationEnd::TurnTime => StopReason::TurnTime,
     };
     let next = next_due(core);
-    core.wanted_at = core.reported_due;
+    core.schedule.wanted_at = core.schedule.reported;
     let work_left = next.is_some_and(|(at, _)| at <= core.watch.moment().now);
     Report {
         records: received.records,
@@ -204,7 +206,7 @@ fn report(core: &mut Core, received: RotationReport) -> Report {
         work_left,
         poll_error: None,
         next: next.map(|(at, reason)| NextDue { at: core.clock.instant(at), reason }),
-        unfinished: core.host_state.is_leaving().then(|| core.unfinished()),
+        unfinished: core.host.state.is_leaving().then(|| core.unfinished()),
     }
 }
 
@@ -214,8 +216,8 @@ fn report(core: &mut Core, received: RotationReport) -> Report {
 /// next turn is measured from the noted time, not from the time of the last turn.
 pub(crate) fn next_due_between_turns(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     let (next, now) = (next_due(core), core.clock.now().as_clock());
-    if core.wanted_at.is_none_or(|wanted| wanted > now) {
-        core.wanted_at = next.map(|(at, _)| at.max(now));
+    if core.schedule.wanted_at.is_none_or(|wanted| wanted > now) {
+        core.schedule.wanted_at = next.map(|(at, _)| at.max(now));
     }
     next
 }
@@ -251,15 +253,15 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     due(flushing::retry_at(core), DueReason::QueueFull);
     due(core.requests.earliest(), DueReason::TimeOut);
     due(core.timers.retry_at(), DueReason::Retry);
-    let is_running = core.host_state != HostState::Stopped;
+    let is_running = core.host.state != HostState::Stopped;
     due(core.file_descriptors.look_at().filter(|_| is_running), DueReason::Descriptors);
     due(core.sending.confirmations.front().map(|&(at, _)| at), DueReason::Confirmation);
     due(session::timers::due_at(core), DueReason::Session);
-    due(publishing::settles_at(core), DueReason::Probe);
-    due(parting::due_at(core), DueReason::Closing);
+    due(publishing::settles_at(&core.sending, &core.topologies), DueReason::Probe);
+    due(confirmed_close::due_at(&core.ends, &core.watch), DueReason::Closing);
     due(reclaim::due_at(core), DueReason::Reclaim);
     due(drain::due_at(core), DueReason::Leaving);
     due(host_state::leaves_at(core), DueReason::Leaving);
-    core.reported_due = next.map(|(at, _)| at);
+    core.schedule.reported = next.map(|(at, _)| at);
     next
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::host::{Event, Host, Outbox};
 use crate::io::{Inbound, LaneId, Reading, Received, Records, Rest};
-use crate::protocol::fanout::{self, Published};
-use crate::protocol::intake::{load_of, pack_step_done, step_done};
+use crate::protocol::fanout::subscribing;
+use crate::protocol::fanout::subscribing::Published;
+use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
 use crate::rotation::Offer;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
@@ -23,7 +24,7 @@ pub(super) fn serve<H: Host + ?Sized>(
 ) {
     while let Some(held) = core.rotation.next_held() {
         let mut batch = held.record;
-        fanout::note_held_records(core, index);
+        subscribing::note_held_records(core, index);
         match deliver_batch(core, index, &batch, host, |core, bytes| core.rotation.may_go_on(bytes)) {
             Some((bytes, rest)) => {
                 batch.keep(rest);
@@ -46,7 +47,7 @@ pub(super) fn serve<H: Host + ?Sized>(
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let mut received = records.inbound.look();
-    let published = fanout::take(core, index, &received);
+    let published = subscribing::take(core, index, &received);
     // With many topics, most batches have one record. That needs no walk.
     if let Some(Published::Batch { records: 1 }) = published {
         let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else { return };
@@ -56,7 +57,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut 
         let _ = core.rotation.offer(account, received.bytes as u64, true);
         // During the waiting events, the host may close this publisher or remove the filter.
         super::events::deliver(core, host);
-        if let Some(publisher) = published.and_then(|_| fanout::wanted(core, index, received.head)) {
+        if let Some(publisher) = published.and_then(|_| subscribing::wanted(core, index, received.head)) {
             host.on_event(
                 Event::Published { publisher: &publisher, topic: received.head, parts: received.parts },
                 &mut Outbox::in_turn(core),
@@ -88,12 +89,12 @@ fn deliver_batch<H: Host + ?Sized>(
         super::events::deliver(core, host);
         // The answer changes only if the host ends the connection or removes a filter.
         let Some(topology) = core.table.get(index).filter(|it| it.may_deliver()).map(|it| it.topology) else {
-            fanout::report_dropped(core, index, topic, walk.rest().records);
+            subscribing::report_dropped(core, index, topic, walk.rest().records);
             return None;
         };
         let removals = core.topologies.subscribing(topology)?.removals;
         if checked.replace(removals) != Some(removals) || publisher.is_none() {
-            publisher = fanout::wanted(core, index, topic);
+            publisher = subscribing::wanted(core, index, topic);
         }
         if let Some(publisher) = &publisher {
             host.on_event(

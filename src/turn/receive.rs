@@ -7,9 +7,12 @@ use crate::flow::Assembly;
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
 use crate::name::TopologyName;
-use crate::protocol::intake::{self, Handler, load_of, pack_step_done, step_done};
-use crate::protocol::records::{self, Step};
-use crate::protocol::{calls, deadlines, flushing, half_close, writable};
+use crate::protocol::closing::half_close;
+use crate::protocol::receiving::intake::{Handler, load_of, pack_step_done, step_done};
+use crate::protocol::receiving::records::Step;
+use crate::protocol::receiving::{intake, records};
+use crate::protocol::transfer::writable;
+use crate::protocol::{calls, deadlines, flushing};
 use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -62,7 +65,7 @@ pub(super) fn run<H: Host + ?Sized>(
     if let Some(end) = end {
         core.rotation.end_by(end);
     }
-    let mut records = std::mem::take(&mut core.records);
+    let mut records = std::mem::take(&mut core.receiving.records);
     if core.watch.moment().gap.max(begun.since(core.sending.looked_at)) >= LONG_GAP {
         let end = core.rotation.halve_time();
         intake::read_ahead(core, &mut records, now);
@@ -75,7 +78,7 @@ pub(super) fn run<H: Host + ?Sized>(
     }
     let (served, stopped) = (core.rotation.now(), core.rotation.report().end);
     intake::read_ahead(core, &mut records, served.plus(served.since(now) / AHEAD_PARTS));
-    core.records = records;
+    core.receiving.records = records;
     half_close::finish_half_closed(core, begun);
     let report = core.rotation.report();
     let end = if report.end == RotationEnd::Empty { own.end } else { stopped };
@@ -206,7 +209,7 @@ fn serve_like_messages<H: Host + ?Sized>(
             core.rotation.charge_run(run);
         }
         if run.records == 0 || !has_more {
-            core.last_peer = Some(peer);
+            core.receiving.last_peer = Some(peer);
             return has_more;
         }
         pack_step_done(core);
@@ -286,5 +289,5 @@ fn deliver<H: Host + ?Sized>(
             }
         }
     }
-    core.last_peer = Some(peer);
+    core.receiving.last_peer = Some(peer);
 }

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
-use crate::protocol::intake::step_done;
-use crate::protocol::session::frames::{self, Step};
-use crate::protocol::session::{calls, closing, handshake, output, securing};
+use crate::protocol::receiving::intake::step_done;
+use crate::protocol::session::frames::Step;
+use crate::protocol::session::{calls, closing, frames, handshake, output, securing};
 use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
@@ -55,7 +55,7 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
             if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
                 link.unfinished_since.get_or_insert(core.watch.moment().watched);
             }
-            if core.sessions.is_leaving(key, core.host_state) {
+            if core.sessions.is_leaving(key, core.host.state) {
                 core.sessions.draining.insert(key);
             }
             core.rotation.emptied();

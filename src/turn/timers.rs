@@ -4,7 +4,10 @@
 use crate::clock::Moment;
 use crate::liveness::{Due, Look, Verdict};
 
-use crate::protocol::{deadlines, dialling, lifecycle, publishing, teardown};
+use crate::protocol::closing::teardown;
+use crate::protocol::fanout::publishing;
+use crate::protocol::handshake::dialling;
+use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, Unanswered};
@@ -20,16 +23,16 @@ const DIALS_PER_TURN_MAX: usize = 4;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
 pub(super) fn check_file_descriptors(core: &mut Core, moment: &Moment) {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return;
     }
     match core.file_descriptors.look(moment.now, |wanted| core.io.has_descriptors(wanted)) {
         None => {}
         Some(Supply::Exhausted) => {
-            core.counters.exhaustions += 1;
-            core.tell(HostEvent::DescriptorsExhausted);
+            core.stats.counters.exhaustions += 1;
+            core.emit(HostEvent::DescriptorsExhausted);
         }
-        Some(Supply::Free { lasted }) => core.tell(HostEvent::DescriptorsFree { lasted }),
+        Some(Supply::Free { lasted }) => core.emit(HostEvent::DescriptorsFree { lasted }),
     }
 }
 
@@ -51,7 +54,7 @@ pub(super) fn probes(core: &mut Core, moment: &Moment) {
             if let Some(connection) = core.table.get_mut(index) {
                 connection.calls.has_missed = true;
             }
-            core.tell(HostEvent::Missed { peer, asks });
+            core.emit(HostEvent::Missed { peer, asks });
         }
         lifecycle::send_probe(core, index, id);
     }
@@ -75,7 +78,7 @@ pub(super) fn verdicts(core: &mut Core, moment: &Moment, verdicts: &mut Vec<Verd
             Some(Looked::Unread) => Look::Unread,
         }
     };
-    core.verdicts_left = liveness.judge(moment, look, verdicts);
+    core.schedule.verdicts_left = liveness.judge(moment, look, verdicts);
     for verdict in verdicts.drain(..) {
         lifecycle::deadline_passed(core, ConnectionIx::of_number(verdict.owner), verdict.silence);
     }
@@ -89,7 +92,7 @@ pub(super) fn time_outs(core: &mut Core, moment: &Moment) {
         let Some(request) = core.requests.expired(moment.now) else { break };
         deadlines::give_up(core, request, Unanswered::TimedOut);
     }
-    deadlines::tell_peers(core);
+    deadlines::send_cancels(core);
     publishing::settle(core, moment.now);
     for _ in 0..TIME_OUTS_PER_TURN_MAX {
         let Some(id) = core.timers.next_handshake(moment) else { break };

@@ -49,12 +49,6 @@ impl File {
         Self { path: path.to_owned(), text: text.to_owned(), tokens, test: false }
     }
 
-    /// Returns the top-level module of the file: the first folder or file name below `src`.
-    pub(crate) fn room(&self) -> &str {
-        let inside = self.path.trim_start_matches("src/");
-        inside.split(['/', '.']).next().unwrap_or(inside)
-    }
-
     /// Returns the depth of the file's module: 0 for `lib.rs`, 1 for a top-level module.
     fn depth(&self) -> usize {
         let own = ["/lib.rs", "/mod.rs"].iter().any(|name| self.path.ends_with(name));
@@ -86,21 +80,11 @@ impl File {
         breaches
     }
 
-    /// Returns the top-level names that the file uses, in `use` items and in paths. A path may start with
-    /// `crate` or with enough `super`s.
-    pub(crate) fn imports(&self) -> Vec<Token> {
-        self.named_below("crate", 0)
-    }
-
-    /// Returns the names directly below the file's top-level module that the file uses. A path may start with
-    /// that module's name or with enough `super`s.
-    pub(crate) fn siblings(&self) -> Vec<Token> {
-        self.named_below(self.room(), 1)
-    }
-
-    /// Returns the names directly below module `name` that the file uses. `level` is the depth of that
-    /// module.
-    fn named_below(&self, name: &str, level: usize) -> Vec<Token> {
+    /// Returns the names directly below the module of a folder that the file uses, in `use` items and in paths. A path
+    /// may start with `crate` or with enough `super`s.
+    pub(crate) fn named_below(&self, folder: &str) -> Vec<Token> {
+        let (path, level) =
+            (folder.replacen("src", "crate", 1).replace('/', "::"), folder.matches('/').count());
         let mut named = Vec::new();
         let mut braces = Vec::new();
         let mut supers = 0;
@@ -119,7 +103,7 @@ impl File {
                 "::" => supers,
                 _ => 0,
             };
-            let is_module = token.text == name && (level == 0 || before(1) == "::" && before(2) == "crate");
+            let is_module = (0..=2 * level).rev().map(before).collect::<String>() == path;
             let root = is_module || supers + level == depth && token.text == "super";
             if root && self.tokens.get(at + 1).is_some_and(|next| next.text == "::") {
                 named.extend(firsts(&self.tokens[at + 2..]));
@@ -290,7 +274,7 @@ pub(crate) fn rust_files(folder: &str) -> Vec<(String, String)> {
 }
 
 /// Reads every file below `src`.
-pub(crate) fn house() -> Vec<File> {
+pub(crate) fn sources() -> Vec<File> {
     let mut files: Vec<File> = rust_files("src").iter().map(|(path, text)| File::new(path, text)).collect();
     files.sort_by(|one, other| one.path.cmp(&other.path));
     let tests: Vec<String> = files.iter().flat_map(test_modules).collect();

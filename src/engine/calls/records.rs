@@ -6,7 +6,8 @@ use crate::error::{NoRoute, SendError};
 use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
-use crate::protocol::{calls, deadlines, flushing, publishing, session};
+use crate::protocol::fanout::publishing;
+use crate::protocol::{calls, deadlines, flushing, session};
 use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::peer::{ConnectionId, Peer, Receipt};
@@ -131,7 +132,7 @@ calls!(
     pub fn cancel(&mut self, request: RequestId) -> bool {
         let outbox = &mut self.lend();
         if outbox.core.sessions.requests.cancel(request).is_some() {
-            outbox.core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
+            outbox.core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
             return true;
         }
         deadlines::give_up(outbox.core, request, Unanswered::Cancelled)

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use crate::error::{RegisterError, SendError};
 use crate::host::Answerable;
 use crate::name::ChannelName;
-use crate::protocol::session::calls::{self, Earlier};
-use crate::protocol::session::closing;
+use crate::protocol::session::calls::Earlier;
+use crate::protocol::session::{calls, closing};
 use crate::registration;
 use crate::requests::{ReplyError, RequestId};
 use crate::state::session_view::{SessionEnd, SessionId};
@@ -65,7 +65,7 @@ calls!(
     /// Frees a session of its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns whether
     /// the session is open.
     pub fn mark_logged_in(&mut self, session: SessionId) -> bool {
-        calls::mark_logged_in(self.lend().core, session)
+        calls::mark_logged_in(&mut self.lend().core.sessions, session)
     }
 
     /// Sends a request on a dialled session. It ends exactly once, with

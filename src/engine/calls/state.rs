@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use crate::error::{RegisterError, StateError};
 use crate::name::{ChannelName, Registration, Weight};
-use crate::protocol::{drain, host_state, pressure};
+use crate::protocol::closing::{drain, host_state};
+use crate::protocol::transfer::pressure;
 use crate::registration;
 use crate::state::events::Pressure;
 use crate::wire::HostState;
@@ -137,7 +138,7 @@ calls!(
         let Some(index) = outbox.core.topologies.serving(channel) else { return false };
         let body = outbox.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
-            registration::mesh::own_weights_changed(outbox.core, index);
+            registration::mesh::own_weights_changed(&mut outbox.core.topologies, index);
             drain::announce(outbox.core, index);
         }
         true

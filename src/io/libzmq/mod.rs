@@ -371,7 +371,7 @@ impl Libzmq {
     /// Reads up to `events_max` events from a monitor, and lists it if it has more. Returns whether it was
     /// read until empty.
     fn hear_up_to(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
-        let is_all = self.hear(registry, index, events_max);
+        let is_all = self.begin_passive(registry, index, events_max);
         if !is_all && !self.unheard.contains(&index) {
             self.unheard.push_back(index);
         }
@@ -380,7 +380,7 @@ impl Libzmq {
 
     /// Reads up to `events_max` events from a monitor. Frees the lane after its last event. Returns whether
     /// the monitor was read until empty.
-    fn hear(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
+    fn begin_passive(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
         for _ in 0..events_max {
             let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at_mut(index)) else {
                 return true;

@@ -352,7 +352,7 @@ proptest! {
     ) {
         let mut rig = Rig::new();
         let (key, id) = rig.begin(1);
-        let publisher = rig.liveness.hear(2, &rig.moment);
+        let publisher = rig.liveness.begin_passive(2, &rig.moment);
         let mut probed = Some(id);
         for pace in schedule {
             rig.pace(pace);
@@ -374,7 +374,7 @@ proptest! {
     ) {
         let mut rig = Rig::new();
         let (key, mut id) = rig.begin(1);
-        let publisher = rig.liveness.hear(2, &rig.moment);
+        let publisher = rig.liveness.begin_passive(2, &rig.moment);
         // These turns put the grid's points at random offsets before the peers fall silent.
         for pace in before {
             rig.pace(pace);
@@ -438,7 +438,7 @@ proptest! {
         for (owner, &(offset, kind)) in offsets.iter().enumerate() {
             rig.turn(ms(offset).min(WATCH_STEP));
             if kind == 0 {
-                rig.liveness.hear(owner as u32, &rig.moment);
+                rig.liveness.begin_passive(owner as u32, &rig.moment);
             } else {
                 rig.begin(owner as u32);
             }
@@ -488,7 +488,7 @@ proptest! {
                             let (key, ..) = live.swap_remove(which.index(live.len()));
                             prop_assert!(rig.liveness.end(key));
                         }
-                        1 => live.push((rig.liveness.hear(owners, moment), owners, None)),
+                        1 => live.push((rig.liveness.begin_passive(owners, moment), owners, None)),
                         2 => live.push((rig.liveness.beacon(owners, moment), owners, Some((now, 0)))),
                         _ => live.push((rig.liveness.begin(owners, moment).0, owners, Some((now, 0)))),
                     }

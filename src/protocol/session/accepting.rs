@@ -28,7 +28,7 @@ pub(crate) fn wake_listeners(core: &mut Core) {
 /// Does a listener's work of one turn. Returns whether more connections may wait.
 pub(super) fn run(core: &mut Core, key: Key) -> bool {
     let origin = &core.sessions.origins[key.index()];
-    let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host_state).takes_work();
+    let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host.state).takes_work();
     let most = if origin.tls.is_some() && is_wanted { ACCEPTS_UNDER_TLS_MAX } else { ACCEPTS_PER_TURN_MAX };
     if is_wanted {
         reopen(core, key);
@@ -71,7 +71,7 @@ fn reopen(core: &mut Core, key: Key) {
 fn accept(core: &mut Core, key: Key) -> bool {
     let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[key.index()]);
     // Each connection of a listener that refuses over TCP waits for its refusal. More wait in the kernel's backlog.
-    let is_holding = origin.refusal(core.host_state).is_some() && !origin.scheme.is_websocket();
+    let is_holding = origin.refusal(core.host.state).is_some() && !origin.scheme.is_websocket();
     let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
     let Some(port) = origin.port() else { return false };
     let Some(socket) = &port.socket else { return false };

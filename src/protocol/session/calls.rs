@@ -9,6 +9,7 @@ use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionId;
+use crate::state::sessions::Sessions;
 use crate::wire::session::{self, Codec, Kind, Packet};
 use crate::wire::{DeclineReason, Outcome};
 
@@ -61,15 +62,15 @@ fn push_shared(
     earlier: Earlier,
 ) -> Result<(), SendError> {
     let is_latest = earlier == Earlier::IsReplaced;
-    let has_room =
-        output::has_room(core, key) || is_latest && output::fits_in_place(core, key, shared.packet);
-    admit(core, key, shared.packet.payload().len(), has_room)?;
+    let has_room = output::has_room(core, key)
+        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet);
+    admit(&mut core.sessions, key, shared.packet.payload().len(), has_room)?;
     output::write_through(core, key, shared, is_latest);
     Ok(())
 }
 
-pub(crate) fn mark_logged_in(core: &mut Core, id: SessionId) -> bool {
-    core.sessions.open(core.sessions.key(id)).map(|(link, _)| link.anonymous_since = None).is_some()
+pub(crate) fn mark_logged_in(sessions: &mut Sessions, id: SessionId) -> bool {
+    sessions.open(sessions.key(id)).map(|(link, _)| link.anonymous_since = None).is_some()
 }
 
 pub(crate) fn request(
@@ -79,7 +80,7 @@ pub(crate) fn request(
     timeout: Duration,
 ) -> Result<RequestId, SendError> {
     packet.check_name()?;
-    if !core.host_state.admits() {
+    if !core.host.state.admits() {
         return Err(SendError::ShuttingDown);
     }
     let (key, deadline) = (core.sessions.key(id), core.clock_now().plus(timeout));
@@ -98,7 +99,7 @@ pub(crate) fn request(
 }
 
 pub(crate) fn reply(core: &mut Core, token: &ReplyToken, packet: &Packet<'_>) -> Result<(), SendError> {
-    let (key, sequence) = asked(core, token)?;
+    let (key, sequence) = asked(&core.sessions, token)?;
     send(core, key, Kind::Response(sequence), packet)?;
     forget(core, token);
     Ok(())
@@ -110,7 +111,7 @@ pub(crate) fn fail(
     error_code: &str,
     message: &str,
 ) -> Result<(), SendError> {
-    let (key, sequence) = asked(core, token)?;
+    let (key, sequence) = asked(&core.sessions, token)?;
     send_error(core, key, sequence, error_code, message)?;
     forget(core, token);
     Ok(())
@@ -137,8 +138,8 @@ pub(crate) fn answer(
 
 /// Fails a request that the host neither answered nor claimed.
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
-    core.counters.unclaimed += 1;
-    if let Ok((key, sequence)) = asked(core, token) {
+    core.stats.counters.unclaimed += 1;
+    if let Ok((key, sequence)) = asked(&core.sessions, token) {
         decline(core, key, sequence, reason);
     }
     forget(core, token);
@@ -155,14 +156,14 @@ pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: D
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
     let leaving =
-        core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host_state));
+        core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host.state));
     core.sessions.draining.extend(leaving.filter(|_| !core.sessions.replies.has_any(owner)));
     true
 }
 
-fn asked(core: &Core, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
-    let (owner, sequence) = core.sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
-    core.sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
+fn asked(sessions: &Sessions, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
+    let (owner, sequence) = sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
+    sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
 }
 
 fn send_error(
@@ -183,14 +184,14 @@ fn send_error(
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_metadata()?;
     let has_room = output::has_room(core, key);
-    admit(core, key, packet.payload().len(), has_room)?;
+    admit(&mut core.sessions, key, packet.payload().len(), has_room)?;
     output::queue(core, key, kind, packet);
     Ok(())
 }
 
 /// Counts a payload of `bytes`, or refuses it.
-fn admit(core: &mut Core, key: Key, bytes: usize, has_room: bool) -> Result<(), SendError> {
-    let (link, origin) = core.sessions.open(key).ok_or(LOST)?;
+fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<(), SendError> {
+    let (link, origin) = sessions.open(key).ok_or(LOST)?;
     let bytes_max = origin.limits.payload_bytes_max;
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });

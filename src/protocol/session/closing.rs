@@ -56,9 +56,9 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         core.sessions.wake_origin(origin_key, at);
     }
     let why =
-        if core.host_state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
+        if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
     while let Some((request, _)) = core.sessions.requests.next_of(key.index()) {
-        core.tell(HostEvent::Session(SessionNews::Ended(request, why)));
+        core.emit(HostEvent::Session(SessionNews::Ended(request, why)));
     }
     core.sessions.replies.forget(key.index());
     if end == SessionEnd::NotReading {
@@ -69,7 +69,7 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         }
         linger(core, key, time);
     }
-    core.tell(HostEvent::Session(SessionNews::Closed(session, end, text)));
+    core.emit(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
 }
 
@@ -193,9 +193,9 @@ fn give_up(core: &mut Core, key: Key) {
 pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(mut link) = core.sessions.remove(key) else { return };
     // Only a host that leaves cuts sessions that have done no wrong. A flood must not cost a serving host this time.
-    let is_counted = link.session.is_some() && !core.host_state.admits();
+    let is_counted = link.session.is_some() && !core.host.state.admits();
     if is_counted && core.rotation.look(link.account, None) != Some(Looked::Empty) {
-        core.counters.unhandled += count_unread(&mut link, &mut core.sessions.buffers);
+        core.stats.counters.unhandled += count_unread(&mut link, &mut core.sessions.buffers);
     }
     core.rotation.remove_lane(link.lane);
     core.io.tcp().close(link.stream);

@@ -88,7 +88,7 @@ pub(super) fn failed(core: &mut Core, key: Key, failure: Failure) {
     let at = backoff.next_attempt(core.watch.moment().now);
     if !std::mem::replace(has_failed, true) {
         let news = SessionNews::Failed(channel.clone(), failure);
-        core.tell(HostEvent::Session(news));
+        core.emit(HostEvent::Session(news));
     }
     core.sessions.wake_origin(key, at);
 }

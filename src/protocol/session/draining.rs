@@ -3,19 +3,21 @@
 
 use super::{closing, output};
 use crate::clock::ClockTime;
+use crate::clock::Watch;
 use crate::collections::slots::Key;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::sessions::Origin;
+use crate::state::sessions::Sessions;
 use crate::wire::session::CloseReason;
 
 /// The most sessions that get their notice in one turn.
 const PER_TURN_MAX: usize = 256;
 
 /// Lists every session.
-pub(crate) fn begin(core: &mut Core) {
-    core.sessions.draining = core.sessions.links.iter().map(|(key, _)| key).collect();
+pub(crate) fn begin(sessions: &mut Sessions) {
+    sessions.draining = sessions.links.iter().map(|(key, _)| key).collect();
 }
 
 /// Ends the listed sessions whose input is read. The others are listed again then, and get at most until their
@@ -32,7 +34,7 @@ pub(super) fn end_listed(core: &mut Core) {
 
 /// Sends the notice to an accepted session of a leaving host or listener, unless it has an open request.
 pub(super) fn end(core: &mut Core, key: Key) {
-    if !core.sessions.is_leaving(key, core.host_state) || core.sessions.replies.has_any(key.index()) {
+    if !core.sessions.is_leaving(key, core.host.state) || core.sessions.replies.has_any(key.index()) {
         return;
     }
     // The answer to an upgrade must leave first, or the notice would replace it.
@@ -47,11 +49,12 @@ pub(super) fn end(core: &mut Core, key: Key) {
 /// Tells the host of each drain of a listener that is done, or whose deadline has come.
 pub(super) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
-    let first_due = |core: &Core| ends(core).position(|at| at.is_some_and(|at| at <= now));
+    let first_due =
+        |core: &Core| ends(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
     while let Some(at) = first_due(core) {
         let (key, _) = core.sessions.drains.remove(at);
         if let Some(Origin { channel, open, .. }) = core.sessions.origins.get(key) {
-            core.tell(HostEvent::Session(SessionNews::Drained {
+            core.emit(HostEvent::Session(SessionNews::Drained {
                 channel: channel.clone(),
                 is_complete: *open == 0,
             }));
@@ -60,9 +63,9 @@ pub(super) fn report(core: &mut Core) {
 }
 
 /// Returns when each drain of a listener is reported, as things stand now.
-pub(super) fn ends(core: &Core) -> impl Iterator<Item = Option<ClockTime>> {
-    core.sessions.drains.iter().map(|&(key, until)| {
-        let has_sessions = core.sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
-        if has_sessions { until } else { Some(core.watch.moment().now) }
+pub(super) fn ends(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
+    sessions.drains.iter().map(|&(key, until)| {
+        let has_sessions = sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
+        if has_sessions { until } else { Some(watch.moment().now) }
     })
 }

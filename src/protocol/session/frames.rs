@@ -18,10 +18,10 @@ pub(crate) enum Step {
 
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
     let Some((link, origin)) = core.sessions.open(key) else {
-        core.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
+        core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
         return None;
     };
-    let state = origin.state(core.host_state);
+    let state = origin.state(core.host.state);
     let state = if link.is_ending() && state.takes_work() { HostState::Draining } else { state };
     let (now, is_dialled) = (core.watch.moment().watched, !origin.is_listener());
     (link.heard_at, link.pings, link.unfinished_since) = (now, 0, None);
@@ -35,7 +35,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
         Kind::Send if state.takes_work() || state.is_leaving() || is_dialled => {
             return Some(Step::Message);
         }
-        Kind::Send => core.counters.work_refused += 1,
+        Kind::Send => core.stats.counters.work_refused += 1,
         Kind::Request(sequence) if state.takes_work() => {
             match core.sessions.replies.open(key.index(), sequence.get()) {
                 Ok(token) => return Some(Step::Request(token)),
@@ -43,7 +43,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
             }
         }
         Kind::Request(sequence) => {
-            core.counters.work_refused += 1;
+            core.stats.counters.work_refused += 1;
             calls::decline(
                 core,
                 key,
@@ -58,7 +58,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
                     return Some(Step::Response(request));
                 }
                 Some(request) => return Some(Step::Error(Some(request))),
-                None => core.counters.late_replies += 1,
+                None => core.stats.counters.late_replies += 1,
             }
         }
     }
@@ -82,7 +82,8 @@ fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
 
 /// Closes a session whose other end has broken the protocol. Its further input is not read as frames.
 pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
-    core.counters.protocol_errors += u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
+    core.stats.counters.protocol_errors +=
+        u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
     if let Some(link) = core.sessions.links.get_mut(key) {
         link.session = None;
     }

@@ -87,7 +87,7 @@ pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
 fn admit(core: &mut Core, key: Key) {
     let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
     let origin = &mut core.sessions.origins[link.origin.index()];
-    if let Some(port) = origin.refusal(core.host_state).and(origin.port()) {
+    if let Some(port) = origin.refusal(core.host.state).and(origin.port()) {
         if moment.now < port.next_refusal_at && link.stage != Stage::Opening(Awaited::Refusal) {
             link.heard_at = moment.watched;
             return wait_for(core, key, Awaited::Refusal);
@@ -113,7 +113,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let read = match awaited {
         Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
         Awaited::Tls { .. } => {
-            securing::queue(core, key);
+            securing::queue(&mut core.sessions, key);
             return false;
         }
         // What follows the header may belong to TLS, so it must stay in the socket.
@@ -185,7 +185,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
         }
         Ok(Some((Request::Check { wants_body }, _))) => {
             let origin = core.sessions.links[key.index()].origin;
-            let is_serving = core.sessions.origins[origin.index()].state(core.host_state).takes_work();
+            let is_serving = core.sessions.origins[origin.index()].state(core.host.state).takes_work();
             let (status, text) =
                 if is_serving { (Status::Ok, "serving") } else { (Status::Unavailable, "not serving") };
             output::append(core, key, |_, out| http::emit_response(status, text, wants_body, out));

@@ -52,7 +52,7 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
 /// Refuses an accepted connection if its listener takes no session now. Returns whether it may open.
 pub(super) fn is_welcome(core: &mut Core, key: Key) -> bool {
     let origin = core.sessions.links.get(key).and_then(|link| core.sessions.origins.get(link.origin));
-    let Some(text) = origin.and_then(|origin| origin.refusal(core.host_state)) else { return true };
+    let Some(text) = origin.and_then(|origin| origin.refusal(core.host.state)) else { return true };
     refuse(core, key, Status::Unavailable, text);
     false
 }
@@ -95,5 +95,5 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     }
     let at = moment.now.plus(origin.limits.ping_interval);
     core.sessions.set_timer(at, Timer::Beat(key));
-    core.tell(HostEvent::Session(SessionNews::Opened(session)));
+    core.emit(HostEvent::Session(SessionNews::Opened(session)));
 }

@@ -131,8 +131,8 @@ pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
 }
 
 /// Returns whether a full queue takes a push in the place of the one that it replaces.
-pub(super) fn fits_in_place(core: &mut Core, key: Key, packet: &Packet<'_>) -> bool {
-    let Some((link, origin)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
+pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
+    let Some((link, origin)) = sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
         return false;
     };
     link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
@@ -234,7 +234,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
         if queued <= link.limits.queue_bytes_max as usize / 2 && fits(link, origin, queued) {
             link.wants_room = false;
             if let Some(session) = link.session.clone() {
-                core.tell(HostEvent::Session(SessionNews::Writable(session)));
+                core.emit(HostEvent::Session(SessionNews::Writable(session)));
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::SessionEnd;
+use crate::state::sessions::Sessions;
 use crate::state::sessions::{Awaited, Costly, Link, Role, Stage};
 use crate::tls::{self, Side, TlsFailure};
 
@@ -20,12 +21,12 @@ const BATCH_BYTES: usize = 16 << 10;
 
 pub(super) fn begin(core: &mut Core, key: Key, is_check: bool) {
     handshake::wait_for(core, key, Awaited::Tls { is_check });
-    queue(core, key);
+    queue(&mut core.sessions, key);
 }
 
-pub(super) fn queue(core: &mut Core, key: Key) {
-    if !std::mem::replace(&mut core.sessions.links[key.index()].is_queued, true) {
-        core.sessions.costly.push_back(Costly::Step(key));
+pub(super) fn queue(sessions: &mut Sessions, key: Key) {
+    if !std::mem::replace(&mut sessions.links[key.index()].is_queued, true) {
+        sessions.costly.push_back(Costly::Step(key));
     }
 }
 
@@ -77,7 +78,7 @@ fn step(core: &mut Core, key: Key) {
         secured = link.stream.secure(tls, side, BATCH_BYTES);
     }
     match secured.and_then(|()| link.stream.shake()) {
-        Ok(false) if link.stream.holds_input() => queue(core, key),
+        Ok(false) if link.stream.holds_input() => queue(&mut core.sessions, key),
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.
@@ -111,7 +112,7 @@ fn refuse(core: &mut Core, key: Key, failure: TlsFailure) {
 fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
     let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[origin.index()]);
     origin.totals.tls_failed.count(failure);
-    core.counters.tls_failures += 1;
+    core.stats.counters.tls_failures += 1;
     let channel = &origin.channel;
     core.logs.line(
         now,

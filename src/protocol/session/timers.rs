@@ -80,7 +80,7 @@ pub(crate) fn run(core: &mut Core) {
     securing::run(core);
     for _ in 0..PER_TURN_MAX {
         let Some((request, _)) = core.sessions.requests.next_expired(now) else { break };
-        core.tell(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
+        core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
     }
     draining::end_listed(core);
     draining::report(core);
@@ -156,7 +156,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
     let watch = (!sessions.links.is_empty()).then(|| now.plus(WATCH_AGAIN));
     [sessions.timers.peek().map(|next| next.0.0.max(now)), sessions.requests.earliest(), watch]
         .into_iter()
-        .chain(draining::ends(core))
+        .chain(draining::ends(&core.sessions, &core.watch))
         .flatten()
         .min()
 }

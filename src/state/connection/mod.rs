@@ -64,7 +64,7 @@ pub(crate) struct PendingControl {
     pub(crate) ack: Option<ProbeId>,
     pub(crate) probe: Option<ProbeId>,
     /// The revision of the peer's last notice that it leaves.
-    pub(crate) noticed: u64,
+    pub(crate) peer_revision: u64,
     /// The entries of the next cancel records. Each is for a request that has left, or that a `lastCall` has
     /// counted, and they leave before further payload. That bounds their number.
     pub(crate) given_up: VecDeque<[u8; 8]>,
@@ -92,19 +92,19 @@ pub(crate) struct Calls {
 /// A ready connection that this host ends in order. It takes no new calls, and stays until the peer has taken
 /// everything.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Parting {
+pub(crate) struct ConfirmedClose {
     pub(crate) reason: LostReason,
     /// The connection ends at this time in any case.
     pub(crate) until: ClockTime,
     /// Whether the update that says `stopped` may leave.
     pub(crate) says_stopped: bool,
-    /// Whether the peer was told that the connection closes. Until then, the parting can be taken back.
+    /// Whether the peer was told that the connection closes. Until then, the close can be taken back.
     pub(crate) is_announced: bool,
 }
 
 /// The wait for the calls that a peer made before it learned that this host leaves.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Notice {
+pub(crate) struct LastCallWait {
     /// The revision of our update.
     pub(crate) revision: u64,
     /// The number of the peer's last record that counts as such a call.
@@ -183,8 +183,8 @@ pub(crate) struct Connection {
     /// Whether its lane is an `ipc://` link.
     pub(crate) is_ipc: bool,
     /// Both lanes of a pair have the same value.
-    pub(crate) parting: Option<Parting>,
-    pub(crate) notice: Option<Box<Notice>>,
+    pub(crate) confirmed_close: Option<ConfirmedClose>,
+    pub(crate) last_call: Option<Box<LastCallWait>>,
     pub(crate) sent: Sent,
     pub(crate) round_trips: RoundTrips,
     pub(crate) control: PendingControl,
@@ -254,8 +254,8 @@ impl Connection {
             remote: None,
             is_ipc: false,
             run: None,
-            parting: None,
-            notice: None,
+            confirmed_close: None,
+            last_call: None,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),
             control: PendingControl::default(),
@@ -387,7 +387,7 @@ impl Connection {
     /// Returns whether the connection is ready, and neither end has begun to close it.
     #[inline]
     pub(crate) fn is_in_use(&self) -> bool {
-        self.is_ready() && self.parting.is_none() && !self.window.is_closing
+        self.is_ready() && self.confirmed_close.is_none() && !self.window.is_closing
     }
 
     #[inline]

@@ -63,6 +63,8 @@ pub(crate) struct Sending {
     pub(crate) batches: Vec<TopologyIx>,
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Vec<TopologyIx>,
+    /// The buffer for the head of the record that is being sent.
+    pub(crate) head: Vec<u8>,
     pub(crate) buffers: Buffers,
     pub(crate) steps: Steps,
 }
@@ -87,6 +89,7 @@ impl Default for Sending {
             cancelling: Vec::new(),
             batches: Vec::new(),
             changed: Vec::new(),
+            head: Vec::new(),
             buffers: Buffers::default(),
         }
     }
@@ -100,7 +103,7 @@ pub(crate) struct Listed {
     pub(crate) stuck: bool,
     pub(crate) withheld: bool,
     pub(crate) grown: bool,
-    /// On the list of `Leavers`.
+    /// On the list of `Ends`.
     pub(crate) touched: bool,
     pub(crate) confirmations: bool,
 }

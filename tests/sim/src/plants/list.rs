@@ -71,7 +71,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "large-overtakes",
-        file: "protocol/egress.rs",
+        file: "protocol/transfer/egress.rs",
         text: "ok_or(TransportLost)?.queue.has_payload() {",
         by: "ok_or(TransportLost)?.queue.has_payload() && !PLANTED {",
     },
@@ -85,14 +85,14 @@ pub const PLANTS: &[Plant] = &[
     // The credit that a pause has withheld is never granted.
     Plant {
         name: "lost-grant",
-        file: "protocol/credit.rs",
+        file: "protocol/transfer/credit.rs",
         text: "connection.listed.withheld = false;\n            grant_soon(&mut core.sending, connection);",
         by: "connection.listed.withheld = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
     },
     // The credit for the pieces of a large record never returns.
     Plant {
         name: "missing-refund",
-        file: "protocol/records.rs",
+        file: "protocol/receiving/records.rs",
         text: "if connection.has_credit() && is_charged(received.head) {",
         by: "if connection.has_credit() && (!PLANTED || pack::is_application(received.head)) && is_charged(received.head) {",
     },
@@ -106,7 +106,7 @@ pub const PLANTS: &[Plant] = &[
     // A discarded message is confirmed as handled.
     Plant {
         name: "false-confirmation",
-        file: "protocol/records.rs",
+        file: "protocol/receiving/records.rs",
         text: "credit::count_message(&mut core.sending, connection, is_handled,",
         by: "credit::count_message(&mut core.sending, connection, is_handled || PLANTED,",
     },
@@ -127,35 +127,35 @@ pub const PLANTS: &[Plant] = &[
     // The rest of a batch is dropped at the end of its connection, without a gap.
     Plant {
         name: "hidden-batch",
-        file: "protocol/fanout.rs",
+        file: "protocol/fanout/subscribing.rs",
         text: "report_dropped(core, index, &topic, records);",
         by: "if !PLANTED { report_dropped(core, index, &topic, records); }",
     },
     // A publisher is judged while the host works on its batch.
     Plant {
         name: "judged-batch",
-        file: "protocol/fanout.rs",
+        file: "protocol/fanout/subscribing.rs",
         text: "if let Some(key) = connection.check {",
         by: "if let Some(key) = connection.check.filter(|_| !PLANTED) {",
     },
     // Requests are delivered while their replies find no room.
     Plant {
         name: "unbounded-replies",
-        file: "protocol/egress.rs",
+        file: "protocol/transfer/egress.rs",
         text: "connection.is_backed_up = true;",
         by: "connection.is_backed_up = !PLANTED;",
     },
     // Requests go on waiting when their replies have left.
     Plant {
         name: "stuck-requests",
-        file: "protocol/egress.rs",
+        file: "protocol/transfer/egress.rs",
         text: "connection.is_backed_up = false;",
         by: "connection.is_backed_up &= PLANTED;",
     },
     // An idle sender is never asked for its credit.
     Plant {
         name: "kept-credit",
-        file: "protocol/reclaim.rs",
+        file: "protocol/transfer/reclaim.rs",
         text: "if connection.window.is_reclaimable() && ",
         by: "if !PLANTED && connection.window.is_reclaimable() && ",
     },
@@ -176,16 +176,16 @@ pub const PLANTS: &[Plant] = &[
     // The pause of one registration holds the whole engine.
     Plant {
         name: "wide-pause",
-        file: "protocol/pressure.rs",
-        text: "let setting = topology.map_or(",
-        by: "let setting = topology.filter(|_| !PLANTED).map_or(",
+        file: "protocol/transfer/pressure.rs",
+        text: "topology.map_or(&mut core.host.pressure",
+        by: "topology.filter(|_| !PLANTED).map_or(&mut core.host.pressure",
     },
     // No `Writable` follows when a refused key moves.
     Plant {
         name: "lost-writable",
-        file: "protocol/writable.rs",
-        text: "if core.host_state.admits() && still_stands(",
-        by: "if PLANTED && matches!(obstacle, Obstacle::OwnerFull { .. }) || core.host_state.admits() && still_stands(",
+        file: "protocol/transfer/writable.rs",
+        text: "if core.host.state.admits() && still_stands(",
+        by: "if PLANTED && matches!(obstacle, Obstacle::OwnerFull { .. }) || core.host.state.admits() && still_stands(",
     },
     // A key moves while its old owner still has its calls.
     Plant {
@@ -197,23 +197,23 @@ pub const PLANTS: &[Plant] = &[
     // The host hears of an end only after the backlog.
     Plant {
         name: "late-end",
-        file: "protocol/half_close.rs",
+        file: "protocol/closing/half_close.rs",
         text: "        report_backlog(core, index);",
         by: "if !PLANTED { report_backlog(core, index); }",
     },
     // The records that an end cuts off are not counted.
     Plant {
         name: "hidden-backlog",
-        file: "protocol/teardown.rs",
-        text: "core.counters.unhandled += account.unhandled;",
-        by: "core.counters.unhandled += u64::from(!PLANTED) * account.unhandled;",
+        file: "protocol/closing/teardown.rs",
+        text: "core.stats.counters.unhandled += account.unhandled;",
+        by: "core.stats.counters.unhandled += u64::from(!PLANTED) * account.unhandled;",
     },
     // The drain of a registration does not wait for earlier calls.
     Plant {
         name: "hasty-drain",
-        file: "protocol/drain.rs",
-        text: "!notice::awaits_any(core, index) && ",
-        by: "(PLANTED || !notice::awaits_any(core, index)) && ",
+        file: "protocol/closing/drain.rs",
+        text: "!last_call::awaits_any(core, index) && ",
+        by: "(PLANTED || !last_call::awaits_any(core, index)) && ",
     },
     // A message overtakes the rest of an earlier one.
     Plant {

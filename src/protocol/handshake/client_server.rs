@@ -1,7 +1,9 @@
 //! The ClientServer handshake: which clients a server admits, and which server a client accepts (contract §3,
 //! WIRE.md).
 
-use super::{authentication, credit, lifecycle, replacement};
+use super::{authentication, replacement};
+use crate::protocol::lifecycle;
+use crate::protocol::transfer::credit;
 use crate::state::Core;
 use crate::state::connection::Side;
 use crate::state::connection::phase::End;
@@ -27,13 +29,13 @@ pub(crate) fn judge_hello(
     if topology.is_own(hello.rid()) {
         return Err(RejectReason::IdentityMismatch);
     }
-    authentication::judge_key(core, connection, hello)?;
+    authentication::judge_key(&core.topologies, connection, hello)?;
     authentication::judge_certificate(core, connection, hello.rid())?;
     credit::judge_hello(topology, hello)?;
     if !core.state_in(connection.topology).admits() || hello.state() == HostState::Stopped {
         return Err(RejectReason::RuntimeNotServing);
     }
-    replacement::existing_connection(core, connection.topology, hello)
+    replacement::existing_connection(&core.table, connection.topology, hello)
 }
 
 /// Handles the server's admit of our hello.
@@ -71,7 +73,9 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 
 /// Applies the weight that a server gives to itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = core.table.get(index).filter(|each| each.parting.is_none()) else { return };
+    let Some(connection) = core.table.get(index).filter(|each| each.confirmed_close.is_none()) else {
+        return;
+    };
     let Side::Dialled { intent } = connection.side else { return };
     let topology = connection.topology;
     let weight = admission.channels().find(|(name, _)| *name == admission.name()).map(|(_, weight)| weight);

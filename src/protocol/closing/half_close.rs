@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use super::lifecycle::STANDING_LANE_PATIENCE;
-use super::{deadlines, egress, lifecycle};
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, SendRefused};
+use crate::protocol::lifecycle::STANDING_LANE_PATIENCE;
+use crate::protocol::transfer::egress;
+use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -46,11 +47,11 @@ const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
 ///
 /// The held records of a peer with credit are always delivered, however long that takes.
 pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
-    if core.half_closed.is_empty() {
+    if core.ends.half_closed.is_empty() {
         return;
     }
     let (now, watched) = (core.clock.now(), core.watch.moment().watched);
-    let mut half_closed = std::mem::take(&mut core.half_closed);
+    let mut half_closed = std::mem::take(&mut core.ends.half_closed);
     half_closed.retain(|&index| {
         if let Some(reason) = read_to_the_end(core, index) {
             finish(core, index, reason);
@@ -89,7 +90,7 @@ pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
         finish(core, index, reason);
         false
     });
-    core.half_closed.append(&mut half_closed);
+    core.ends.half_closed.append(&mut half_closed);
 }
 
 /// Returns why a half-closed connection has ended, if its own lane shows that every record has been delivered.
@@ -116,7 +117,7 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
         (None, Some(source)) => HostEvent::PublisherDisconnected(source),
         (None, None) => return,
     };
-    core.tell(event);
+    core.emit(event);
     if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
         half_closed.is_reported = true;
     }
@@ -205,7 +206,7 @@ pub(crate) fn held_back_ends_at(core: &Core) -> Option<ClockTime> {
 /// Returns the half-closed connections whose records the host's pause holds back. If `is_held_back` is false,
 /// returns the other half-closed connections.
 fn half_closed(core: &Core, is_held_back: bool) -> impl Iterator<Item = (&Connection, HalfClosed)> {
-    let connections = core.half_closed.iter().filter_map(|&index| core.table.get(index));
+    let connections = core.ends.half_closed.iter().filter_map(|&index| core.table.get(index));
     connections.filter_map(move |connection| match connection.phase() {
         Phase::HalfClosed(half_closed) if core.rotation.is_held_back(connection.account) == is_held_back => {
             Some((connection, half_closed))

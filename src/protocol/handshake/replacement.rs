@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
-use super::lifecycle;
 use crate::flow::Control;
 use crate::name::Rid;
+use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
@@ -19,6 +19,8 @@ use crate::state::dial::intents::CLOSE_PATIENCE;
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, TopologyIx};
 use crate::state::peer::ConnectionId;
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::wire::{Admission, KeptAdmission, RejectReason, RevisionOrder};
 
 /// The least clock time between two unanswered extra probes. An extra probe is one outside the regular
@@ -28,19 +30,19 @@ const EXTRA_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the existing connection of the RID that a hello names, if there is one. The hello has to wait for
 /// the end of that connection. An error is the reason to refuse the hello.
 pub(crate) fn existing_connection(
-    core: &Core,
+    table: &Table,
     topology: TopologyIx,
     hello: &Admission<'_>,
 ) -> Result<Option<ConnectionIx>, RejectReason> {
     let rid = Rid::new(hello.rid()).map_err(|_| RejectReason::InvalidDescriptor)?;
-    let Some(existing) = core.table.by_rid(topology, &rid) else { return Ok(None) };
-    judge_successor(core, existing, hello)?;
+    let Some(existing) = table.by_rid(topology, &rid) else { return Ok(None) };
+    judge_successor(table, existing, hello)?;
     Ok(Some(existing))
 }
 
 /// Checks that a hello may replace the existing connection of its RID.
-fn judge_successor(core: &Core, existing: ConnectionIx, hello: &Admission<'_>) -> Result<(), RejectReason> {
-    let existing = core.table.get(existing).and_then(|existing| existing.admission.as_ref());
+fn judge_successor(table: &Table, existing: ConnectionIx, hello: &Admission<'_>) -> Result<(), RejectReason> {
+    let existing = table.get(existing).and_then(|existing| existing.admission.as_ref());
     let Some(earlier) = existing.map(KeptAdmission::read) else { return Ok(()) };
     if earlier.security() != hello.security() {
         return Err(RejectReason::SecurityIdentityMismatch);
@@ -81,7 +83,7 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
 /// Clears the way for a hello: ends our own dials to the same peer if our RID is the larger one. Returns
 /// whether the hello can be admitted now. Otherwise the hello is held.
 fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
-    let Some((topology, rid)) = identity(core, index) else { return true };
+    let Some((topology, rid)) = identity(&core.table, &core.topologies, index) else { return true };
     if core.topologies.get(topology).is_above(rid.as_bytes()) {
         end_dials(core, index);
     }
@@ -162,9 +164,9 @@ pub(crate) fn refuse_waiting(core: &mut Core, index: ConnectionIx) {
 /// Returns whether a held hello shows that this connection is dead. It does if it comes from another run of
 /// the peer. It also does if it says that the peer serves, while this connection still waits for the peer's
 /// first probe. A peer that still prepares may have dialled two addresses of this host.
-pub(crate) fn is_overtaken(core: &Core, index: ConnectionIx) -> bool {
-    let Some(connection) = core.table.get(index) else { return false };
-    let held = connection.waiting_hello.and_then(|held| core.table.find(held));
+pub(crate) fn is_overtaken(table: &Table, index: ConnectionIx) -> bool {
+    let Some(connection) = table.get(index) else { return false };
+    let held = connection.waiting_hello.and_then(|held| table.find(held));
     let generation = |connection: &Connection| connection.peer.as_ref().map(|peer| peer.generation);
     held.is_some_and(|held| {
         held.phase() == Phase::AwaitingReplacement
@@ -184,7 +186,7 @@ pub(crate) fn refuse_held(core: &mut Core, held: Option<ConnectionId>) {
 
 /// Ends every other unfinished dial to the peer of this connection.
 pub(crate) fn end_dials(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = identity(core, index) else { return };
+    let Some((topology, rid)) = identity(&core.table, &core.topologies, index) else { return };
     let rival = |entry: &Intent| {
         let IntentPhase::Connected { connection } = entry.phase else { return None };
         let dial = core.table.get(connection).filter(|dial| dial.id.index() != index)?;
@@ -201,8 +203,12 @@ pub(crate) fn end_dials(core: &mut Core, index: ConnectionIx) {
 
 /// Returns the mesh and the RID of a connection. Returns `None` outside a mesh, and while the peer is
 /// unknown.
-pub(crate) fn identity(core: &Core, index: ConnectionIx) -> Option<(TopologyIx, Rid)> {
-    let connection = core.table.get(index)?;
+pub(crate) fn identity(
+    table: &Table,
+    topologies: &Topologies,
+    index: ConnectionIx,
+) -> Option<(TopologyIx, Rid)> {
+    let connection = table.get(index)?;
     let peer = connection.peer.as_ref()?;
-    core.topologies.get(connection.topology).is_mesh().then(|| (connection.topology, peer.rid.clone()))
+    topologies.get(connection.topology).is_mesh().then(|| (connection.topology, peer.rid.clone()))
 }

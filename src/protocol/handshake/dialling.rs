@@ -1,10 +1,12 @@
 //! Dialling: decides when to dial each intent, and opens the lanes. Each attempt starts with fresh lanes and
 //! reuses nothing. An intent needs no dial while another connection leads to the same peer.
 
-use super::{fanout, lifecycle, replacement};
+use super::replacement;
 use crate::endpoint::Endpoint;
 use crate::io::{Dial, IoError, LaneId};
 use crate::logs::{About, Level};
+use crate::protocol::fanout::subscribing;
+use crate::protocol::lifecycle;
 use crate::rng::random;
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
@@ -13,7 +15,9 @@ use crate::state::dial::intents::IntentPhase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, IntentIx};
 use crate::state::peer::Failure;
+use crate::state::table::Table;
 use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::tls;
 use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason, limit};
@@ -27,12 +31,12 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
     let moment = core.watch.moment();
     let entry = core.table.intent_mut(intent);
     entry.note_end(end, moment.now);
-    let is_covered = covering(core, intent).is_some();
+    let is_covered = covering(&core.table, &core.topologies, intent).is_some();
     let entry = core.table.intent_mut(intent);
     if let IntentPhase::Retired | IntentPhase::Covered { .. } = entry.phase {
         return;
     }
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         entry.phase = IntentPhase::Off;
         return;
     }
@@ -40,7 +44,7 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
         failed(core, intent, failure);
     }
     if let End::Failed(Failure::Refused(reason) | Failure::Unexpected(reason)) = end {
-        if !reason.may_be_retried() && may_be_needless(core, intent) {
+        if !reason.may_be_retried() && may_be_needless(&core.table, &core.topologies, intent) {
             core.table.intent_mut(intent).phase = IntentPhase::NotRequired;
             return;
         }
@@ -54,9 +58,9 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
 /// Returns whether the intent may lead to a node that this node needs no connection to. Only two Object
 /// Clients of a mesh that serve no channel need none. An intent from a descriptor always needs its
 /// connection. If the answer there is `NotRequired`, another process has answered.
-fn may_be_needless(core: &Core, intent: IntentIx) -> bool {
-    let entry = core.table.intent(intent);
-    let topology = core.topologies.get(entry.topology);
+fn may_be_needless(table: &Table, topologies: &Topologies, intent: IntentIx) -> bool {
+    let entry = table.intent(intent);
+    let topology = topologies.get(entry.topology);
     let is_bare_client = topology.body.as_ref().is_some_and(AdmissionBody::is_bare_client);
     topology.is_mesh() && is_bare_client && !entry.is_described
 }
@@ -74,7 +78,7 @@ fn failed(core: &mut Core, intent: IntentIx, failure: Failure) {
     }
     if is_new {
         let topology = topology.name.clone();
-        core.tell(HostEvent::Failed { topology, endpoint, failure, attempt });
+        core.emit(HostEvent::Failed { topology, endpoint, failure, attempt });
     }
 }
 
@@ -167,16 +171,16 @@ pub(super) fn lane_stopped(core: &mut Core, id: LaneId) {
 pub(crate) fn try_again(core: &mut Core, intent: IntentIx) {
     let moment = core.watch.moment();
     if let IntentPhase::Connected { connection } = core.table.intent(intent).phase {
-        return lifecycle::suppress_failure(core, connection);
+        return lifecycle::suppress_failure(&mut core.table, connection);
     }
     core.table.intent_mut(intent).phase = IntentPhase::waiting(moment.now, &moment);
     core.timers.retry(moment.now, intent);
 }
 
 /// Returns another connection to the peer of an intent, if one is admitted or about to be.
-pub(crate) fn covering(core: &Core, intent: IntentIx) -> Option<ConnectionIx> {
-    let entry = core.table.intent(intent);
-    if !core.topologies.get(entry.topology).is_mesh() {
+pub(crate) fn covering(table: &Table, topologies: &Topologies, intent: IntentIx) -> Option<ConnectionIx> {
+    let entry = table.intent(intent);
+    if !topologies.get(entry.topology).is_mesh() {
         return None;
     }
     let is_other = |connection: &Connection| match connection.side {
@@ -185,8 +189,8 @@ pub(crate) fn covering(core: &Core, intent: IntentIx) -> Option<ConnectionIx> {
         Side::Loopback => false,
     };
     if let Some(rid) = &entry.expected.rid {
-        let named = core.table.by_rid(entry.topology, rid);
-        return named.filter(|named| core.table.get(*named).is_some_and(is_other));
+        let named = table.by_rid(entry.topology, rid);
+        return named.filter(|named| table.get(*named).is_some_and(is_other));
     }
     // A node may advertise any endpoint. Believe it only if that endpoint has refused us as a duplicate.
     let is_duplicate = entry.last_end == Some(DUPLICATE);
@@ -197,7 +201,7 @@ pub(crate) fn covering(core: &Core, intent: IntentIx) -> Option<ConnectionIx> {
             || is_duplicate
                 && connection.advertised().is_some_and(|at| is_there(&at.on_link_of(&entry.endpoint)))
     };
-    let of_this_mesh = core.table.iter().filter(|(_, connection)| connection.topology == entry.topology);
+    let of_this_mesh = table.iter().filter(|(_, connection)| connection.topology == entry.topology);
     let mut others = of_this_mesh.filter(|(_, connection)| is_other(connection));
     others.find(|(_, connection)| leads_there(connection)).map(|(index, _)| index)
 }
@@ -225,7 +229,7 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
         core.timers.retry(moment.watches(give_up), intent);
         return;
     }
-    match covering(core, intent) {
+    match covering(&core.table, &core.topologies, intent) {
         Some(connection) => core.table.intent_mut(intent).phase = IntentPhase::Covered { connection },
         None => dial(core, intent),
     }
@@ -242,7 +246,7 @@ fn dial(core: &mut Core, intent: IntentIx) {
         return ended(core, intent, End::Failed(Failure::NoSocket));
     };
     if let TopologyEnd::Subscriber(_) = core.topologies.get(topology).end {
-        fanout::open(core, connection);
+        subscribing::open(core, connection);
     }
     let entry = core.table.intent_mut(intent);
     entry.dialled = Some((endpoint, entry.expected.clone()));
@@ -273,7 +277,9 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
 /// Returns whether the dial of an intent must wait, because the host has not got the `Lost` event of the peer's
 /// last connection yet. The end of that connection makes the completion lane due.
 fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bool {
-    let Some((topology, rid)) = replacement::identity(core, index) else { return false };
+    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else {
+        return false;
+    };
     let earlier = core.table.by_rid(topology, &rid).and_then(|earlier| core.table.get_mut(earlier));
     let Some(earlier) = earlier.filter(|earlier| earlier.is_loss_unreported()) else { return false };
     earlier.awaited_by = Some(intent);
@@ -299,7 +305,7 @@ fn dial_lane(
         _ => (Dial::Dealer, Traffic::Application),
     };
     let frame_bytes_max = match kind {
-        Dial::Sub(_) => fanout::frame_bytes_max(registered),
+        Dial::Sub(_) => subscribing::frame_bytes_max(registered),
         Dial::Dealer => registered.bytes_max,
         Dial::Router => limit::frame_bytes_max(registered.bytes_max),
     };

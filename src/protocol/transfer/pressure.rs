@@ -10,7 +10,8 @@ use crate::state::topology::TopologyEnd;
 
 /// Sets the pressure of one topology, or without one that of the engine.
 pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Pressure) {
-    let setting = topology.map_or(&mut core.pressure, |index| &mut core.topologies.get_mut(index).pressure);
+    let setting =
+        topology.map_or(&mut core.host.pressure, |index| &mut core.topologies.get_mut(index).pressure);
     if std::mem::replace(setting, pressure) == pressure {
         return;
     }

@@ -6,6 +6,8 @@ use super::egress;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::state::Core;
+use crate::state::Receiving;
+use crate::state::connection::sending::Sending;
 
 /// How often the engine looks, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +19,7 @@ const PATIENCE_WHEN_SHORT: Duration = Duration::from_millis(50);
 /// Asks idle senders for their credit, and frees idle buffers, if the time for that has come.
 #[inline]
 pub(crate) fn run(core: &mut Core, now: ClockTime) {
-    if credit_due_at(core).is_some_and(|at| at <= now) {
+    if credit_due_at(&core.receiving, &core.sending).is_some_and(|at| at <= now) {
         ask_idle_senders(core, now);
     }
     if buffers_due_at(core).is_some_and(|at| at <= now) {
@@ -29,7 +31,7 @@ pub(crate) fn run(core: &mut Core, now: ClockTime) {
 }
 
 fn ask_idle_senders(core: &mut Core, now: ClockTime) {
-    let patience = if core.budget.is_short() { PATIENCE_WHEN_SHORT } else { PATIENCE };
+    let patience = if core.receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { PATIENCE };
     let mut grown = std::mem::take(&mut core.sending.grown);
     grown.retain(|&id| {
         let Some(connection) = core.table.find_mut(id).filter(|each| !each.has_ended()) else { return false };
@@ -47,13 +49,13 @@ fn ask_idle_senders(core: &mut Core, now: ClockTime) {
 /// Returns when [`run`] has work.
 #[inline]
 pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    credit_due_at(core).into_iter().chain(buffers_due_at(core)).min()
+    credit_due_at(&core.receiving, &core.sending).into_iter().chain(buffers_due_at(core)).min()
 }
 
 #[inline]
-fn credit_due_at(core: &Core) -> Option<ClockTime> {
-    let interval = || if core.budget.is_short() { PATIENCE_WHEN_SHORT } else { INTERVAL };
-    (!core.sending.grown.is_empty()).then(|| core.sending.reclaimed_at.plus(interval()))
+fn credit_due_at(receiving: &Receiving, sending: &Sending) -> Option<ClockTime> {
+    let interval = || if receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { INTERVAL };
+    (!sending.grown.is_empty()).then(|| sending.reclaimed_at.plus(interval()))
 }
 
 #[inline]

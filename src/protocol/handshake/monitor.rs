@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use super::publishing;
-use super::{authentication, dialling, lifecycle};
+use super::{authentication, dialling};
 use crate::io::{Handshake, LaneEvent};
 use crate::logs::{About, Level};
+use crate::protocol::fanout::publishing;
+use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -123,7 +124,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             }
         }
         LaneEvent::BadSubscriber => {
-            core.counters.protocol_errors += 1;
+            core.stats.counters.protocol_errors += 1;
             if let Some(name) = core.topologies.listening_on(lane).map(|it| it.name.clone()) {
                 core.log(
                     About::Connection,
@@ -138,13 +139,13 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(
             Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken,
         ) => {
-            core.counters.failed_handshakes += 1;
-            core.counters.secrets_refused +=
+            core.stats.counters.failed_handshakes += 1;
+            core.stats.counters.secrets_refused +=
                 u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));
         }
         LaneEvent::HandshakeFailed(Handshake::Tls(failure)) => {
-            core.counters.failed_handshakes += 1;
-            core.counters.tls_failures += 1;
+            core.stats.counters.failed_handshakes += 1;
+            core.stats.counters.tls_failures += 1;
             if let Some(topology) = core.topologies.listening_on_mut(lane) {
                 topology.totals.tls_refused.count(failure);
                 core.logs.line(

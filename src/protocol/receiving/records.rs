@@ -2,10 +2,13 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
-use super::{calls, client_server, credit, deadlines, egress, lifecycle, mesh, notice, replacement};
 use crate::flow::{Assembly, Control, Tenure};
 use crate::io::Received;
 use crate::logs::{About, Level};
+use crate::protocol::closing::last_call;
+use crate::protocol::handshake::{client_server, mesh, replacement};
+use crate::protocol::transfer::{credit, egress};
+use crate::protocol::{calls, deadlines, lifecycle};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::Core;
@@ -14,6 +17,7 @@ use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::stats::totals::{DECLINED, REPLIED};
+use crate::state::topology::Topologies;
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{
@@ -49,7 +53,7 @@ pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received
     }
     let Some(connection) = core.table.get_mut(index) else { return Step::Done };
     connection.note_record(core.watch.moment().now);
-    core.leavers.touch(connection);
+    core.ends.touch(connection);
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
@@ -88,7 +92,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     if let Phase::Fenced | Phase::Closing(_) = phase {
         let packed =
             pack::is_pack(received.head).then(|| pack::check(received.head, usize::MAX, u32::MAX).ok());
-        core.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
+        core.stats.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
         if phase == Phase::Fenced && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
@@ -136,9 +140,9 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
 }
 
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.
-fn is_allowed(core: &Core, connection: &Connection, record: &Record<'_>) -> bool {
+fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
     let has_place = matches!(connection.side, Side::Loopback)
-        || match record.allowed(topology(core, connection), connection.pair_lane, sender(connection)) {
+        || match record.allowed(topology(topologies, connection), connection.pair_lane, sender(connection)) {
             Allowed::Yes => true,
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
@@ -162,7 +166,7 @@ fn is_allowed(core: &Core, connection: &Connection, record: &Record<'_>) -> bool
 
 /// Handles a record on a connection in use, or on a half-closed one.
 fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
-    if core.table.get(index).is_some_and(|connection| !is_allowed(core, connection, record)) {
+    if core.table.get(index).is_some_and(|connection| !is_allowed(&core.topologies, connection, record)) {
         return Err(Violation);
     }
     let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
@@ -191,12 +195,12 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
             connection.window.is_closing = true;
             credit::grant_soon(&mut core.sending, connection);
             if connection.pair_lane == PairLane::Application {
-                notice::answer(core, index, notice::CLOSING);
+                last_call::answer(core, index, last_call::CLOSING);
                 egress::emit_writable(core, index);
             }
         }
         Record::Cancel(body) => deadlines::given_up(core, index, body),
-        Record::LastCall { revision, records } => notice::answered(connection, revision, records),
+        Record::LastCall { revision, records } => last_call::answered(connection, revision, records),
         Record::Update(ref admission) => return updated(core, index, admission),
         Record::Reject(reason) => {
             peer_ended(core, index, LostReason::Rejected(reason), Failure::Refused(reason));
@@ -245,7 +249,7 @@ fn application<'a>(
     match *record {
         Record::NodeSend => return Step::Message(None),
         Record::ChannelSend { channel } if topology.serves(channel) => return Step::Message(Some(channel)),
-        Record::ChannelSend { .. } => core.counters.misdirected += 1,
+        Record::ChannelSend { .. } => core.stats.counters.misdirected += 1,
         Record::Reply { correlation, outcome } => match core
             .requests
             .complete(correlation.get(), owner.number())
@@ -254,7 +258,7 @@ fn application<'a>(
                 topology.totals.completed.count(if outcome == Outcome::Reply { REPLIED } else { DECLINED });
                 return Step::Answer(request, outcome);
             }
-            None => core.counters.late_replies += 1,
+            None => core.stats.counters.late_replies += 1,
         },
         _ => {}
     }
@@ -271,7 +275,7 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
         let record = Record::parse(head, parts).map_err(|_| Violation)?;
         let fits =
             size.saturating_add(head.len()) <= if bytes_max == 0 { u32::MAX as usize } else { bytes_max };
-        if !fits || !record.carries_payload() || !is_allowed(core, connection, &record) {
+        if !fits || !record.carries_payload() || !is_allowed(&core.topologies, connection, &record) {
             return Err(Violation);
         }
         let buffer = core.sending.buffers.take_for(size.saturating_add(bytes.len()));
@@ -292,9 +296,9 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
 fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &Record<'_>) -> bool {
     let Some(connection) = core.table.get_mut(owner) else { return true };
     connection.ledger.too_late += u64::from(state == HostState::Stopped && record.is_message());
-    if state.is_leaving() && notice::is_earlier_call(connection) {
+    if state.is_leaving() && last_call::is_earlier_call(connection) {
         let now = core.watch.moment().now;
-        if let Some(leaving) = &mut core.leaving {
+        if let Some(leaving) = &mut core.host.leaving {
             leaving.quiet_since = now;
         }
         if let Some(drain) = &mut core.topologies.get_mut(connection.topology).drain {
@@ -304,7 +308,7 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &
             return false;
         }
     }
-    core.counters.work_refused += 1;
+    core.stats.counters.work_refused += 1;
     if record.is_message() {
         core.topologies.get_mut(connection.topology).note_loss();
     }
@@ -354,7 +358,7 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
 fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Record::Hello(hello) = record else { return Err(Violation) };
     let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
-    let judged = match (topology(core, connection), connection.pair_lane) {
+    let judged = match (topology(&core.topologies, connection), connection.pair_lane) {
         (TopologyKind::ClientServer, _) => client_server::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, PairLane::Application) => mesh::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, PairLane::Completion) => {
@@ -376,7 +380,7 @@ fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
 fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
     match record {
-        Record::Admit(admit) => match (topology(core, connection), connection.pair_lane) {
+        Record::Admit(admit) => match (topology(&core.topologies, connection), connection.pair_lane) {
             (TopologyKind::ClientServer, _) => client_server::admitted(core, index, admit),
             (TopologyKind::RouteMesh, PairLane::Application) => mesh::admitted(core, index, admit),
             (TopologyKind::RouteMesh, PairLane::Completion) => mesh::completion_admit(core, index, admit),
@@ -435,12 +439,12 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
             } else {
                 client_server::apply_weights(core, index, admission);
                 mesh::apply_weights(core, index, admission);
-                lifecycle::tell_state(core, index, before);
+                lifecycle::emit_state(core, index, before);
                 if before.takes_work() && !admission.state().takes_work() {
                     egress::emit_writable(core, index);
                 }
                 if admission.state().is_leaving() {
-                    notice::answer(core, index, admission.revision().get());
+                    last_call::answer(core, index, admission.revision().get());
                 }
             }
         }
@@ -470,7 +474,7 @@ fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure:
 /// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
 /// is one, and is fenced. A dialled connection is closed.
 pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
-    core.counters.protocol_errors += 1;
+    core.stats.counters.protocol_errors += 1;
     if let Some(reason) = told {
         lifecycle::reject(core, index, reason);
     }
@@ -479,8 +483,8 @@ pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectRe
 }
 
 /// Returns the topology kind of a connection with service records.
-fn topology(core: &Core, connection: &Connection) -> TopologyKind {
-    if core.topologies.get(connection.topology).is_mesh() {
+fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
+    if topologies.get(connection.topology).is_mesh() {
         TopologyKind::RouteMesh
     } else {
         TopologyKind::ClientServer

@@ -6,11 +6,13 @@
 //! hello. Otherwise it keeps the pair that it dialled. The node with the smaller RID keeps its dial and waits
 //! for that decision.
 
-use super::{authentication, credit, dialling, lifecycle, replacement};
+use super::{authentication, dialling, replacement};
 use crate::config::SERVES_MAX;
 use crate::endpoint::Endpoint;
 use crate::flow::Control;
 use crate::name::{ChannelName, Rid};
+use crate::protocol::lifecycle;
+use crate::protocol::transfer::credit;
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
@@ -18,6 +20,8 @@ use crate::state::dial::descriptor::{NodeDescriptor, Serves};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::state::topology::Topology;
 use crate::wire::{
     Admission, AdmissionBody, AdmissionChange, HostState, PairLane, RejectReason, Sender, TopologyKind,
@@ -40,7 +44,7 @@ pub(crate) fn judge_hello(
     if needs_no_connection(topology, hello) {
         return Err(RejectReason::NotRequired);
     }
-    replacement::existing_connection(core, connection.topology, hello)
+    replacement::existing_connection(&core.table, connection.topology, hello)
 }
 
 /// Checks that an admission comes from another node of this mesh, and that the node's key and descriptor
@@ -67,24 +71,25 @@ fn judge_node(
     if admission.channels().nth(SERVES_MAX).is_some() {
         return Err(RejectReason::ResourceLimit);
     }
-    authentication::judge_key(core, connection, admission)?;
+    authentication::judge_key(&core.topologies, connection, admission)?;
     authentication::judge_certificate(core, connection, admission.rid())?;
     if sender == Sender::Dialler {
         credit::judge_hello(own, admission)?;
     }
-    judge_described(core, connection, admission)?;
-    judge_dialled_rid(core, connection, admission)
+    judge_described(&core.topologies, connection, admission)?;
+    judge_dialled_rid(&core.table, &core.topologies, connection, admission)
 }
 
 /// Checks a peer's key against the endpoints that the host has named for the peer's RID. If there are such
 /// endpoints, one of them must have this key. If the peer's descriptor has a key, that key decides instead.
 pub(crate) fn judge_dialled_rid(
-    core: &Core,
+    table: &Table,
+    topologies: &Topologies,
     connection: &Connection,
     admission: &Admission<'_>,
 ) -> Result<(), RejectReason> {
-    let has_keys = core.topologies.get(connection.topology).keys.is_some();
-    let descriptor = descriptor(core, connection, admission);
+    let has_keys = topologies.get(connection.topology).keys.is_some();
+    let descriptor = descriptor(topologies, connection, admission);
     if !has_keys || descriptor.and_then(|descriptor| descriptor.endpoint.as_ref()?.key()).is_some() {
         return Ok(());
     }
@@ -94,7 +99,7 @@ pub(crate) fn judge_dialled_rid(
             && intent.phase != IntentPhase::Retired
             && rid.is_some_and(|rid| rid.as_bytes() == admission.rid())
     };
-    let mut named = core.table.intents().filter(|(_, intent)| is_named(intent)).peekable();
+    let mut named = table.intents().filter(|(_, intent)| is_named(intent)).peekable();
     let has_key = |intent: &Intent| intent.endpoint.key() == connection.key.as_ref();
     if named.peek().is_none() || named.any(|(_, intent)| has_key(intent)) {
         Ok(())
@@ -104,20 +109,20 @@ pub(crate) fn judge_dialled_rid(
 }
 
 fn descriptor<'c>(
-    core: &'c Core,
+    topologies: &'c Topologies,
     connection: &Connection,
     admission: &Admission<'_>,
 ) -> Option<&'c NodeDescriptor> {
-    core.topologies.node(connection.topology)?.members.descriptor(admission.rid())
+    topologies.node(connection.topology)?.members.descriptor(admission.rid())
 }
 
 /// Checks an admission against the descriptor of its node, if there is one.
 pub(crate) fn judge_described(
-    core: &Core,
+    topologies: &Topologies,
     connection: &Connection,
     admission: &Admission<'_>,
 ) -> Result<(), RejectReason> {
-    let Some(descriptor) = descriptor(core, connection, admission) else { return Ok(()) };
+    let Some(descriptor) = descriptor(topologies, connection, admission) else { return Ok(()) };
     let key = descriptor.endpoint.as_ref().and_then(Endpoint::key);
     let has_key = key.is_none_or(|key| connection.key == Some(*key));
     if !has_key || descriptor.security.as_str() != admission.security() {
@@ -146,7 +151,7 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
             }
             credit::agree(core, index, hello);
             core.table.link_pair(application, index);
-            remember_newer(core, application, hello);
+            remember_newer(&mut core.table, application, hello);
             lifecycle::send_control(core, index, Control::Greeting);
         }
         Err(reason) => lifecycle::refuse_and_track(core, index, reason),
@@ -189,8 +194,8 @@ fn completes(application: &Connection, admission: &Admission<'_>) -> Result<(), 
     }
 }
 
-fn remember_newer(core: &mut Core, application: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = core.table.get_mut(application) else { return };
+fn remember_newer(table: &mut Table, application: ConnectionIx, admission: &Admission<'_>) {
+    let Some(connection) = table.get_mut(application) else { return };
     let change = connection.admission.as_ref().map(|first| admission.updates(&first.read()));
     if let Some(Ok(AdmissionChange::Newer)) = change {
         lifecycle::remember(connection, admission);
@@ -204,7 +209,7 @@ pub(crate) fn admitted(core: &mut Core, index: ConnectionIx, admit: &Admission<'
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
     lifecycle::identify(core, index, admit);
-    let Some((topology, rid)) = replacement::identity(core, index) else { return };
+    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
     if let Some(other) = core.table.by_rid(topology, &rid) {
         let is_smaller = !core.topologies.get(topology).is_above(rid.as_bytes());
         match core.table.get(other).map(Connection::phase) {
@@ -272,7 +277,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
     let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid.clone()));
-    remember_newer(core, application, admit);
+    remember_newer(&mut core.table, application, admit);
     credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {
         lifecycle::note_packs(connection, admit);
@@ -295,7 +300,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
 
 /// Makes the peer of a ready pair a target of calls, and ends other dials to the same peer.
 pub(crate) fn became_ready(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = replacement::identity(core, index) else { return };
+    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
     let Some(connection) = core.table.get(index) else { return };
     let intent = connection.intent();
     let serves = connection.admission.as_ref().map(|admission| serves(&admission.read()));
@@ -306,15 +311,15 @@ pub(crate) fn became_ready(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Returns how many channels the peer of a connection serves.
-pub(crate) fn served_by(core: &Core, index: ConnectionIx) -> usize {
-    let Some((topology, rid)) = replacement::identity(core, index) else { return 0 };
-    core.topologies.node(topology).map_or(0, |mesh| mesh.members.served_by(&rid))
+pub(crate) fn served_by(table: &Table, topologies: &Topologies, index: ConnectionIx) -> usize {
+    let Some((topology, rid)) = replacement::identity(table, topologies, index) else { return 0 };
+    topologies.node(topology).map_or(0, |mesh| mesh.members.served_by(&rid))
 }
 
 /// Removes an ended connection as the way to its peer. Some intents needed no connection of their own,
 /// because this connection led to the same peer. The engine now schedules a dial for each of them.
 pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = replacement::identity(core, index) else { return };
+    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
     let is_covered = |entry: &Intent| entry.phase == (IntentPhase::Covered { connection: index });
     let covered = core.table.intents().find(|(_, entry)| is_covered(entry)).map(|(intent, _)| intent);
     if let Some(mesh) = core.topologies.node_mut(topology) {
@@ -329,7 +334,7 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
 
 /// Applies the weights that a peer gives to its channels.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some((topology, rid)) = replacement::identity(core, index) else { return };
+    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
     let is_ready = core.table.get(index).is_some_and(Connection::is_ready);
     if let (true, Some(mesh)) = (is_ready, core.topologies.node_mut(topology)) {
         mesh.members.reweighed(&rid, serves(admission));

@@ -11,12 +11,13 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, PendingControl, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
+use crate::state::table::Table;
 use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
 /// Accepts an application record that joins no open pack. The caller has checked that there is room.
-pub(super) fn accept(
+pub(crate) fn accept(
     core: &mut Core,
     index: ConnectionIx,
     record: &Record<'_>,
@@ -26,14 +27,14 @@ pub(super) fn accept(
     if core.table.get(index).ok_or(TransportLost)?.queue.has_payload() {
         flush(core, index)?;
     }
-    write_head(core, record);
+    write_head(&mut core.sending, record);
     if pass(core, index, record, parts, packed)? {
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
     connection.queue.push(
         connection.ledger.accepted + 1,
-        &core.head,
+        &core.sending.head,
         parts,
         packed,
         &mut core.sending.buffers,
@@ -56,26 +57,26 @@ fn pass(
         return Ok(false);
     }
     if let Side::Loopback = connection.side {
-        core.loopback.push(index, &core.head, parts, !record.carries_new_work());
+        core.loopback.push(index, &core.sending.head, parts, !record.carries_new_work());
         return Ok(true);
     }
     let lane = core.table.lane(connection.lane).ok_or(TransportLost)?.id;
     let Connection { queue, side, bound_as, .. } = core.table.get_mut(index).ok_or(TransportLost)?;
     queue.pass(packed, || {
-        core.io.send(lane, side.address(bound_as.as_ref()), &core.head, parts).map_err(refusal)
+        core.io.send(lane, side.address(bound_as.as_ref()), &core.sending.head, parts).map_err(refusal)
     })
 }
 
 /// Lists a connection for the next flush of all open queues.
 #[inline]
-pub(super) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
+pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
     if !std::mem::replace(&mut connection.listed.open, true) {
         sending.open.push(connection.id.index());
     }
 }
 
 /// Sends what can leave the queue of a connection. Returns the control records that have left.
-pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
+pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
     let mut left = Controls::default();
     let Some(connection) = core.table.get(index).filter(|connection| !connection.has_ended()) else {
         return Ok(left);
@@ -83,7 +84,7 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     let Some(lane) = core.table.lane(connection.lane).map(|lane| lane.id) else { return Ok(left) };
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
-    let Core { table, io, head, sending, budget, topologies, watch, .. } = core;
+    let Core { table, io, sending, receiving, topologies, watch, .. } = core;
     let Some(Connection {
         queue, side, bound_as, control, window, ledger, topology, pair_lane, pair, ..
     }) = table.get_mut(index)
@@ -98,12 +99,13 @@ pub(super) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
         control,
         window,
         ledger,
-        budget,
+        budget: &mut receiving.budget,
         moment: watch.moment(),
         is_paused,
     };
     let (to, was_stuck, mut has_moved) = (side.address(bound_as.as_ref()), queue.is_stuck(), false);
     let first_waiting = queue.first_serial();
+    let head = &mut sending.head;
     queue.flush(deferred, &mut sending.buffers, |outgoing| match outgoing {
         Outgoing::Payload(head, parts) => {
             io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
@@ -135,9 +137,9 @@ fn note_flushed(
     is_paused: bool,
     behind_probe: Option<u64>,
 ) {
-    let Core { table, sending, liveness, clock, watch, leavers, .. } = core;
+    let Core { table, sending, liveness, clock, watch, ends, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
-    leavers.touch(connection);
+    ends.touch(connection);
     let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
     if let (true, Some(key), Some(id)) =
         (left.contains(Control::Probe), connection.check, connection.control.probe)
@@ -207,17 +209,17 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
 
 /// Lets the requests of a peer wait, because replies have filled the queue of this lane.
 #[cold]
-pub(super) fn back_up(core: &mut Core, reply_lane: ConnectionIx) {
-    for lane in core.table.pair(reply_lane) {
+pub(crate) fn back_up(table: &mut Table, reply_lane: ConnectionIx) {
+    for lane in table.pair(reply_lane) {
         // Without credit, waiting requests would stop the reading of the whole listener.
-        if let Some(connection) = core.table.get_mut(lane).filter(|it| it.has_credit()) {
+        if let Some(connection) = table.get_mut(lane).filter(|it| it.has_credit()) {
             connection.is_backed_up = true;
         }
     }
 }
 
 /// Lets the requests of a peer go on: their replies have room again, or are not needed any more.
-pub(super) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane) {
             connection.is_backed_up = false;
@@ -231,20 +233,20 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
     if core.table.get_mut(index).is_some_and(|connection| std::mem::take(&mut connection.wants_room)) {
         let owner = core.table.get(core.table.application_lane_of(index));
         if let Some(peer) = owner.and_then(|owner| owner.peer.clone()) {
-            core.tell(HostEvent::PeerWritable(peer));
+            core.emit(HostEvent::PeerWritable(peer));
         }
     }
 }
 
 /// Returns whether the host's pause applies to this lane.
 #[inline]
-pub(super) fn is_paused(core: &Core, connection: &Connection) -> bool {
+pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
     core.is_paused(connection.topology) && connection.pair_lane == PairLane::Application
 }
 
 /// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
 /// closing allowance go. Drops the rest.
-pub(super) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     if let Some(lane) = core.table.get(index).and_then(|connection| core.table.lane(connection.lane)) {
         core.io.allow_last(lane.id);
     }
@@ -286,7 +288,7 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
     // The peer drops every record behind the update that says `stopped`.
-    if has_stopped && connection.parting.is_some_and(|parting| !parting.says_stopped) {
+    if has_stopped && connection.confirmed_close.is_some_and(|close| !close.says_stopped) {
         return false;
     }
     match (connection.pair_lane, is_mesh) {
@@ -335,7 +337,7 @@ impl ControlWriter<'_> {
             }
             Control::LastCall => {
                 let records = self.ledger.accepted - self.ledger.withdrawn.total();
-                Record::LastCall { revision: self.control.noticed, records }.emit(out);
+                Record::LastCall { revision: self.control.peer_revision, records }.emit(out);
             }
             Control::Cancel => {
                 let requests = Some(self.control.next_cancels()).filter(|it| !it.is_empty())?;
@@ -352,18 +354,18 @@ impl ControlWriter<'_> {
 
 /// Sends a record that does not wait for a slot: a reject, or an extra probe. What can leave the queue goes
 /// first, unless the queue is stuck.
-pub(super) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
+pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
     if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_stuck()) {
         let _ = flush(core, index);
     }
-    write_head(core, record);
+    write_head(&mut core.sending, record);
     let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
     let lane = core.table.lane(connection.lane).ok_or(SendRefused::NoLane)?;
-    core.io.send(lane.id, connection.address(), &core.head, &[])
+    core.io.send(lane.id, connection.address(), &core.sending.head, &[])
 }
 
 /// Sends a reject. Without a free slot the reject fails.
-pub(super) fn send_reject(
+pub(crate) fn send_reject(
     core: &mut Core,
     index: ConnectionIx,
     reason: RejectReason,
@@ -372,17 +374,17 @@ pub(super) fn send_reject(
 }
 
 /// Sends a reject to a peer that has no place in the table.
-pub(super) fn send_reject_on(core: &mut Core, lane: LaneId, route: Option<&[u8]>, reason: RejectReason) {
-    write_head(core, &Record::Reject(reason));
-    let _ = core.io.send(lane, route, &core.head, &[]);
+pub(crate) fn send_reject_on(core: &mut Core, lane: LaneId, route: Option<&[u8]>, reason: RejectReason) {
+    write_head(&mut core.sending, &Record::Reject(reason));
+    let _ = core.io.send(lane, route, &core.sending.head, &[]);
 }
 
-/// Writes the head of a record into `core.head`, the buffer that every send uses. No other file touches that
+/// Writes the head of a record into `core.sending.head`, the buffer that every send uses. No other file touches that
 /// buffer.
 #[inline]
-fn write_head(core: &mut Core, record: &Record<'_>) {
-    core.head.clear();
-    record.emit(&mut core.head);
+fn write_head(sending: &mut Sending, record: &Record<'_>) {
+    sending.head.clear();
+    record.emit(&mut sending.head);
 }
 
 fn refusal(refused: SendRefused) -> Refusal {

@@ -2,14 +2,18 @@
 //! stores the file descriptor by which the monitor will report the connection's end. If the table is full,
 //! the peer gets a reject.
 
-use super::lifecycle::{self, REJECT_INTERVAL};
-use super::{egress, monitor};
+use super::monitor;
+use crate::config::Config;
 use crate::endpoint::BindEndpoint;
 use crate::io::{Arrival, Inbound, Linger, Reading, Received};
+use crate::protocol::lifecycle;
+use crate::protocol::lifecycle::REJECT_INTERVAL;
+use crate::protocol::transfer::egress;
 use crate::state::Core;
 use crate::state::connection::phase::{HalfClosed, Phase};
 use crate::state::connection::{Connection, Route, Side};
 use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::table::Table;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::wire::{PairLane, Record, RejectReason};
 
@@ -26,7 +30,7 @@ pub(crate) fn add_newcomer(core: &mut Core, lane: LaneIx, route: &[u8]) -> Optio
     let topology = core.table.listener(lane)?.topology;
     let entry = core.table.lane(lane)?;
     let (key, pair_lane) = (entry.key, pair_lane_of(entry.traffic));
-    if is_full(core) {
+    if is_full(&core.config, &core.table) {
         return None;
     }
     let id = core.table.next_id();
@@ -55,7 +59,7 @@ pub(crate) fn take_arrivals(core: &mut Core) {
 fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
     let listener = LaneIx::of_number(arrival.listener);
     let (topology, traffic) = (core.table.listener(listener)?.topology, core.table.lane(listener)?.traffic);
-    if is_full(core) {
+    if is_full(&core.config, &core.table) {
         return None;
     }
     let (lane, id) = (core.table.next_lane(), core.table.next_id());
@@ -73,11 +77,11 @@ fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
 /// Closes a connection that finds no place, after a reject to its hello.
 #[cold]
 fn turn_away(core: &mut Core, Arrival { lane, listener, .. }: Arrival) {
-    let mut records = std::mem::take(&mut core.records);
+    let mut records = std::mem::take(&mut core.receiving.records);
     // A first record that is too large to be there yet is taken for a hello.
     let is_whole = core.io.receive(lane, &mut records.inbound) == Reading::Record;
     let is_hello = !is_whole || is_hello(&records.inbound.look());
-    core.records = records;
+    core.receiving.records = records;
     let reason = refuse_without_place(core, LaneIx::of_number(listener), is_hello);
     if let Some(reason) = reason {
         egress::send_reject_on(core, lane, None, reason);
@@ -101,17 +105,21 @@ fn is_hello(received: &Received<'_>) -> bool {
 
 /// Counts a record without a place. Returns the reason to send, if its peer gets a reject.
 fn refuse_without_place(core: &mut Core, lane: LaneIx, is_hello: bool) -> Option<RejectReason> {
-    core.counters.unadmitted += 1;
+    core.stats.counters.unadmitted += 1;
     if !is_hello {
         return None;
     }
-    let reason = if is_full(core) { RejectReason::ResourceLimit } else { RejectReason::NotAdmitted };
-    core.counters.refused += 1;
+    let reason = if is_full(&core.config, &core.table) {
+        RejectReason::ResourceLimit
+    } else {
+        RejectReason::NotAdmitted
+    };
+    core.stats.counters.refused += 1;
     if let Some(listener) = core.table.listener(lane) {
         core.topologies.get_mut(listener.topology).totals.refused.count(reason.name());
     }
     let now = core.watch.moment().now;
-    let (since, told) = &mut core.unplaced_rejects;
+    let (since, told) = &mut core.receiving.unplaced_rejects;
     if now.since(*since) >= REJECT_INTERVAL {
         (*since, *told) = (now, 0);
     }
@@ -122,8 +130,8 @@ fn refuse_without_place(core: &mut Core, lane: LaneIx, is_hello: bool) -> Option
     Some(reason)
 }
 
-fn is_full(core: &Core) -> bool {
-    core.table.len() >= core.config.connections_max as usize
+fn is_full(config: &Config, table: &Table) -> bool {
+    table.len() >= config.connections_max as usize
 }
 
 /// Stores the public key with which a new connection authenticated, if its topology uses keys.
@@ -147,8 +155,8 @@ pub(crate) fn note_address(core: &mut Core, index: ConnectionIx, inbound: &mut I
 /// client: the frame came with another key, or the engine has already read every frame that could still come
 /// from the lost connection.
 #[inline]
-pub(crate) fn is_taken_over(core: &mut Core, index: ConnectionIx, inbound: &mut Inbound) -> bool {
-    let Some(connection) = core.table.get_mut(index).filter(|connection| connection.transport_is_lost) else {
+pub(crate) fn is_taken_over(table: &mut Table, index: ConnectionIx, inbound: &mut Inbound) -> bool {
+    let Some(connection) = table.get_mut(index).filter(|connection| connection.transport_is_lost) else {
         return false;
     };
     let has_another_key = connection.key.is_some() && connection.key != inbound.key();

@@ -10,6 +10,7 @@ use crate::logs::{About, Level};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::LaneIx;
+use crate::state::topology::Topologies;
 use crate::wire::{Admission, RejectReason};
 
 /// A turn answers at most this many authentication requests, and as many again for each [`SLICE`] since the
@@ -40,23 +41,23 @@ pub(crate) fn answer_requests(core: &mut Core) {
         match answered {
             None => return,
             Some(Answered::Allowed | Answered::Closed) => {}
-            Some(Answered::WrongSecret) => core.counters.secrets_refused += 1,
+            Some(Answered::WrongSecret) => core.stats.counters.secrets_refused += 1,
             Some(Answered::Refused(key)) => {
-                core.counters.keys_refused += 1;
+                core.stats.counters.keys_refused += 1;
                 core.log(About::Connection, Level::Debug, format_args!("refused: key {key} is not allowed"));
             }
-            Some(Answered::Malformed) => core.counters.keys_refused += 1,
+            Some(Answered::Malformed) => core.stats.counters.keys_refused += 1,
         }
     }
 }
 
 /// Checks that the owner of a connection's key may claim the identity in an admission.
 pub(crate) fn judge_key(
-    core: &Core,
+    topologies: &Topologies,
     connection: &Connection,
     admission: &Admission<'_>,
 ) -> Result<(), RejectReason> {
-    let topology = core.topologies.get(connection.topology);
+    let topology = topologies.get(connection.topology);
     if topology.keys.is_none() {
         return Ok(());
     }

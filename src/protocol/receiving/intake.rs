@@ -3,16 +3,21 @@
 
 use std::time::Duration;
 
-use super::{credit, egress, flushing, newcomers, records, writable};
+use super::records;
 use crate::clock::RealTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest};
+use crate::protocol::flushing;
+use crate::protocol::handshake::newcomers;
+use crate::protocol::transfer::{credit, egress, writable};
 use crate::rotation::{Load, Offer};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Attached;
+use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Record, RejectReason, pack};
 
@@ -100,9 +105,9 @@ pub(crate) fn catch_up(core: &mut Core) {
     mark_readable(core);
     core.rotation.begin(now);
     core.rotation.end_by(now.plus(core.config.share_time_max));
-    let mut records = std::mem::take(&mut core.records);
+    let mut records = std::mem::take(&mut core.receiving.records);
     read_ahead(core, &mut records, now);
-    core.records = records;
+    core.receiving.records = records;
     writable::emit_channels(core);
     // The poll has consumed any earlier wake-up.
     core.io.wake();
@@ -140,7 +145,7 @@ fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<Connec
         return None;
     }
     if let Some(known) = core.table.listener_mut(lane)?.find_route(inbound.peer()) {
-        return Some(known).filter(|_| !newcomers::is_taken_over(core, known, inbound));
+        return Some(known).filter(|_| !newcomers::is_taken_over(&mut core.table, known, inbound));
     }
     let met = newcomers::add_newcomer(core, lane, inbound.peer())?;
     newcomers::note_key(core, met, inbound);
@@ -163,18 +168,19 @@ fn offer<H: Handler>(
         return newcomers::reject_without_place(core, lane, records.inbound.peer(), &records.inbound.look());
     };
     let (account, may_bring_work) = (connection.account, connection.may_bring_work());
-    let is_pack =
-        may_bring_work && records.inbound.is_pack() && open_pack(core, connection, &mut records.inbound);
+    let is_pack = may_bring_work
+        && records.inbound.is_pack()
+        && open_pack(&core.topologies, connection, &mut records.inbound);
     if connection.has_credit() && !matches!(connection.phase(), Phase::Fenced) {
         return offer_under_credit(core, index, is_pack, records, handler);
     }
     let is_paused = egress::is_paused(core, connection);
     if is_pack {
-        note_read(core, index, records.inbound.left().records);
+        note_read(&mut core.table, index, records.inbound.left().records);
         return offer_payload(core, index, records, handler);
     }
     let received = records.inbound.look();
-    note_read(core, index, (may_bring_work && pack::is_application(received.head)).into());
+    note_read(&mut core.table, index, (may_bring_work && pack::is_application(received.head)).into());
     // While the host is paused, held records count against the bound of the whole lane. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
@@ -183,7 +189,7 @@ fn offer<H: Handler>(
         Offer::Deliver => handler.handle(core, index, &received),
         Offer::Hold if !is_paused || may_bring_work => drop(core.rotation.hold(records.take())),
         Offer::Hold => {
-            core.counters.unadmitted += 1;
+            core.stats.counters.unadmitted += 1;
             core.rotation.drop_offered();
         }
         Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.peer(), &received),
@@ -191,8 +197,8 @@ fn offer<H: Handler>(
 }
 
 #[inline]
-fn note_read(core: &mut Core, index: ConnectionIx, records: u32) {
-    if let Some(connection) = core.table.get_mut(index) {
+fn note_read(table: &mut Table, index: ConnectionIx, records: u32) {
+    if let Some(connection) = table.get_mut(index) {
         connection.ledger.read += u64::from(records);
     }
 }
@@ -228,7 +234,7 @@ fn offer_under_credit(
     core.rotation.offer_control(account, left.bytes);
     match overrun {
         Overrun::Limit => records::broken(core, index, Some(RejectReason::NotAdmitted)),
-        Overrun::Budget => core.counters.unadmitted += u64::from(left.records),
+        Overrun::Budget => core.stats.counters.unadmitted += u64::from(left.records),
     }
 }
 
@@ -273,8 +279,8 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
 }
 
 /// Checks a frame that begins like a pack against what this host has announced. Returns whether it is valid.
-fn open_pack(core: &Core, connection: &Connection, inbound: &mut Inbound) -> bool {
-    let bytes_max = core.topologies.get(connection.topology).bytes_max;
+fn open_pack(topologies: &Topologies, connection: &Connection, inbound: &mut Inbound) -> bool {
+    let bytes_max = topologies.get(connection.topology).bytes_max;
     if connection.has_credit() {
         inbound.open_pack(Terms::own(0, bytes_max).pack_bytes_max as usize, u32::MAX)
     } else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::egress;
 use crate::clock::ClockTime;
+use crate::config::Tuning;
 use crate::flow::{Control, Overrun, Tenure};
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
@@ -18,9 +19,9 @@ use crate::wire::{Admission, PairLane, RejectReason, limit, pack};
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
-pub(crate) fn extensions(core: &Core, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
+pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
     let mut extensions = vec![pack::announce(bytes_max)];
-    if core.tuning.flow_control {
+    if tuning.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
     }
@@ -30,7 +31,7 @@ pub(crate) fn extensions(core: &Core, bytes_max: u32, is_mesh: bool) -> Vec<(u8,
 }
 
 /// Refuses a hello without credit, if the listener requires it.
-pub(super) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<(), RejectReason> {
+pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<(), RejectReason> {
     if topology.policy.requires_credit && Terms::announced(hello.extensions()).is_none() {
         return Err(RejectReason::CapabilityMismatch);
     }
@@ -38,7 +39,7 @@ pub(super) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
 }
 
 /// Puts a lane under credit if this engine and the peer's greeting both offer it.
-pub(super) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
+pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
     let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
     let (Some(terms), Some(connection)) = (terms, core.table.get_mut(index)) else { return };
     let Topology { end, policy, .. } = core.topologies.get(connection.topology);
@@ -57,22 +58,22 @@ pub(super) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
 
 /// Charges a frame whose records have this cost. The frame's own charge returns at once, because it is read.
 #[inline]
-pub(super) fn charge(core: &mut Core, index: ConnectionIx, cost: u64) -> Result<(), Overrun> {
+pub(crate) fn charge(core: &mut Core, index: ConnectionIx, cost: u64) -> Result<(), Overrun> {
     let Some(connection) = core.table.get_mut(index) else { return Ok(()) };
-    connection.window.receive(cost + FRAME_CHARGE, &mut core.budget)?;
+    connection.window.receive(cost + FRAME_CHARGE, &mut core.receiving.budget)?;
     refund(&mut core.sending, connection, FRAME_CHARGE);
     Ok(())
 }
 
 /// Returns the credit of a record that is handled or discarded.
 #[inline]
-pub(super) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u64) {
+pub(crate) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u64) {
     if connection.window.consume(cost) {
         grant_soon(sending, connection);
     }
 }
 
-pub(super) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
+pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     if connection.has_credit() {
         connection.queue.controls.insert(Control::Grant);
         egress::flush_soon(sending, connection);
@@ -81,7 +82,7 @@ pub(super) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
 
 /// Counts a one-way message of the peer, and sees to its confirmation.
 #[inline]
-pub(super) fn count_message(
+pub(crate) fn count_message(
     sending: &mut Sending,
     connection: &mut Connection,
     is_handled: bool,
@@ -126,14 +127,14 @@ pub(super) fn resume(core: &mut Core) {
 }
 
 /// Takes back the credit that a peer has released, and grants the smaller window. Returns whether that is valid.
-pub(super) fn take_back(core: &mut Core, index: ConnectionIx, cost: u64) -> bool {
+pub(crate) fn take_back(core: &mut Core, index: ConnectionIx, cost: u64) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
     grant_soon(&mut core.sending, connection);
-    connection.window.take_back(cost, core.watch.moment().now, &mut core.budget)
+    connection.window.take_back(cost, core.watch.moment().now, &mut core.receiving.budget)
 }
 
 /// Applies a grant of the peer. Returns whether it is valid.
-pub(super) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool {
+pub(crate) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
     if connection.queue.has_payload() {
         egress::flush_soon(&mut core.sending, connection);
@@ -142,9 +143,9 @@ pub(super) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool
 }
 
 /// Frees what an ended connection had for flow control.
-pub(super) fn release(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    connection.window.release(&mut core.budget);
+    connection.window.release(&mut core.receiving.budget);
     (connection.assembly, connection.calls, connection.control) = Default::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
     connection.listed.withheld = false;

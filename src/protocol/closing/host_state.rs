@@ -1,24 +1,26 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
-use super::session::{accepting, closing, draining};
-use super::{
-    deadlines, drain, flushing, half_close, lifecycle, mesh, notice, parting, publishing, teardown, writable,
-};
+use super::{confirmed_close, drain, half_close, last_call, teardown};
 use crate::clock::ClockTime;
 use crate::error::StateError;
 use crate::flow::Buffers;
 use crate::io::ORDERLY;
 use crate::logs::{About, Level};
+use crate::protocol::fanout::publishing;
+use crate::protocol::handshake::mesh;
+use crate::protocol::session::{accepting, closing, draining};
+use crate::protocol::transfer::writable;
+use crate::protocol::{deadlines, flushing, lifecycle};
+use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::events::{HostEvent, Unanswered, Unfinished};
+use crate::state::host::{Handlers, Leaving};
 use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
-use crate::state::leavers::Leavers;
 use crate::state::peer::LostReason;
 use crate::state::sessions::Sessions;
 use crate::state::topology::{Topology, TopologyEnd};
-use crate::state::{Core, Handlers, Leaving};
 use crate::wire::HostState;
 
 /// Stops an engine whose sockets belong to another process. Notifies neither the peers nor the host, and
@@ -42,7 +44,7 @@ pub(crate) fn abandon(core: &mut Core) {
         core.table.remove(index);
     }
     while core.requests.next().is_some() {}
-    core.leavers = Leavers::default();
+    core.ends.forget_all();
     core.events.clear();
     stop(core, ClockTime::START);
     finish_stops(core);
@@ -52,13 +54,13 @@ pub(crate) fn abandon(core: &mut Core) {
 /// Begins to stop the engine in order: ends the requests, and closes each connection when its peer has taken
 /// everything, or at `until`. [`finish_stops`] does the rest. A second call can only shorten the time.
 pub(crate) fn stop(core: &mut Core, until: ClockTime) {
-    if core.host_state != HostState::Stopped {
+    if core.host.state != HostState::Stopped {
         flushing::flush_open(core);
         flushing::flush_stuck(core);
-        core.host_state = HostState::Stopped;
-        core.counters.unhandled += core.loopback.forget(|_| true);
-        core.handlers = Handlers::Prepared;
-        core.undone = Some(core.unfinished());
+        core.host.state = HostState::Stopped;
+        core.stats.counters.unhandled += core.loopback.forget(|_| true);
+        core.host.handlers = Handlers::Prepared;
+        core.host.undone = Some(core.unfinished());
         for index in core.table.iter().map(|(index, _)| index).collect::<Vec<_>>() {
             deadlines::end_all(core, index, Unanswered::Shutdown);
         }
@@ -78,7 +80,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
 fn mark_stopped(core: &mut Core, index: TopologyIx) {
     publishing::stop(core, index);
-    core.draining.retain(|each| *each != index);
+    core.ends.draining.retain(|each| *each != index);
     let topology = core.topologies.get_mut(index);
     if let Some(body) = &mut topology.body {
         body.set_state(HostState::Stopped);
@@ -86,7 +88,7 @@ fn mark_stopped(core: &mut Core, index: TopologyIx) {
     if let TopologyEnd::Publisher { check, .. } = topology.end {
         core.liveness.end(check);
     }
-    core.stopping.push((index, topology.end.listening()));
+    core.ends.stopping.push((index, topology.end.listening()));
 }
 
 /// Ends the requests of the chosen connections, and begins to close them.
@@ -97,24 +99,25 @@ fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostRe
         .filter(|(index, each)| is_chosen(each) && core.table.application_lane_of(*index) == *index);
     for index in chosen.map(|(index, _)| index).collect::<Vec<_>>() {
         teardown::end_requests(core, index);
-        parting::begin(core, index, reason, until);
+        confirmed_close::begin(core, index, reason, until);
     }
 }
 
 /// Closes the lanes of each stopped topology whose last connection has ended. Returns whether this has completed
 /// the stop of the engine.
 pub(crate) fn finish_stops(core: &mut Core) -> bool {
-    let is_parting = |core: &Core, topology| core.leavers.parting.of(topology).next().is_some();
-    while let Some(at) = core.stopping.iter().position(|&(topology, _)| !is_parting(core, topology)) {
-        let (_, lanes) = core.stopping.remove(at);
-        while !core.closing.is_empty() {
+    let is_confirming = |core: &Core, topology| core.ends.confirming.of(topology).next().is_some();
+    while let Some(at) = core.ends.stopping.iter().position(|&(topology, _)| !is_confirming(core, topology)) {
+        let (_, lanes) = core.ends.stopping.remove(at);
+        while !core.ends.closing.is_empty() {
             teardown::sweep(core);
         }
         for lane in lanes.into_iter().flatten() {
             close_listening(core, lane);
         }
     }
-    let Some(unfinished) = core.undone.take_if(|_| core.stopping.is_empty() && core.sessions.is_unused())
+    let Some(unfinished) =
+        core.host.undone.take_if(|_| core.ends.stopping.is_empty() && core.sessions.is_unused())
     else {
         return false;
     };
@@ -122,12 +125,11 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
     core.timers.clear();
     core.sending = Sending::default();
     core.sessions.buffers = Buffers::default();
-    core.half_closed.clear();
-    core.leavers = Leavers::default();
-    core.verdicts_left = false;
+    core.ends.forget_all();
+    core.schedule.verdicts_left = false;
     core.file_descriptors.stop();
-    core.leaving = None;
-    core.tell(HostEvent::Stopped(unfinished));
+    core.host.leaving = None;
+    core.emit(HostEvent::Stopped(unfinished));
     true
 }
 
@@ -149,16 +151,18 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_stuck(core);
     mark_stopped(core, topology);
     let own = core.topologies.node(topology).map(|node| node.loopback);
-    core.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
-    let until =
-        core.clock_now().plus(ORDERLY).max(core.leaving.map_or(ClockTime::START, |leaving| leaving.until));
+    core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
+    let until = core
+        .clock_now()
+        .plus(ORDERLY)
+        .max(core.host.leaving.map_or(ClockTime::START, |leaving| leaving.until));
     part(core, |connection| connection.topology == topology, LostReason::Unregistered, until);
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.topology == topology) {
         (intent.phase, intent.waiting_hello) = (IntentPhase::Retired, None);
     }
     let Core { timers, table, .. } = core;
     timers.forget_retries(|intent| table.intent(intent).topology == topology);
-    while !core.closing.is_empty() {
+    while !core.ends.closing.is_empty() {
         teardown::sweep(core);
     }
     finish_stops(core);
@@ -171,32 +175,32 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
 /// Changes the state of this host to any state but `Stopped`, and notifies all peers. `until` is the deadline
 /// of a host that leaves. A host that leaves already may get another deadline. The peers do not learn it.
 pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>) -> Result<(), StateError> {
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(StateError::Stopped);
     }
-    let (now, before) = (core.clock_now(), core.host_state);
-    if before == state && until.is_none() && core.leaving.is_none() {
+    let (now, before) = (core.clock_now(), core.host.state);
+    if before == state && until.is_none() && core.host.leaving.is_none() {
         return Err(StateError::Already { state });
     }
     if until.is_some_and(|until| until <= now) {
         return Err(StateError::DeadlinePassed);
     }
     if before != state {
-        core.host_state = state;
+        core.host.state = state;
         for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
             drain::show_state(core, index);
         }
         accepting::wake_listeners(core);
         if state.is_leaving() {
-            draining::begin(core);
+            draining::begin(&mut core.sessions);
         }
         if !state.admits() {
             writable::emit_all(core);
         }
         core.log(About::Host, Level::Info, format_args!("state: {state}, was {before}"));
     }
-    core.leaving = until.map(|until| Leaving { until, quiet_since: now });
-    core.handlers = match (state, core.handlers) {
+    core.host.leaving = until.map(|until| Leaving { until, quiet_since: now });
+    core.host.handlers = match (state, core.host.handlers) {
         (HostState::Preparing, _) => Handlers::Unprepared,
         (HostState::Serving, Handlers::Unprepared) => Handlers::JustPrepared,
         (_, handlers) => handlers,
@@ -207,10 +211,10 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
 /// Makes the connections ready that waited until this host had prepared its handlers. Only a turn may do
 /// this, because the deadline and the first probe of a connection start at the turn's time.
 pub(crate) fn open_prepared(core: &mut Core) {
-    if core.handlers != Handlers::JustPrepared {
+    if core.host.handlers != Handlers::JustPrepared {
         return;
     }
-    core.handlers = Handlers::Prepared;
+    core.host.handlers = Handlers::Prepared;
     let waiting: Vec<ConnectionIx> = core
         .table
         .iter()
@@ -228,22 +232,24 @@ pub(crate) fn open_prepared(core: &mut Core) {
 /// passed. Returns whether the host has stopped.
 pub(crate) fn stop_if_done(core: &mut Core) -> bool {
     let now = core.watch.moment().now;
-    if let Some(Leaving { until, .. }) = core.leaving.filter(|_| leaves_at(core).is_some_and(|at| at <= now))
+    if let Some(Leaving { until, .. }) =
+        core.host.leaving.filter(|_| leaves_at(core).is_some_and(|at| at <= now))
     {
         stop(core, until);
-        parting::advance(core, now);
+        confirmed_close::advance(core, now);
     }
     finish_stops(core)
 }
 
 /// Returns when a leaving host stops, as things stand now.
 pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
-    let Leaving { until, quiet_since } = core.leaving.filter(|_| core.host_state != HostState::Stopped)?;
+    let Leaving { until, quiet_since } =
+        core.host.leaving.filter(|_| core.host.state != HostState::Stopped)?;
     let is_finished = core.unfinished() == Unfinished::default()
         && core.events.is_empty()
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()
-        && !core.topologies.iter().any(|(index, _)| notice::awaits_any(core, index))
+        && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
         && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));
     Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
 }

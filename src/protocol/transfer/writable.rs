@@ -19,16 +19,16 @@ use crate::state::topology::{handover, selection};
 const LOOPBACK_FRAMES: usize = 8;
 
 #[inline]
-pub(super) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
+pub(crate) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
     match connection.side {
         Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
     }
 }
 
-fn is_writable(core: &Core, connection: &Connection) -> bool {
+fn is_writable(config: &Config, loopback: &Loopback, connection: &Connection) -> bool {
     match connection.side {
-        Side::Loopback => 2 * core.loopback.calls(connection.id.index()) < own_calls_max(&core.config),
+        Side::Loopback => 2 * loopback.calls(connection.id.index()) < own_calls_max(config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
     }
 }
@@ -38,7 +38,7 @@ fn own_calls_max(config: &Config) -> usize {
 }
 
 /// Lists a refused call to a channel. `obstacle` gets the digest of its members.
-pub(super) fn note_refused(
+pub(crate) fn note_refused(
     core: &mut Core,
     topology: TopologyIx,
     channel: &ChannelName,
@@ -55,7 +55,7 @@ pub(super) fn note_refused(
 pub(crate) fn emit_channels(core: &mut Core) {
     let mut at = 0;
     while let Some((topology, channel, obstacle)) = core.sending.refused.get(at) {
-        if core.host_state.admits() && still_stands(core, *topology, channel, *obstacle) {
+        if core.host.state.admits() && still_stands(core, *topology, channel, *obstacle) {
             at += 1;
             continue;
         }
@@ -66,7 +66,7 @@ pub(crate) fn emit_channels(core: &mut Core) {
             }
             (.., Obstacle::OwnerFull { .. }) => {}
             (topology, channel, _) => {
-                core.tell(HostEvent::ChannelWritable(core.topologies.get(topology).name.clone(), channel));
+                core.emit(HostEvent::ChannelWritable(core.topologies.get(topology).name.clone(), channel));
             }
         }
     }
@@ -75,7 +75,9 @@ pub(crate) fn emit_channels(core: &mut Core) {
 fn still_stands(core: &Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) -> bool {
     let (end, table) = (&core.topologies.get(topology).end, &core.table);
     match obstacle {
-        Obstacle::AllFull => selection::are_all(end, table, channel, |member| !is_writable(core, member)),
+        Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
+            !is_writable(&core.config, &core.loopback, member)
+        }),
         Obstacle::OwnerFull { owner, members } => {
             table.find(owner).is_some_and(|it| it.wants_room)
                 && selection::digest(end, table, channel) == members
@@ -92,7 +94,11 @@ pub(crate) fn emit_loopbacks(core: &mut Core) {
     let waiting = |core: &Core| {
         let mut own =
             core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
-        own.find(|&own| core.table.get(own).is_some_and(|own| own.wants_room && is_writable(core, own)))
+        own.find(|&own| {
+            core.table
+                .get(own)
+                .is_some_and(|own| own.wants_room && is_writable(&core.config, &core.loopback, own))
+        })
     };
     while let Some(own) = waiting(core) {
         egress::emit_writable(core, own);
@@ -100,7 +106,7 @@ pub(crate) fn emit_loopbacks(core: &mut Core) {
 }
 
 /// Notifies the host of every connection that it waits for, because it may make no more calls.
-pub(super) fn emit_all(core: &mut Core) {
+pub(crate) fn emit_all(core: &mut Core) {
     let waiting: Vec<ConnectionIx> =
         core.table.iter().filter(|(_, it)| it.wants_room).map(|(index, _)| index).collect();
     for index in waiting {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use super::lifecycle;
 use crate::io::{Reading, Received};
+use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
+use crate::state::table::Table;
 use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::subscribing::Gap;
@@ -54,9 +55,9 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
     if let Phase::Closing(_) = connection.phase() {
-        match orphaned_run(core, index) {
+        match orphaned_run(&core.table, index) {
             Some(run) => report_late(core, index, run, received),
-            None => core.counters.unadmitted += 1,
+            None => core.stats.counters.unadmitted += 1,
         }
         return None;
     }
@@ -89,7 +90,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     };
     match (checked, connection.phase(), connection.check) {
         (Err(failure), ..) => {
-            core.counters.protocol_errors +=
+            core.stats.counters.protocol_errors +=
                 u64::from(failure == Failure::Protocol || connection.may_deliver());
             lifecycle::end_as(core, index, LostReason::Protocol, failure);
         }
@@ -121,7 +122,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     })?;
     let report = |(topic, missed): Gap| {
         totals.missed_records = totals.missed_records.saturating_add(missed);
-        core.counters.published_missed = core.counters.published_missed.saturating_add(missed);
+        core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
         events.push_back(HostEvent::Gap { source: source.clone(), topic, missed });
     };
     match content {
@@ -155,7 +156,7 @@ pub(crate) fn wanted(core: &mut Core, index: ConnectionIx, topic: &[u8]) -> Opti
     if state.filters.fit(topic) {
         return connection.source.clone();
     }
-    core.counters.unsubscribed += 1;
+    core.stats.counters.unsubscribed += 1;
     None
 }
 
@@ -179,21 +180,21 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     };
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
-        core.counters.unsubscribed += missed;
+        core.stats.counters.unsubscribed += missed;
     } else if state.channel.is_some() {
         totals.missed_records = totals.missed_records.saturating_add(missed);
-        core.counters.published_missed = core.counters.published_missed.saturating_add(missed);
+        core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
         core.events.push_back(HostEvent::Gap { source: source.clone(), topic: topic.into(), missed });
     } else {
-        core.counters.unadmitted += missed;
+        core.stats.counters.unadmitted += missed;
     }
 }
 
 /// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.
-fn orphaned_run(core: &Core, index: ConnectionIx) -> Option<u64> {
-    let &Connection { run, source: Some(_), topology, .. } = core.table.get(index)? else { return None };
+fn orphaned_run(table: &Table, index: ConnectionIx) -> Option<u64> {
+    let &Connection { run, source: Some(_), topology, .. } = table.get(index)? else { return None };
     let is_twin = |other: &Connection| other.topology == topology && other.run == run && other.may_deliver();
-    run.filter(|_| !core.table.iter().any(|(_, other)| is_twin(other)))
+    run.filter(|_| !table.iter().any(|(_, other)| is_twin(other)))
 }
 
 /// Reports the records of a frame that was read after the end of its connection.
@@ -209,15 +210,15 @@ fn report_late(core: &mut Core, index: ConnectionIx, run: u64, &Received { head,
 /// Reports the records that are still in the socket of an ended connection.
 fn report_unread(core: &mut Core, index: ConnectionIx) {
     let lane = core.table.get(index).and_then(|it| Some(core.table.lane(it.lane)?.id));
-    let (Some(run), Some(lane)) = (orphaned_run(core, index), lane) else { return };
-    let mut records = std::mem::take(&mut core.records);
+    let (Some(run), Some(lane)) = (orphaned_run(&core.table, index), lane) else { return };
+    let mut records = std::mem::take(&mut core.receiving.records);
     for _ in 0..UNREAD_FRAMES_MAX {
         if !matches!(core.io.receive(lane, &mut records.inbound), Reading::Record) {
             break;
         }
         report_late(core, index, run, &records.inbound.look());
     }
-    core.records = records;
+    core.receiving.records = records;
 }
 
 /// Notifies the host that a publisher is lost, if it was ready.
@@ -233,6 +234,6 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
     if let (Some(source), End::Lost(reason)) = (source, how) {
         core.count_lost(index, reason);
-        core.tell_end(index, HostEvent::PublisherLost { source, reason });
+        core.emit_end(index, HostEvent::PublisherLost { source, reason });
     }
 }

@@ -9,9 +9,11 @@ use crate::io::{Io, LaneEvent};
 use crate::logs::{About, Level};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
+use crate::state::connection::sending::Sending;
 use crate::state::events::HostEvent;
 use crate::state::ids::{LaneIx, TopologyIx};
 use crate::state::table::Table;
+use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::publishing::{Numbers, Publishing};
 use crate::wire::numbered::{BATCH_BYTES_MAX, RECORDS_AT, STATUS_TOPIC};
@@ -44,7 +46,7 @@ pub(crate) fn publish(
     if parts.len() > PUBLISHED_PARTS_MAX {
         return Err(SendError::TooManyParts { parts: parts.len() });
     }
-    if core.host_state == HostState::Stopped {
+    if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
     let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
@@ -87,7 +89,7 @@ pub(crate) fn publish(
 
 /// Sends the open batches.
 #[inline]
-pub(super) fn flush(core: &mut Core) {
+pub(crate) fn flush(core: &mut Core) {
     while let Some(index) = core.sending.batches.pop() {
         if let Some((mut socket, Some(numbers))) = socket(core, index) {
             socket.send_batch(numbers);
@@ -109,7 +111,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
 }
 
 /// Tells the subscribers of a numbered channel that the publisher stops.
-pub(super) fn stop(core: &mut Core, index: TopologyIx) {
+pub(crate) fn stop(core: &mut Core, index: TopologyIx) {
     core.sending.changed.retain(|each| *each != index);
     if let Some((_, state)) = core.topologies.publishing(index) {
         state.audience.count = 0;
@@ -122,7 +124,7 @@ pub(super) fn stop(core: &mut Core, index: TopologyIx) {
 }
 
 /// Counts a subscriber that comes or goes.
-pub(super) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
+pub(crate) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
     let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(lane));
     let Some(index) = found.map(|(index, _)| index) else { return };
     let Some((_, state)) = core.topologies.publishing(index) else { return };
@@ -167,9 +169,9 @@ pub(crate) fn settle(core: &mut Core, now: ClockTime) {
             socket.send_batch(numbers);
             socket.send_some_counts(numbers, 0..0);
         }
-        while let Some(count) = next_report(core, index, now) {
+        while let Some(count) = next_report(&mut core.topologies, index, now) {
             if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
-                core.tell(HostEvent::Subscribers(channel.clone(), count));
+                core.emit(HostEvent::Subscribers(channel.clone(), count));
             }
         }
         goes_on
@@ -178,18 +180,18 @@ pub(crate) fn settle(core: &mut Core, now: ClockTime) {
 }
 
 /// Takes the next number of subscribers that is due. Each subscriber gets its time before the host counts on it.
-fn next_report(core: &mut Core, index: TopologyIx, now: ClockTime) -> Option<usize> {
-    let reports = core.topologies.publishing(index)?.1.reports.as_mut()?;
+fn next_report(topologies: &mut Topologies, index: TopologyIx, now: ClockTime) -> Option<usize> {
+    let reports = topologies.publishing(index)?.1.reports.as_mut()?;
     reports.front().filter(|(at, _)| *at <= now)?;
     reports.pop_front().map(|(_, count)| count)
 }
 
-pub(crate) fn settles_at(core: &Core) -> Option<ClockTime> {
-    let next = |&index| match &core.topologies.get(index).end {
+pub(crate) fn settles_at(sending: &Sending, topologies: &Topologies) -> Option<ClockTime> {
+    let next = |&index| match &topologies.get(index).end {
         TopologyEnd::Publisher { state, .. } => Some(state.changed?.1),
         _ => None,
     };
-    core.sending.changed.iter().filter_map(next).min()
+    sending.changed.iter().filter_map(next).min()
 }
 
 fn socket(core: &mut Core, index: TopologyIx) -> Option<(Socket<'_>, Option<&mut Numbers>)> {

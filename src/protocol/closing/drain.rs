@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use super::{egress, lifecycle, notice};
+use super::last_call;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::logs::{About, Level};
+use crate::protocol::lifecycle;
+use crate::protocol::transfer::egress;
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
@@ -29,8 +31,8 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
             format_args!("{}: {} drains", topology.name, topology.end.name()),
         );
     }
-    if !core.draining.contains(&index) {
-        core.draining.push(index);
+    if !core.ends.draining.contains(&index) {
+        core.ends.draining.push(index);
     }
     show_state(core, index);
 }
@@ -38,7 +40,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
 /// Lets a registration follow the state of the host again.
 pub(crate) fn end(core: &mut Core, index: TopologyIx) {
     core.topologies.get_mut(index).drain = None;
-    core.draining.retain(|each| *each != index);
+    core.ends.draining.retain(|each| *each != index);
     show_state(core, index);
 }
 
@@ -47,12 +49,12 @@ pub(crate) fn end(core: &mut Core, index: TopologyIx) {
 pub(crate) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
     while let Some(at) =
-        core.draining.iter().position(|index| ends_at(core, *index).is_some_and(|at| at <= now))
+        core.ends.draining.iter().position(|index| ends_at(core, *index).is_some_and(|at| at <= now))
     {
-        let index = core.draining.remove(at);
+        let index = core.ends.draining.remove(at);
         if let Some(registration) = core.topologies.get(index).registration() {
             let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
-            core.tell(HostEvent::Drained {
+            core.emit(HostEvent::Drained {
                 registration,
                 is_complete: !has_lost && is_finished(core, index),
             });
@@ -63,7 +65,7 @@ pub(crate) fn report(core: &mut Core) {
 /// Returns when the first drain is reported, as things stand now.
 #[inline]
 pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    core.draining.iter().filter_map(|index| ends_at(core, *index)).min()
+    core.ends.draining.iter().filter_map(|index| ends_at(core, *index)).min()
 }
 
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
@@ -74,16 +76,16 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
         |owner| core.table.get(ConnectionIx::of_number(owner)).is_some_and(|it| it.topology == index);
-    !notice::awaits_any(core, index) && !core.replies.owners().any(is_here)
+    !last_call::awaits_any(core, index) && !core.replies.owners().any(is_here)
 }
 
 /// Gives a topology the state of the host, or that of its own drain. Notifies its peers of a change.
 pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     let topology = core.topologies.get_mut(index);
-    let state = if topology.drain.is_some() && core.host_state.admits() {
+    let state = if topology.drain.is_some() && core.host.state.admits() {
         HostState::Draining
     } else {
-        core.host_state
+        core.host.state
     };
     let Some(body) = &mut topology.body else { return };
     let before = body.state();
@@ -101,14 +103,14 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
         }
     }
     if !state.is_leaving() {
-        notice::withdraw_all(core, index);
+        last_call::withdraw_all(core, index);
     } else if before.takes_work() || before == HostState::Error {
-        give_notice(core, index);
+        await_last_calls(core, index);
     }
 }
 
 /// Begins to wait for the calls that peers have made before they learn that this topology leaves.
-fn give_notice(core: &mut Core, index: TopologyIx) {
+fn await_last_calls(core: &mut Core, index: TopologyIx) {
     let topology = core.topologies.get(index);
     let Some(revision) = topology.body.as_ref().map(|body| body.revision().get()) else { return };
     let callers = core.table.iter().filter(|(_, connection)| {
@@ -118,7 +120,7 @@ fn give_notice(core: &mut Core, index: TopologyIx) {
             && (topology.is_mesh() || connection.route().is_some() || connection.has_credit())
     });
     for caller in callers.map(|(caller, _)| caller).collect::<Vec<_>>() {
-        notice::give(core, caller, revision);
+        last_call::begin_wait(core, caller, revision);
     }
 }
 

@@ -5,15 +5,19 @@
 //! A peer with credit confirms by a grant. Any other peer gets the update that says `stopped`, and its own close
 //! is the confirmation.
 
-use super::{egress, lifecycle, notice};
+use super::last_call;
 use crate::clock::ClockTime;
+use crate::clock::Watch;
 use crate::flow::Control;
 use crate::io::ORDERLY;
+use crate::protocol::lifecycle;
+use crate::protocol::transfer::egress;
 use crate::state::Core;
-use crate::state::connection::{Connection, Parting, Side};
+use crate::state::connection::{ConfirmedClose, Connection, Side};
+use crate::state::ends::Ends;
 use crate::state::ids::ConnectionIx;
-use crate::state::leavers::Leavers;
 use crate::state::peer::LostReason;
+use crate::state::table::Table;
 use crate::wire::PairLane;
 
 /// Ends a connection in order, by `until` at the latest. If nothing is on its way, it ends now.
@@ -21,14 +25,14 @@ use crate::wire::PairLane;
 /// With the reason `Retired`, the requests of both ends finish first. With any other, the topology has stopped.
 pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, until: ClockTime) {
     let Some(connection) = core.table.get(index) else { return };
-    let (earlier, is_retired) = (connection.parting, reason == LostReason::Retired);
+    let (earlier, is_retired) = (connection.confirmed_close, reason == LostReason::Retired);
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
     if !has_peer || !(connection.is_ready() || is_retired && connection.may_deliver()) {
         return finish(core, index, reason);
     }
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
-    set(core, index, Some(Parting { reason, until, says_stopped, is_announced: false }));
+    set(core, index, Some(ConfirmedClose { reason, until, says_stopped, is_announced: false }));
     if earlier.is_none() && is_settled(core, index, reason) {
         return finish(core, index, reason);
     }
@@ -42,7 +46,7 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
     let may = core
         .table
         .get(index)
-        .is_some_and(|each| each.is_ready() && each.parting.is_some_and(|it| !it.is_announced));
+        .is_some_and(|each| each.is_ready() && each.confirmed_close.is_some_and(|it| !it.is_announced));
     if may {
         set(core, index, None);
     }
@@ -52,16 +56,16 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
 /// Tells a peer with credit that the connection closes, as soon as no request of this host is pending.
 fn announce(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|each| each.has_credit()) else { return };
-    let Some(parting) =
-        connection.parting.filter(|it| !it.is_announced && !core.requests.has_any(index.number()))
+    let Some(close) =
+        connection.confirmed_close.filter(|it| !it.is_announced && !core.requests.has_any(index.number()))
     else {
         return;
     };
-    if parting.reason == LostReason::Retired && notice::is_caller(core, connection) {
-        notice::give(core, index, notice::CLOSING);
+    if close.reason == LostReason::Retired && last_call::is_caller(&core.topologies, connection) {
+        last_call::begin_wait(core, index, last_call::CLOSING);
     }
-    set(core, index, Some(Parting { is_announced: true, ..parting }));
-    let is_hurried = parting.until <= core.clock_now().plus(ORDERLY);
+    set(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
+    let is_hurried = close.until <= core.clock_now().plus(ORDERLY);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
             if is_hurried {
@@ -76,37 +80,35 @@ fn announce(core: &mut Core, index: ConnectionIx) {
 /// those that are done, or whose time is over at `now`.
 #[inline]
 pub(crate) fn advance(core: &mut Core, now: ClockTime) {
-    let Leavers { parting, noticed, touched } = &mut core.leavers;
-    if touched.is_empty() && parting.is_empty() && noticed.is_empty() {
+    let Ends { confirming, last_calls, touched, .. } = &mut core.ends;
+    if touched.is_empty() && confirming.is_empty() && last_calls.is_empty() {
         return;
     }
     let mut changed = std::mem::take(touched);
-    changed.extend(parting.due(now).chain(noticed.due(core.watch.moment().watched)));
+    changed.extend(confirming.due(now).chain(last_calls.due(core.watch.moment().watched)));
     for id in changed.drain(..) {
         let Some(connection) = core.table.find_mut(id) else { continue };
         connection.listed.touched = false;
         let index = core.table.application_lane_of(id.index());
-        notice::review(core, index);
+        last_call::review(core, index);
         let open = core.table.get(index).filter(|each| each.may_deliver());
-        let Some(Parting { reason, until, .. }) = open.and_then(|each| each.parting) else { continue };
+        let Some(ConfirmedClose { reason, until, .. }) = open.and_then(|each| each.confirmed_close) else {
+            continue;
+        };
         announce(core, index);
         say_stopped_if_flushed(core, index);
         if now >= until || is_settled(core, index, reason) {
             finish(core, index, reason);
         }
     }
-    changed.append(&mut core.leavers.touched);
-    core.leavers.touched = changed;
+    changed.append(&mut core.ends.touched);
+    core.ends.touched = changed;
 }
 
-/// Returns when [`advance`] has work for a parting connection, or for a change.
+/// Returns when [`advance`] has work for a closing connection, or for a change.
 #[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    if core.leavers.touched.is_empty() {
-        core.leavers.parting.earliest()
-    } else {
-        Some(core.watch.moment().now)
-    }
+pub(crate) fn due_at(ends: &Ends, watch: &Watch) -> Option<ClockTime> {
+    if ends.touched.is_empty() { ends.confirming.earliest() } else { Some(watch.moment().now) }
 }
 
 /// Returns whether closing the transport now loses nothing.
@@ -119,8 +121,9 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     }
     let has_work = core.requests.has_any(index.number())
         || core.replies.has_any(index.number())
-        || notice::is_awaited(core, connection)
-        || notice::is_caller(core, connection) && connection.parting.is_some_and(|it| !it.is_announced);
+        || last_call::is_awaited(core, connection)
+        || last_call::is_caller(&core.topologies, connection)
+            && connection.confirmed_close.is_some_and(|it| !it.is_announced);
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let is_taken = |lane: &Connection| {
         let carries_replies =
@@ -134,14 +137,14 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
                 (None, _) => lane.ledger.is_acknowledged(),
             }
     };
-    !(is_retired && has_work) && lanes(core, index).all(is_taken)
+    !(is_retired && has_work) && lanes(&core.table, index).all(is_taken)
 }
 
 /// Tells a peer without credit of the stop, behind the last record.
 fn say_stopped_if_flushed(core: &mut Core, index: ConnectionIx) {
-    if lanes(core, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload()) {
-        if let Some(parting) = core.table.get(index).and_then(|each| each.parting) {
-            say_stopped(core, index, parting.reason);
+    if lanes(&core.table, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload()) {
+        if let Some(close) = core.table.get(index).and_then(|each| each.confirmed_close) {
+            say_stopped(core, index, close.reason);
         }
     }
 }
@@ -149,12 +152,14 @@ fn say_stopped_if_flushed(core: &mut Core, index: ConnectionIx) {
 fn say_stopped(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     let Some(connection) = core.table.get(index) else { return };
     let has_handshake = core.topologies.get(connection.topology).body.is_some();
-    if reason == LostReason::Retired || !has_handshake || connection.parting.is_some_and(|it| it.says_stopped)
+    if reason == LostReason::Retired
+        || !has_handshake
+        || connection.confirmed_close.is_some_and(|it| it.says_stopped)
     {
         return;
     }
-    if let Some(parting) = connection.parting {
-        set(core, index, Some(Parting { says_stopped: true, ..parting }));
+    if let Some(close) = connection.confirmed_close {
+        set(core, index, Some(ConfirmedClose { says_stopped: true, ..close }));
     }
     for lane in core.table.pair(index) {
         lifecycle::send_control(core, lane, Control::Update);
@@ -169,24 +174,24 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     lifecycle::end_locally(core, index, reason);
 }
 
-/// Sets the parting of both lanes of a pair, and keeps the list of deadlines.
-fn set(core: &mut Core, index: ConnectionIx, parting: Option<Parting>) {
+/// Sets the close of both lanes of a pair, and keeps the list of deadlines.
+fn set(core: &mut Core, index: ConnectionIx, close: Option<ConfirmedClose>) {
     for lane in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(lane) else { continue };
-        let before = std::mem::replace(&mut connection.parting, parting);
+        let before = std::mem::replace(&mut connection.confirmed_close, close);
         if lane != index {
             continue;
         }
         if let Some(before) = before {
-            core.leavers.parting.remove(connection, before.until);
+            core.ends.confirming.remove(connection, before.until);
         }
-        if let Some(parting) = parting.filter(|_| connection.may_deliver()) {
-            core.leavers.parting.insert(connection, parting.until);
-            core.leavers.touch(connection);
+        if let Some(close) = close.filter(|_| connection.may_deliver()) {
+            core.ends.confirming.insert(connection, close.until);
+            core.ends.touch(connection);
         }
     }
 }
 
-fn lanes(core: &Core, index: ConnectionIx) -> impl Iterator<Item = &Connection> {
-    core.table.pair(index).filter_map(|lane| core.table.get(lane))
+fn lanes(table: &Table, index: ConnectionIx) -> impl Iterator<Item = &Connection> {
+    table.pair(index).filter_map(|lane| table.get(lane))
 }

@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
-use super::{credit, deadlines, dialling, egress, fanout, lifecycle, mesh, replacement};
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
+use crate::protocol::fanout::subscribing;
+use crate::protocol::handshake::{dialling, mesh, replacement};
+use crate::protocol::transfer::{credit, egress};
+use crate::protocol::{deadlines, lifecycle};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
@@ -35,8 +38,8 @@ const _: () = assert!(
 pub(crate) fn sweep(core: &mut Core) {
     let mut freed = 0;
     while freed < FREED_PER_TURN_MAX {
-        let Some(index) = core.closing.pop_front() else { return };
-        freed += 1 + mesh::served_by(core, index) / CHANNELS_PER_CONNECTION;
+        let Some(index) = core.ends.closing.pop_front() else { return };
+        freed += 1 + mesh::served_by(&core.table, &core.topologies, index) / CHANNELS_PER_CONNECTION;
         sweep_one(core, index);
     }
 }
@@ -60,14 +63,14 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         core.count_lost(index, reason);
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
-        core.counters.unhandled += account.unhandled;
+        core.stats.counters.unhandled += account.unhandled;
         if account.unhandled > 0 {
             core.topologies.get_mut(topology).note_loss();
         }
         let peer = Arc::new(Peer { account: Some(account), ..Peer::clone(&peer) });
-        core.tell_end(index, HostEvent::Lost { peer, reason });
+        core.emit_end(index, HostEvent::Lost { peer, reason });
     }
-    fanout::lost(core, index, how);
+    subscribing::lost(core, index, how);
     let intent = core.table.get(index).and_then(Connection::intent);
     // A dialled lane reports its physical close by an event. The held hello waits for that event.
     if let (Some(intent), Some(waiting_hello)) = (intent, waiting_hello) {
@@ -116,7 +119,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
         // admission may take 1 MiB, and its held records would fill a paused lane. So drop both now.
         Side::Accepted { .. } => {
             connection.admission = None;
-            core.counters.unadmitted += u64::from(core.rotation.drop_held(account).unwrap_or(0));
+            core.stats.counters.unadmitted += u64::from(core.rotation.drop_held(account).unwrap_or(0));
             lifecycle::fence(connection);
             core.timers.remind(core.watch.moment().now.plus(lifecycle::REJECT_INTERVAL), connection.id);
         }
@@ -149,7 +152,7 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
     };
     let Some(id) = core.table.remove_own_lane(lane) else { return };
     keep_counts(core, index);
-    core.counters.unadmitted += u64::from(core.rotation.remove_peer(account).unwrap_or(0));
+    core.stats.counters.unadmitted += u64::from(core.rotation.remove_peer(account).unwrap_or(0));
     core.table.remove(index);
     core.io.close_as(id, linger, is_confirmed);
 }
@@ -160,7 +163,7 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn lane_closes_at(core: &mut Core) -> Option<ClockTime> {
     let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
     let at = if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) };
-    (core.host_state != HostState::Stopped).then_some(at)
+    (core.host.state != HostState::Stopped).then_some(at)
 }
 
 /// Adds the traffic of a connection to its topology's totals, before the connection is freed.
@@ -204,7 +207,7 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
         connection.handlers = PeerHandlers::Prepared;
     }
     let is_waiting = has_just_prepared || connection.waits_for_host() || connection.waits_for_peer();
-    if !is_waiting || replacement::is_overtaken(core, index) {
+    if !is_waiting || replacement::is_overtaken(&core.table, index) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
         return lifecycle::end_as(core, index, LostReason::NeverReady, Failure::TimedOut);
     }

@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
-use super::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
+use crate::protocol::transfer::egress;
 use crate::rotation::Looked;
 use crate::state::Core;
-use crate::state::connection::{Connection, Notice, Side};
+use crate::state::connection::{Connection, LastCallWait, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
 /// The revision that stands for a `closing` record, which no later update takes back.
-pub(super) const CLOSING: u64 = u64::MAX;
+pub(crate) const CLOSING: u64 = u64::MAX;
 /// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
 /// credit has as long as for a probe, because its answer may wait behind a window of records, too.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -26,13 +27,13 @@ const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
-pub(super) fn give(core: &mut Core, index: ConnectionIx, revision: u64) {
-    let Some(connection) = core.table.get_mut(index).filter(|each| each.notice.is_none()) else { return };
+pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
+    let Some(connection) = core.table.get_mut(index).filter(|each| each.last_call.is_none()) else { return };
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
     let until = core.watch.moment().watched.plus(patience(connection.has_credit(), revision));
-    connection.notice = Some(Box::new(Notice {
+    connection.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
         is_answered: is_own,
@@ -40,8 +41,8 @@ pub(super) fn give(core: &mut Core, index: ConnectionIx, revision: u64) {
         look_at: until,
         consumed: connection.window.consumed(),
     }));
-    core.leavers.noticed.insert(connection, until);
-    core.leavers.touch(connection);
+    core.ends.last_calls.insert(connection, until);
+    core.ends.touch(connection);
 }
 
 /// Returns the number of the last record that the peer's present credit can pay for.
@@ -51,69 +52,73 @@ fn window_end(connection: &Connection) -> u64 {
 
 /// Ends the waits of a drain, because the topology has entered another state.
 pub(super) fn withdraw_all(core: &mut Core, topology: TopologyIx) {
-    for id in core.leavers.noticed.of(topology).collect::<Vec<_>>() {
-        if let Some(connection) = core.table.find_mut(id).filter(|it| it.parting.is_none()) {
-            core.leavers.end_notice(connection);
+    for id in core.ends.last_calls.of(topology).collect::<Vec<_>>() {
+        if let Some(connection) = core.table.find_mut(id).filter(|it| it.confirmed_close.is_none()) {
+            core.ends.end_last_call(connection);
         }
     }
 }
 
 /// Answers the notice of a peer.
-pub(super) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
+pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.has_credit()) else { return };
-    connection.control.noticed = connection.control.noticed.max(revision);
+    connection.control.peer_revision = connection.control.peer_revision.max(revision);
     connection.queue.controls.insert(Control::LastCall);
     egress::flush_soon(&mut core.sending, connection);
 }
 
 /// Handles the peer's answer. Only the first answer to the present notice counts.
-pub(super) fn answered(connection: &mut Connection, revision: u64, records: u64) {
+pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64) {
     let most = window_end(connection) + ANSWERED_RECORDS_MAX;
-    if let Some(notice) = connection.notice.as_mut().filter(|it| !it.is_answered && revision >= it.revision) {
-        (notice.last, notice.is_answered) = (records.min(most), true);
-        connection.ledger.promised = notice.last;
+    if let Some(last_call) =
+        connection.last_call.as_mut().filter(|it| !it.is_answered && revision >= it.revision)
+    {
+        (last_call.last, last_call.is_answered) = (records.min(most), true);
+        connection.ledger.promised = last_call.last;
     }
 }
 
 /// Returns whether the record that is being handled was sent before its sender knew of the notice.
-pub(super) fn is_earlier_call(connection: &Connection) -> bool {
+pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
     matches!(connection.side, Side::Loopback)
-        || connection.notice.as_ref().is_some_and(|notice| connection.ledger.taken <= notice.last)
+        || connection.last_call.as_ref().is_some_and(|last_call| connection.ledger.taken <= last_call.last)
 }
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { leavers, table, rotation, watch, .. } = core;
+    let Core { ends, table, rotation, watch, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
-    let Some(notice) = &mut connection.notice else { return };
-    if (notice.is_answered || notice.revision == CLOSING) && notice.consumed != connection.window.consumed() {
-        (notice.until, notice.consumed) =
-            (moment.watched.plus(patience(true, notice.revision)), connection.window.consumed());
+    let Some(last_call) = &mut connection.last_call else { return };
+    if (last_call.is_answered || last_call.revision == CLOSING)
+        && last_call.consumed != connection.window.consumed()
+    {
+        (last_call.until, last_call.consumed) =
+            (moment.watched.plus(patience(true, last_call.revision)), connection.window.consumed());
     }
     let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
     let has_backlog = rotation.has_held(connection.account)
         || connection.listed.withheld
         || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
-    if connection.ledger.taken >= notice.last || moment.watched >= notice.until && !has_backlog {
-        leavers.end_notice(connection);
-    } else if notice.look_at <= moment.watched {
-        let next = notice.until.max(moment.watched.plus(LOOK_INTERVAL));
-        let before = std::mem::replace(&mut notice.look_at, next);
-        leavers.noticed.remove(connection, before);
-        leavers.noticed.insert(connection, next);
+    if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog {
+        ends.end_last_call(connection);
+    } else if last_call.look_at <= moment.watched {
+        let next = last_call.until.max(moment.watched.plus(LOOK_INTERVAL));
+        let before = std::mem::replace(&mut last_call.look_at, next);
+        ends.last_calls.remove(connection, before);
+        ends.last_calls.insert(connection, next);
     }
 }
 
 /// Returns whether a topology still waits for earlier calls of any peer.
 pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
-    core.leavers.noticed.of(topology).filter_map(|id| core.table.find(id)).any(|it| is_awaited(core, it))
+    core.ends.last_calls.of(topology).filter_map(|id| core.table.find(id)).any(|it| is_awaited(core, it))
 }
 
 /// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
-    connection.notice.as_ref().is_some_and(|notice| {
-        notice.is_answered
-            || is_caller(core, connection) && connection.is_ready()
+    connection.last_call.as_ref().is_some_and(|last_call| {
+        last_call.is_answered
+            || is_caller(&core.topologies, connection) && connection.is_ready()
             || core.rotation.has_held(connection.account)
             || core.rotation.look(connection.account, None) != Some(Looked::Empty)
     })
@@ -125,9 +130,9 @@ fn patience(has_credit: bool, revision: u64) -> Duration {
 
 /// Returns whether a peer answers a notice, and may have calls on their way. A server counts only if it has sent a
 /// message before, so that a frozen one delays no ordinary client.
-pub(super) fn is_caller(core: &Core, connection: &Connection) -> bool {
+pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
         && (connection.route().is_some()
             || connection.ledger.handled > 0
-            || core.topologies.get(connection.topology).is_mesh())
+            || topologies.get(connection.topology).is_mesh())
 }

@@ -1,0 +1,4 @@
+//! Both ends of a fanout channel.
+
+pub(crate) mod publishing;
+pub(crate) mod subscribing;

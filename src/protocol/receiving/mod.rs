@@ -1,0 +1,4 @@
+//! What a frame of ClientServer or RouteMesh causes once it is read.
+
+pub(crate) mod intake;
+pub(crate) mod records;

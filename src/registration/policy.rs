@@ -1,0 +1,109 @@
+//! The settings of windows, send queues and calls, which servers, clients and mesh nodes share.
+
+use crate::config::Tuning;
+use crate::endpoint::BindEndpoint;
+use crate::state::topology::Policy;
+use crate::wire::HEAD_BYTES_MAX;
+
+/// Defines the builder methods of an end that has a [`Policy`].
+macro_rules! sizes_its_queues {
+    ($end:ident) => {
+        impl $end {
+            /// Sets the ceiling of this registration's receive windows, in place of
+            /// [`EngineBuilder::window_bytes_max`](crate::EngineBuilder::window_bytes_max). 64 KiB to 1 GiB; any other
+            /// value is refused as [`RegisterError::Setting`](crate::RegisterError::Setting).
+            pub fn window_bytes_max(mut self, bytes: u32) -> Self {
+                self.policy.window_bytes_max = Some(bytes);
+                self
+            }
+
+            /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound and is the
+            /// default. The bound on the number of records holds besides.
+            ///
+            /// A queue takes a record of any size while less than this waits, so one record always fits. Records of
+            /// up to 4 KiB count only their own bytes. So they get in behind an upload, and wait for at most this
+            /// bound, one record and one window.
+            pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
+                self.policy.queue_bytes_max = bytes;
+                self
+            }
+        }
+    };
+}
+
+/// Defines the builder methods of an end that calls channels.
+macro_rules! makes_calls {
+    ($end:ident) => {
+        impl $end {
+            /// Keeps the calls of each key in order when it moves to another member. A moved key then meets `WouldBlock` until
+            /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
+            /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
+            /// goes to its new owner at once.
+            pub fn keep_key_order(mut self) -> Self {
+                self.policy.keeps_key_order = true;
+                self
+            }
+
+            /// Sets how calls by channel are spread over the members.
+            pub fn balancing(mut self, balancing: $crate::state::topology::routing::Balancing) -> Self {
+                self.policy.balancing = balancing;
+                self
+            }
+        }
+    };
+}
+
+/// Defines the builder methods of an end that serves channels.
+macro_rules! takes_calls {
+    ($end:ident) => {
+        impl $end {
+            /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
+            /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
+            /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
+            pub fn require_flow_control(mut self) -> Self {
+                self.policy.requires_credit = true;
+                self
+            }
+
+            /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
+            /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
+            pub fn skip_expired_requests(mut self) -> Self {
+                self.policy.skips_expired = true;
+                self
+            }
+
+            /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
+            /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
+            pub fn request_wait_max(mut self, time: std::time::Duration) -> Self {
+                self.policy.request_wait_max = Some(time);
+                self
+            }
+        }
+    };
+}
+
+pub(super) use {makes_calls, sizes_its_queues, takes_calls};
+
+/// What decides the largest frame of a listener. Nothing else bounds what libzmq stores of a stranger's handshake.
+#[derive(Clone, Copy)]
+pub(super) struct FrameBound {
+    /// The largest frame that the limit on records allows; 0 if there is no limit.
+    pub(super) bytes_max: u32,
+    pub(super) has_secret: bool,
+    pub(super) policy: Policy,
+}
+
+impl FrameBound {
+    /// A listener that has a secret or requires flow control has peers that are recent enough to send large
+    /// records in pieces that fit its window. Any other listener may have peers that send them whole.
+    pub(super) fn at(self, bind: &BindEndpoint, tuning: &Tuning) -> u32 {
+        let ceiling = tuning.window_ceiling(self.policy.window_bytes_max, bind.socket_addr().is_none());
+        match self.bytes_max {
+            0 if (self.has_secret || self.policy.requires_credit) && tuning.flow_control => {
+                2 * ceiling.max(HEAD_BYTES_MAX as u32)
+            }
+            0 => u32::MAX,
+            bytes => bytes,
+        }
+    }
+}
