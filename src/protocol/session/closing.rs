@@ -192,8 +192,11 @@ fn give_up(core: &mut Core, key: Key) {
 /// Closes the socket of a session that is not open.
 pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(mut link) = core.sessions.remove(key) else { return };
-    // Only a host that leaves cuts sessions that have done no wrong. A flood must not cost a serving host this time.
-    let is_counted = link.session.is_some() && !core.host.state.admits();
+    // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
+    // this time.
+    let origin = core.sessions.origins.get(link.origin);
+    let is_counted =
+        link.session.is_some() && !origin.map_or(core.host.state, |it| it.state(core.host.state)).admits();
     if is_counted && core.rotation.look(link.account, None) != Some(Looked::Empty) {
         core.stats.counters.unhandled += count_unread(&mut link, &mut core.sessions.buffers);
     }

@@ -231,3 +231,23 @@ fn the_messages_that_the_deadline_cuts_off_are_counted() {
         assert!(unhandled > 0 && handled as u64 + unhandled == 1_000, "{handled} {unhandled}");
     }
 }
+
+#[test]
+fn the_messages_of_a_client_that_a_draining_listener_gives_up_are_counted() {
+    let mut rig = Rig::new();
+    let (mut client, _) = rig.join(Wire::Tcp);
+    rig.node.engine.drain_sessions(&channel(), None).unwrap();
+    assert_eq!(rig.frame_for(&mut client), closing(4, ""));
+    // A drain waits for 16 MiB of a client's backlog.
+    for _ in 0..850 {
+        rig.write(&client.socket, &message(&LARGEST[..20_000]));
+        assert_eq!(rig.payload().len(), 20_000);
+    }
+    client.send(&message(b"x").repeat(1_000));
+    for _ in 0..5 {
+        let _ = rig.node.pass(s(1));
+    }
+    let handled = std::iter::from_fn(|| rig.told()).filter(|it| matches!(it, Told::Message { .. })).count();
+    let unhandled = rig.node.engine.snapshot().counters.unhandled;
+    assert!(unhandled > 0 && handled as u64 + unhandled == 1_000, "{handled} {unhandled}");
+}
