@@ -6,6 +6,7 @@
 //!
 //! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run.
 
+mod layer;
 mod omq;
 mod zenoh;
 
@@ -22,6 +23,7 @@ use wakeful_benchkit::tcp;
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectWide]);
 const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::ClientServer]);
+const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&layer::WakefulTokio]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
@@ -40,7 +42,7 @@ const CONTESTS: [Contest; 2] = [
         name: "peers-throughput",
         unit: "thousand records a second",
         rounds: 5,
-        columns: &[DIRECT, OMQ, WAKEFUL, ZMQ, BATCHED, ZENOH, TCP],
+        columns: &[DIRECT, OMQ, TOKIO, WAKEFUL, ZMQ, BATCHED, ZENOH, TCP],
         rows: &[
             Row("64", "64 B", Job::new(Bursts, 64), Rate),
             Row("single", "64 B, one call each", Job::new(Singles, 64), Rate),
@@ -61,7 +63,7 @@ const CONTESTS: [Contest; 2] = [
         name: "peers-latency",
         unit: "µs",
         rounds: 5,
-        columns: &[DIRECT, OMQ, WAKEFUL, ZMQ, ZENOH, TCP, POLLED],
+        columns: &[DIRECT, OMQ, TOKIO, WAKEFUL, ZMQ, ZENOH, TCP, POLLED],
         rows: &[
             Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
             Row("trip", "round trip p50", TRIP, P50),

@@ -1,0 +1,83 @@
+//! wakeful-tokio on the direct transport, with the runtime and the loops of omq-tokio's one thread.
+
+use std::cell::RefCell;
+
+use wakeful::{ChannelName, Client, Config, Engine, Server, Transport};
+use wakeful_benchkit::engine::{PATIENCE, any_port, rid};
+use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+use wakeful_tokio::{Handle, Incoming, Message};
+
+pub struct WakefulTokio;
+
+fn run(job: Job, work: impl AsyncFnOnce(Handle)) {
+    let is_deferred = job.is_deferred || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
+    let engine = Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(is_deferred);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
+}
+
+/// Each socket has a channel of its own.
+fn channel(socket: usize) -> ChannelName {
+    ChannelName::new(&format!("bench-{socket}")).unwrap()
+}
+
+fn dial(handle: &Handle, socket: usize, endpoint: &str) -> ChannelName {
+    let client = Client::new(channel(socket), rid(&format!("process-{}", std::process::id())));
+    handle.with(|engine| engine.connect(client.server(endpoint.parse().unwrap()))).unwrap();
+    channel(socket)
+}
+
+async fn take(messages: Option<Incoming<Message>>, sink: &RefCell<Sink>) {
+    let Some(mut messages) = messages else { return };
+    while let Some(message) = messages.recv().await {
+        sink.borrow_mut().take(&message.parts[0]);
+    }
+}
+
+impl Library for WakefulTokio {
+    fn serve(&self, job: Job, sink: Sink) {
+        run(job, async |handle| {
+            let channels: Vec<ChannelName> = (0..job.sockets()).map(channel).collect();
+            announce(channels.iter().map(|channel| {
+                let server = Server::new(channel.clone(), rid("server"), any_port());
+                handle.with(|engine| engine.serve(server)).unwrap().to_string()
+            }));
+            if job.has_requests() {
+                let mut requests = handle.requests(&channels[0]);
+                while let Some(request) = requests.recv().await {
+                    request.responder.reply(&[&request.parts[0]]).unwrap();
+                }
+            } else {
+                let mut streams = channels.iter().map(|channel| handle.messages(channel));
+                let sink = RefCell::new(sink);
+                tokio::join!(take(streams.next(), &sink), take(streams.next(), &sink));
+            }
+        });
+    }
+
+    fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
+        run(job, async |handle| {
+            let socket = if source.pause.is_some() { job.sockets() - 1 } else { 0 };
+            let channel = dial(&handle, socket, endpoint);
+            loop {
+                let (record, count) = source.burst();
+                for _ in 0..count {
+                    handle.send(&channel, &[record]).await.unwrap();
+                }
+                if let Some(pause) = source.pause {
+                    tokio::time::sleep(pause).await;
+                }
+            }
+        });
+    }
+
+    fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
+        run(job, async |handle| {
+            let (channel, payload) = (dial(&handle, 0, endpoint), job.payload());
+            while trips.due().is_some() {
+                handle.request(&channel, &[&payload], PATIENCE).await.unwrap();
+                trips.replied();
+            }
+        });
+    }
+}

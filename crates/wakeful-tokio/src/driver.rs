@@ -1,0 +1,137 @@
+//! The task that turns the engine when its file descriptor is readable or its next turn is due.
+
+use std::future::poll_fn;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
+
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::time::{Instant, Sleep};
+use wakeful::{Engine, Event, Host, Outbox, SessionEvent, host_fn};
+
+use crate::handle::{Handle, Shared};
+use crate::state::{Dispatcher, Locked, State};
+
+type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
+
+/// Starts a task that drives the engine, and returns the first handle to it.
+///
+/// The engine runs until a [drain](Handle::drain) ends, until all its handles, streams and responders are dropped, or
+/// until the runtime shuts down. In the last two cases it stops as with [`Engine::stop`].
+///
+/// # Errors
+///
+/// This is called outside a tokio runtime, or the system refuses another file descriptor.
+///
+/// # Panics
+///
+/// The runtime lacks I/O or timers. `#[tokio::main]` enables both.
+pub fn spawn(engine: Engine) -> io::Result<Handle> {
+    start(engine, None)
+}
+
+/// Does the same as [`spawn`], and passes every event of a STREAM session to `handler`.
+///
+/// No pause holds sessions back, so a queue could only lose their packets. The handler runs within the turn, where
+/// a slow one slows the clients. It must not block, and must not use a handle, a stream or a responder of this engine,
+/// whose lock is held. Other tasks answer and push through [`Handle::with`]. If the handler panics, the engine stops.
+///
+/// # Errors
+///
+/// The errors of [`spawn`].
+pub fn spawn_with_sessions(
+    engine: Engine,
+    handler: impl FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send + 'static,
+) -> io::Result<Handle> {
+    start(engine, Some(Box::new(handler)))
+}
+
+fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
+    let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+    #[allow(
+        deprecated,
+        reason = "its successor is unsafe for types that can change their descriptor, as this cannot"
+    )]
+    let descriptor = AsyncFd::with_interest(engine.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
+    let timer = tokio::time::sleep_until(Instant::now());
+    let waker = engine.waker();
+    let state = Arc::new(Mutex::new(State::new(engine)));
+    let (handle, users) = Handle::new(Arc::clone(&state), waker);
+    let mut driver = Driver { state, users, sessions };
+    runtime.spawn(async move {
+        let mut timer = pin!(timer);
+        if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
+            log::error!("the engine stops, because it cannot wait for input: {error}");
+        }
+        // A stop waits for the peers, whose tasks may need this thread.
+        tokio::task::spawn_blocking(move || drop(driver));
+    });
+    Ok(handle)
+}
+
+struct Driver {
+    state: Arc<Mutex<State>>,
+    users: Weak<Shared>,
+    sessions: Option<Sessions>,
+}
+
+impl Driver {
+    /// Runs one turn, so that other tasks run between any two. Is ready when nobody uses the engine any more.
+    fn poll(
+        &mut self,
+        descriptor: &AsyncFd<OwnedFd>,
+        mut timer: Pin<&mut Sleep>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        // Input that arrives during the turn must set the flag again, so clear it first.
+        if let Poll::Ready(mut readable) = descriptor.poll_read_ready(context)? {
+            readable.clear_ready();
+        }
+        if self.users.strong_count() == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        let report = {
+            // A handler that panics is not put back, so the stop does not call it again.
+            let mut sessions = self.sessions.take();
+            let State { engine, host } = &mut *Locked::new(&self.state);
+            let report = engine.turn(&mut with_sessions(host, &mut sessions));
+            host.finish_turn(&report);
+            self.sessions = sessions;
+            report
+        };
+        report.polled().map_err(io::Error::other)?;
+        let mut is_due = false;
+        if let Some(due) = report.next.filter(|_| !report.work_left).map(|due| Instant::from_std(due.at)) {
+            // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
+            if timer.is_elapsed() || due < timer.deadline() {
+                timer.as_mut().reset(due);
+            }
+            is_due = timer.poll(context).is_ready();
+        }
+        // Work that is left makes the descriptor readable.
+        if descriptor.poll_read_ready(context).is_ready() || is_due {
+            context.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Driver {
+    /// Stops the engine, which ends every future and stream. This also runs when the runtime drops the task.
+    fn drop(&mut self) {
+        let State { engine, host } = &mut *Locked::new(&self.state);
+        engine.stop(&mut with_sessions(host, &mut self.sessions));
+        host.is_driven = false;
+        host.wake_lines();
+    }
+}
+
+fn with_sessions(host: &mut Dispatcher, sessions: &mut Option<Sessions>) -> impl Host {
+    host_fn(move |event, outbox| match (event, &mut *sessions) {
+        (Event::Session(event), Some(handler)) => handler(event, outbox),
+        (event, _) => host.on_event(event, outbox),
+    })
+}

@@ -1,0 +1,345 @@
+//! The handle, and the futures of its calls.
+
+use std::collections::hash_map::Entry;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use tokio::task::coop;
+use tokio::time::{Instant, Sleep};
+use wakeful::{
+    ChannelName, DeclineReason, Engine, OwnedEvent, Receipt, RequestId, SendError, StateError, Target,
+    Unfinished,
+};
+
+use crate::error::RequestError;
+use crate::incoming::Incoming;
+use crate::lines::{Ticket, Wait};
+use crate::parts::OwnedParts;
+use crate::queue::{Address, Queues};
+use crate::records::{Message, Published, Request};
+use crate::state::{Call, Dispatcher, Locked, State};
+
+/// A longer drain has this deadline, which the clock can still express.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The access to an engine that a task drives. Clones are cheap, and any task or thread may use them.
+#[derive(Clone)]
+pub struct Handle(Arc<Shared>);
+
+/// What all handles share. The driver ends when this is dropped.
+pub(crate) struct Shared {
+    state: Arc<Mutex<State>>,
+    driver: wakeful::Waker,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.driver.wake();
+    }
+}
+
+/// What a [drain](Handle::drain) has left undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Drained {
+    /// The requests of peers and of this host that had no answer when the engine stopped.
+    pub unfinished: Unfinished,
+    /// The messages and published records that are still in their queues. Streams can still take them.
+    pub queued: usize,
+}
+
+impl Handle {
+    pub(crate) fn new(state: Arc<Mutex<State>>, driver: wakeful::Waker) -> (Self, Weak<Shared>) {
+        let shared = Arc::new(Shared { state, driver });
+        let users = Arc::downgrade(&shared);
+        (Self(shared), users)
+    }
+
+    pub(crate) fn lock(&self) -> Locked<'_> {
+        Locked::new(&self.0.state)
+    }
+
+    /// Sends a request of 1 to 255 parts to one peer, and returns its reply. The time-out includes the wait for a ready
+    /// peer and for room. The request is never sent twice.
+    ///
+    /// Dropping the future cancels the request, as [`Engine::cancel`] does.
+    ///
+    /// # Errors
+    ///
+    /// See [`RequestError`], which says whether anything was sent.
+    pub async fn request<'t>(
+        &self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<OwnedParts, RequestError> {
+        let to = to.into();
+        let mut attempt = Attempt::new(self, Wait::Call { to, parts, is_request: true });
+        // Only a request that has to wait needs a timer. The engine times the rest.
+        let mut timer = pin!(None::<Sleep>);
+        let accepted = poll_fn(|context| {
+            let left = timer.as_ref().as_pin_ref().map(|timer| timer.deadline() - Instant::now());
+            if left != Some(Duration::ZERO) {
+                let sent = attempt.poll(context, |State { engine, host }| {
+                    let request = engine.request(to, parts, left.unwrap_or(timeout))?;
+                    host.calls.insert(request, Call::Pending(Waker::noop().clone()));
+                    Ok(request)
+                });
+                if sent.is_ready() {
+                    return sent.map_err(RequestError::Refused);
+                }
+            }
+            let Some((_, error)) = attempt.place else { return Poll::Pending };
+            if left.is_none() {
+                timer.set(Some(tokio::time::sleep(timeout)));
+            }
+            let is_over = timer.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(context).is_ready());
+            if is_over { Poll::Ready(Err(RequestError::NotSentInTime(error))) } else { Poll::Pending }
+        });
+        let request = accepted.await?;
+        Reply { handle: self, request, has_ended: false }.await
+    }
+
+    /// Sends a message of 1 to 255 parts to one peer. Waits for a ready peer and for room, without a time limit.
+    /// Success means that the engine has queued the message.
+    ///
+    /// If the future is dropped before it is ready, nothing was sent. So `tokio::time::timeout` can limit the wait.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Engine::send`] that waiting cannot end. `RouteNotConnected` comes only for a
+    /// [`Target::Peer`] whose connection has ended.
+    pub async fn send<'t>(&self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
+        let to = to.into();
+        self.until(Wait::Call { to, parts, is_request: false }, |state| state.engine.send(to, parts)).await
+    }
+
+    /// Does the same as [`send`](Self::send), and returns where the message went.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`send`](Self::send).
+    pub async fn send_with_receipt<'t>(
+        &self,
+        to: impl Into<Target<'t>>,
+        parts: &[&[u8]],
+    ) -> Result<Receipt, SendError> {
+        let to = to.into();
+        let wait = Wait::Call { to, parts, is_request: false };
+        self.until(wait, |state| state.engine.send_with_receipt(to, parts)).await
+    }
+
+    /// Publishes a record. A publisher never waits for a subscriber, so this only lets other tasks run now and then.
+    /// If the future is dropped before it is ready, nothing was published.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Engine::publish`].
+    pub async fn publish(
+        &self,
+        channel: &ChannelName,
+        topic: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        coop::consume_budget().await;
+        self.lock().engine.publish(channel, topic, parts)
+    }
+
+    /// Returns a stream of the requests to a channel, or to this engine's node of a mesh.
+    ///
+    /// Until the first stream is opened, requests wait in the queue. Those that find it full are declined as
+    /// `NotConfigured`. So are all requests once the last stream is dropped.
+    pub fn requests<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Request> {
+        let finish = |request: &mut Request, handle: &Self| request.responder.handle = Some(handle.clone());
+        Incoming::open(self, |host| &mut host.requests, finish, queue_of(to.into()))
+    }
+
+    /// Returns a stream of the messages to a channel, or to this engine's node of a mesh. A client gets those of its
+    /// servers here.
+    ///
+    /// Without a stream, the queue keeps the newest messages, and [counts](Incoming::discarded) and logs the others.
+    pub fn messages<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Message> {
+        Incoming::open(self, |host| &mut host.messages, |_, _| {}, queue_of(to.into()))
+    }
+
+    /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
+    /// the newest records, and [counts](Incoming::discarded) and logs the others.
+    pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
+        Incoming::open(self, |host| &mut host.published, |_, _| {}, queue_of(channel.into()))
+    }
+
+    /// Returns a stream of all other events but `Writable`, from the start of the engine on: peers that come and go,
+    /// failed attempts, gaps, and last `Stopped`. The queue keeps the newest, and [counts](Incoming::discarded) the others.
+    pub fn events(&self) -> Incoming<OwnedEvent> {
+        Incoming::open(self, |host| &mut host.events, |_, _| {}, |queues| queues.index("", false))
+    }
+
+    /// Lends the engine for any other call: metrics, a snapshot, a new registration, another list of servers.
+    ///
+    /// The closure holds the lock. So it must be short, and must neither use nor drop a stream or a responder of this
+    /// engine, nor use a handle. It must leave `turn`, `wait` and `stop` to the driver, which would miss their events.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let handle = wakeful_tokio::spawn(wakeful::Engine::new(wakeful::Config::default())?)?;
+    /// println!("{}", handle.with(|engine| engine.snapshot()));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn with<R>(&self, call: impl FnOnce(&mut Engine) -> R) -> R {
+        let mut state = self.lock();
+        // The call may remove a registration or change the host's state, of which no event tells.
+        state.host.wake_lines();
+        call(&mut state.engine)
+    }
+
+    /// Finishes the accepted work and stops the engine, as [`Engine::drain`] does. Returns when the engine has stopped,
+    /// its sockets are closed, and the streams have taken all messages and published records; or when `time` is over.
+    /// So other tasks must go on reading the streams.
+    ///
+    /// Calls that still wait for room fail as `ShuttingDown`. Dropping the future does not end the drain.
+    pub async fn drain(&self, time: Duration) -> Drained {
+        let mut time = time.min(DRAIN_TIME_MAX);
+        // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
+        while self.with(|engine| engine.drain((Instant::now() + time).into_std()))
+            == Err(StateError::DeadlinePassed)
+        {
+            time = 2 * time + Duration::from_millis(1);
+        }
+        {
+            let mut state = self.lock();
+            for queue in &mut state.host.requests.all {
+                queue.is_abandoned = queue.streams.is_empty();
+            }
+            state.decline_abandoned(DeclineReason::ShuttingDown);
+        }
+        let is_done = |State { engine, host }: &mut State| {
+            let is_closed = !host.is_driven || engine.sockets().open == 0;
+            let is_done = host.stopped.is_some() && is_closed && host.queued(true) == 0;
+            is_done.then_some(()).ok_or(SendError::WouldBlock)
+        };
+        let _ = tokio::time::timeout(time, self.until(Wait::State, is_done)).await;
+        let result = |State { host, .. }: &mut State| {
+            Ok(Drained { unfinished: host.stopped.ok_or(SendError::WouldBlock)?, queued: host.queued(false) })
+        };
+        self.until(Wait::State, result).await.unwrap_or_default()
+    }
+
+    async fn until<T>(
+        &self,
+        wait: Wait<'_>,
+        mut call: impl FnMut(&mut State) -> Result<T, SendError>,
+    ) -> Result<T, SendError> {
+        let mut attempt = Attempt::new(self, wait);
+        poll_fn(|context| attempt.poll(context, &mut call)).await
+    }
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle").finish_non_exhaustive()
+    }
+}
+
+fn queue_of<T>(address: Address<'_>) -> impl FnOnce(&mut Queues<T>) -> usize {
+    move |queues| match address {
+        Address::Channel(channel) => queues.index(channel.as_str(), false),
+        Address::Node(mesh) => queues.index(mesh.as_str(), true),
+    }
+}
+
+/// A call that is repeated until the engine takes it or refuses it for good.
+struct Attempt<'a> {
+    handle: &'a Handle,
+    wait: Wait<'a>,
+    /// Its place in a line while it waits, and why it does.
+    place: Option<(Ticket, SendError)>,
+}
+
+impl<'a> Attempt<'a> {
+    fn new(handle: &'a Handle, wait: Wait<'a>) -> Self {
+        Self { handle, wait, place: None }
+    }
+
+    fn poll<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        call: impl FnOnce(&mut State) -> Result<T, SendError>,
+    ) -> Poll<Result<T, SendError>> {
+        let budget = ready!(coop::poll_proceed(context));
+        let mut state = self.handle.lock();
+        let lines = &mut state.host.lines;
+        let ticket =
+            self.place.map(|it| it.0).or_else(|| (!lines.is_empty()).then(|| lines.ticket(self.wait)));
+        let result = ticket.and_then(|ticket| lines.ahead_of(ticket)).map_or_else(|| call(&mut state), Err);
+        let Dispatcher { lines, wakeups, .. } = &mut state.host;
+        match result {
+            Err(error) if self.wait.outlasts(error) => {
+                let ticket = ticket.unwrap_or_else(|| lines.ticket(self.wait));
+                lines.wait(ticket, context.waker(), error);
+                self.place = Some((ticket, error));
+                Poll::Pending
+            }
+            result => {
+                if let Some((ticket, _)) = self.place.take() {
+                    lines.leave(ticket, wakeups);
+                }
+                budget.made_progress();
+                Poll::Ready(result)
+            }
+        }
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some((ticket, _)) = self.place {
+            let Dispatcher { lines, wakeups, .. } = &mut self.handle.lock().host;
+            lines.leave(ticket, wakeups);
+        }
+    }
+}
+
+/// The end of a request that the engine has accepted.
+struct Reply<'a> {
+    handle: &'a Handle,
+    request: RequestId,
+    has_ended: bool,
+}
+
+impl Future for Reply<'_> {
+    type Output = Result<OwnedParts, RequestError>;
+
+    fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut state = self.handle.lock();
+        let Entry::Occupied(mut call) = state.host.calls.entry(self.request) else {
+            unreachable!("only this future removes its request, unless it was dropped");
+        };
+        if let Call::Pending(waker) = call.get_mut() {
+            waker.clone_from(context.waker());
+            return Poll::Pending;
+        }
+        let Call::Ended(result) = call.remove() else { unreachable!("only a drop cancels the request") };
+        self.has_ended = true;
+        Poll::Ready(result)
+    }
+}
+
+impl Drop for Reply<'_> {
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        let State { engine, host } = &mut *self.handle.lock();
+        if let Some(Call::Pending(_)) = host.calls.remove(&self.request) {
+            // The engine still reports the end of the request.
+            host.calls.insert(self.request, Call::Cancelled);
+            engine.cancel(self.request);
+        }
+    }
+}

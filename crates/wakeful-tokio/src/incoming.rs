@@ -1,0 +1,143 @@
+//! The streams: the ends of the queues from which tasks take.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_core::Stream;
+use tokio::task::coop;
+use wakeful::DeclineReason;
+
+use crate::handle::Handle;
+use crate::queue::{Bounds, Queue, Queues};
+use crate::state::{Dispatcher, State};
+
+/// Finds the queues of one kind of record.
+type Kind<T> = fn(&mut Dispatcher) -> &mut Queues<T>;
+
+/// A stream of requests, messages, published records or events. It ends when the engine has stopped and its queue is
+/// empty. Like a [`Handle`], it keeps the engine running.
+///
+/// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
+pub struct Incoming<T> {
+    handle: Handle,
+    kind: Kind<T>,
+    /// Completes a record that leaves the queue.
+    finish: fn(&mut T, &Handle),
+    queue: usize,
+    /// This stream's key among those of its queue.
+    key: usize,
+}
+
+impl<T> Incoming<T> {
+    pub(crate) fn open(
+        handle: &Handle,
+        kind: Kind<T>,
+        finish: fn(&mut T, &Handle),
+        find: impl FnOnce(&mut Queues<T>) -> usize,
+    ) -> Self {
+        let mut state = handle.lock();
+        let queues = kind(&mut state.host);
+        let queue = find(queues);
+        queues.all[queue].is_abandoned = false;
+        Self { handle: handle.clone(), kind, finish, queue, key: queues.all[queue].streams.insert(None) }
+    }
+
+    /// Returns the next record, or `None` at the end. If the future is dropped, no record is lost.
+    pub async fn recv(&mut self) -> Option<T> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Sets when the queue is full: at this many records, or at this many bytes of payload. It always takes one record.
+    ///
+    /// | Queue | Default | When it is full |
+    /// |---|---|---|
+    /// | requests | 256, 4 MiB | the senders wait |
+    /// | messages | 1,024, 4 MiB | the senders wait |
+    /// | published records, events | 16,384, 64 MiB | the oldest is [discarded](Self::discarded) |
+    #[must_use]
+    pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
+        let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
+        self.queue(&mut self.handle.lock().host).bounds = bounds;
+        self
+    }
+
+    /// Returns how many records wait in the queue.
+    pub fn queued(&self) -> usize {
+        self.queue(&mut self.handle.lock().host).len()
+    }
+
+    /// Returns how many records the queue has discarded so far. It discards no message while it has a stream, and
+    /// never a request.
+    pub fn discarded(&self) -> u64 {
+        self.queue(&mut self.handle.lock().host).discarded
+    }
+
+    fn queue<'h>(&self, host: &'h mut Dispatcher) -> &'h mut Queue<T> {
+        &mut (self.kind)(host).all[self.queue]
+    }
+
+    fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let budget = ready!(coop::poll_proceed(context));
+        let mut state = self.handle.lock();
+        let is_stopped = state.host.stopped.is_some();
+        let queue = self.queue(&mut state.host);
+        let Some(mut record) = queue.pop() else {
+            if is_stopped {
+                return Poll::Ready(None);
+            }
+            queue.streams[self.key] = Some(context.waker().clone());
+            return Poll::Pending;
+        };
+        self.note_room(&mut state);
+        (self.finish)(&mut record, &self.handle);
+        budget.made_progress();
+        Poll::Ready(Some(record))
+    }
+
+    /// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
+    fn note_room(&self, State { engine, host }: &mut State) {
+        let queue = self.queue(host);
+        if queue.may_resume() {
+            let ends = std::mem::take(&mut queue.paused);
+            host.pauses.resume(ends, &mut engine.outbox());
+        }
+        if host.stopped.is_some() {
+            host.wake_lines();
+        }
+    }
+}
+
+impl<T> Stream for Incoming<T> {
+    type Item = T;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        self.get_mut().poll_recv(context)
+    }
+}
+
+impl<T> Clone for Incoming<T> {
+    fn clone(&self) -> Self {
+        Self::open(&self.handle, self.kind, self.finish, |_| self.queue)
+    }
+}
+
+impl<T> Drop for Incoming<T> {
+    fn drop(&mut self) {
+        let mut state = self.handle.lock();
+        let queue = self.queue(&mut state.host);
+        queue.streams.remove(self.key);
+        if queue.streams.is_empty() {
+            queue.is_abandoned = true;
+            state.decline_abandoned(DeclineReason::NotConfigured);
+            self.note_room(&mut state);
+        }
+    }
+}
+
+impl<T> fmt::Debug for Incoming<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Incoming").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,54 @@
+//! Runs a [`wakeful::Engine`] in a tokio program. Build the engine and its registrations as usual, and give it to
+//! [`spawn`]. One task then drives it, and any task calls it through a [`Handle`].
+//!
+//! ```
+//! use std::time::Duration;
+//! use wakeful::{ChannelName, Client, Config, Endpoint, Engine, Rid, Server};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let (mut engine, echo) = (Engine::new(Config::default())?, ChannelName::new("echo")?);
+//! let bound = engine.serve(Server::new(echo.clone(), Rid::new("server")?, "tcp://127.0.0.1:0".parse()?))?;
+//! engine.connect(Client::new(echo.clone(), Rid::new("client")?).server(Endpoint::try_from(&bound)?))?;
+//! let handle = wakeful_tokio::spawn(engine)?;
+//!
+//! let mut requests = handle.requests(&echo);
+//! tokio::spawn(async move {
+//!     while let Some(request) = requests.recv().await {
+//!         let _ = request.responder.reply(&[&request.parts[0]]);
+//!     }
+//! });
+//! let reply = handle.request(&echo, &[b"hello"], Duration::from_secs(30)).await?;
+//! assert_eq!(&reply[0], b"hello");
+//! handle.drain(Duration::from_secs(5)).await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The engine lies behind one lock. A call takes the lock and writes to the socket itself, so it needs no other task.
+//! The driver takes the lock for one turn at a time. `docs/tokio.md` describes the queues and how the engine ends.
+#![forbid(unsafe_code)]
+#![deny(missing_docs, unreachable_pub)]
+
+mod answers;
+mod driver;
+mod error;
+mod handle;
+mod incoming;
+mod lines;
+mod parts;
+mod queue;
+mod records;
+mod state;
+
+pub use driver::{spawn, spawn_with_sessions};
+pub use error::RequestError;
+pub use handle::{Drained, Handle};
+pub use incoming::Incoming;
+pub use parts::OwnedParts;
+pub use queue::Address;
+pub use records::{Message, Published, Request, Responder};
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/tokio.md")]
+struct Manual;

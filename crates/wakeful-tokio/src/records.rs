@@ -1,0 +1,94 @@
+//! What the streams yield: requests, messages and published records.
+
+use wakeful::{ConnectionId, DeclineReason, Peer, PublisherInfo, ReplyToken, RequestStatus, SendError};
+
+use crate::handle::Handle;
+use crate::parts::OwnedParts;
+use crate::state::State;
+
+/// A one-way message of a peer.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Message {
+    /// The sender. It is also a target for calls.
+    pub peer: Peer,
+    /// The 1 to 255 parts.
+    pub parts: OwnedParts,
+}
+
+/// A record of a publisher.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Published {
+    /// The publisher.
+    pub publisher: PublisherInfo,
+    /// The parts after the topic. There may be none.
+    pub parts: OwnedParts,
+}
+
+impl Published {
+    /// Returns the topic of the record.
+    pub fn topic(&self) -> &[u8] {
+        self.parts.topic()
+    }
+}
+
+/// A request of a peer.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Request {
+    /// The caller.
+    pub peer: Peer,
+    /// The 1 to 255 parts.
+    pub parts: OwnedParts,
+    /// The right to answer.
+    pub responder: Responder,
+}
+
+/// The right to answer one request, from any task or thread. If it is dropped unused, also by a panic, the request is
+/// declined as [`DeclineReason::InternalFailure`].
+///
+/// An answer never waits, so a caller that reads slowly holds up no other. If the queue to the caller is full, a copy
+/// of the answer leaves later. The engine holds back the further requests of that caller meanwhile.
+#[derive(Debug)]
+pub struct Responder {
+    pub(crate) caller: ConnectionId,
+    /// `None` once the request is answered.
+    pub(crate) token: Option<ReplyToken>,
+    /// `None` while the request is in its queue, where a handle would keep the engine alive for ever.
+    pub(crate) handle: Option<Handle>,
+}
+
+impl Responder {
+    /// Answers with 0 to 255 parts. Success does not mean that the caller still waits.
+    ///
+    /// # Errors
+    ///
+    /// `RouteNotConnected` and `RequestGone` if the caller's connection has ended. After `TooLarge` and `TooManyParts`,
+    /// the request is declined as `InternalFailure`.
+    pub fn reply(mut self, parts: &[&[u8]]) -> Result<(), SendError> {
+        self.answer(Ok(parts))
+    }
+
+    /// Declines the request, and tells the caller the reason if it is still connected.
+    pub fn decline(mut self, reason: DeclineReason) {
+        let _ = self.answer(Err(reason));
+    }
+
+    /// Returns the time left, and whether the caller has cancelled. Returns `None` after the end of its connection.
+    pub fn status(&self) -> Option<RequestStatus> {
+        self.handle.as_ref()?.lock().engine.request_status(self.token.as_ref()?)
+    }
+
+    fn answer(&mut self, answer: Result<&[&[u8]], DeclineReason>) -> Result<(), SendError> {
+        let (Some(handle), Some(token)) = (&self.handle, self.token.take()) else { return Ok(()) };
+        let State { engine, host } = &mut *handle.lock();
+        host.answers.send(&mut engine.outbox(), self.caller, token, answer)
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        let _ = self.answer(Err(DeclineReason::InternalFailure));
+    }
+}

@@ -1,0 +1,113 @@
+//! Drains, the last handle, and the end of the runtime.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::runtime::Builder;
+use wakeful::{Config, DeclineReason, LostReason, OwnedEvent, SendError, Transport, Unanswered};
+use wakeful_tokio::{Drained, RequestError};
+
+use crate::support::*;
+
+#[test]
+fn a_drain_waits_for_open_requests_and_queued_messages_and_then_the_streams_end() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (mut requests, mut messages) = (server.requests(&work), server.messages(&work));
+        client.send(&work, &[b"queued"]).await.unwrap();
+        let mut call = pin!(client.request(&work, &[b"open"], LONG));
+        assert!(poll_once(call.as_mut()).await.is_pending());
+        let request = requests.recv().await.unwrap();
+
+        let mut drain = pin!(server.drain(Duration::MAX));
+        assert!(poll_once(drain.as_mut()).await.is_pending());
+        request.responder.reply(&[b"done"]).unwrap();
+        assert_eq!(&call.await.unwrap()[0], b"done");
+        assert!(requests.recv().await.is_none());
+        assert!(poll_once(drain.as_mut()).await.is_pending());
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"queued");
+        assert_eq!(drain.await, Drained::default());
+        assert!(messages.recv().await.is_none());
+        event(&server, |event| matches!(event, OwnedEvent::Stopped { .. }).then_some(())).await;
+        assert!(server.events().recv().await.is_none());
+        assert_eq!(server.drain(LONG).await, Drained::default());
+    });
+}
+
+#[test]
+fn a_drain_without_time_counts_what_is_left() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (mut requests, mut messages) = (server.requests(&work), server.messages(&work));
+        client.send(&work, &[b"queued"]).await.unwrap();
+        let mut call = pin!(client.request(&work, &[b"open"], LONG));
+        assert!(poll_once(call.as_mut()).await.is_pending());
+        until(|| requests.queued() == 1).await;
+        let drained = server.drain(Duration::ZERO).await;
+        assert_eq!((drained.unfinished.replies, drained.queued), (1, 1));
+        assert_eq!(call.await, Err(RequestError::Unanswered(Unanswered::RouteLost)));
+        assert!(requests.recv().await.is_none());
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"queued");
+
+        let mut waiting = pin!(client.send(&work, &[b"no server is left"]));
+        assert!(poll_once(waiting.as_mut()).await.is_pending());
+        assert_eq!(tokio::join!(waiting, client.drain(Duration::ZERO)).0, Err(SendError::ShuttingDown));
+    });
+}
+
+#[test]
+fn a_drain_declines_the_requests_that_have_no_stream() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        ready(&client).await;
+        let mut call = pin!(client.request(&work, &[b"?"], LONG));
+        assert!(poll_once(call.as_mut()).await.is_pending());
+        client.send(&work, &[b"behind it"]).await.unwrap();
+        server.messages(&work).recv().await.unwrap();
+        assert_eq!(server.drain(LONG).await, Drained::default());
+        assert_eq!(call.await, Err(RequestError::Declined(DeclineReason::ShuttingDown)));
+    });
+}
+
+#[test]
+fn dropping_the_last_handle_stops_the_engine_behind_its_messages() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut messages = server.messages(&work);
+        client.send(&work, &[b"last words"]).await.unwrap();
+        drop(client);
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"last words");
+        let lost =
+            event(&server, |it| if let OwnedEvent::Lost { reason, .. } = it { Some(reason) } else { None });
+        assert_eq!(lost.await, LostReason::Orderly);
+    });
+}
+
+#[test]
+fn the_end_of_its_runtime_stops_the_engine_and_ends_its_futures() {
+    let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
+    let (first, second) = (runtime(), runtime());
+    let (server, client, work) = first.block_on(async { pair(Transport::Direct) });
+    let mut requests = server.requests(&work);
+    let mut call = pin!(client.request(&work, &[b"?"], LONG));
+    let request = first.block_on(async {
+        tokio::select! {
+            reply = &mut call => panic!("{reply:?}"),
+            request = requests.recv() => request.unwrap(),
+        }
+    });
+    drop(first);
+    second.block_on(async {
+        assert_eq!(call.await, Err(RequestError::Unanswered(Unanswered::Shutdown)));
+        assert_eq!(client.send(&work, &[b"?"]).await, Err(SendError::ShuttingDown));
+        assert!(requests.recv().await.is_none());
+        let drained = tokio::time::timeout(LONG, server.drain(Duration::MAX)).await.unwrap();
+        assert_eq!(drained.unfinished.replies, 1);
+    });
+    assert_eq!(request.responder.reply(&[]), Err(SendError::RequestGone));
+}
+
+#[test]
+fn spawning_outside_a_runtime_is_an_error() {
+    assert!(wakeful_tokio::spawn(engine(Transport::Direct, Config::default())).is_err());
+}

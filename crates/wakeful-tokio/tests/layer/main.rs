@@ -1,0 +1,8 @@
+//! Tests the layer with real engines on loopback. Each test runs on both transports and both kinds of runtime.
+
+mod ends;
+mod queues;
+mod requests;
+mod support;
+mod topologies;
+mod waiting;

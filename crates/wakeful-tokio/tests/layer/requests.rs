@@ -1,0 +1,159 @@
+//! How requests end.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use wakeful::{Config, DeclineReason, SendError, Unanswered};
+use wakeful_tokio::RequestError;
+
+use crate::support::*;
+
+#[test]
+fn each_of_many_tasks_gets_its_own_replies() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let requests = server.requests(&work);
+        tokio::spawn(echo(requests.clone()));
+        tokio::spawn(echo(requests));
+        let mut tasks = JoinSet::new();
+        for task in 0..50_u8 {
+            let (client, work) = (client.clone(), work.clone());
+            tasks.spawn(async move {
+                for call in 0..5 {
+                    let parts: [&[u8]; 4] = [&[task], b"", &[call], &LARGE[..usize::from(task) * 200]];
+                    let reply = client.request(&work, &parts, Duration::MAX).await.unwrap();
+                    assert_eq!(*reply.slices(), parts);
+                    assert_eq!((reply.len(), reply.get(2), reply.get(4)), (4, Some(parts[2]), None));
+                    assert_eq!(reply.into_bytes(), parts.concat());
+                }
+            });
+        }
+        tasks.join_all().await;
+    });
+}
+
+#[test]
+fn dropping_the_future_cancels_the_request() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut requests = server.requests(&work);
+        let request = tokio::select! {
+            reply = client.request(&work, &[b"slow"], LONG) => panic!("{reply:?}"),
+            request = requests.recv() => request.unwrap(),
+        };
+        until(|| request.responder.status().unwrap().is_cancelled).await;
+        request.responder.reply(&[b"late"]).unwrap();
+        tokio::spawn(echo(requests));
+        assert_eq!(&client.request(&work, &[b"next"], LONG).await.unwrap()[0], b"next");
+    });
+}
+
+#[test]
+fn a_request_without_a_reply_fails_with_the_reason() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut requests = server.requests(&work);
+        tokio::spawn(async move {
+            drop(requests.recv().await);
+            requests.recv().await.unwrap().responder.decline(DeclineReason::NotFound);
+            let refused = requests.recv().await.unwrap().responder.reply(&[&b""[..]; 256]);
+            assert_eq!(refused, Err(SendError::TooManyParts { parts: 256 }));
+        });
+        let (failure, absent) = (DeclineReason::InternalFailure, DeclineReason::NotConfigured);
+        for reason in [failure, DeclineReason::NotFound, failure, absent] {
+            assert_eq!(client.request(&work, &[b"?"], LONG).await, Err(RequestError::Declined(reason)));
+        }
+        assert_eq!(client.request(&work, &[], LONG).await, Err(RequestError::Refused(SendError::NoParts)));
+        let unknown = client.request(&channel("other"), &[b"?"], LONG).await;
+        assert_eq!(unknown, Err(RequestError::Refused(SendError::UnknownChannel)));
+    });
+}
+
+#[test]
+fn a_time_out_says_whether_the_request_was_sent() {
+    everywhere(async |transport| {
+        let (server, client, work) = (start(transport), start(transport), channel("work"));
+        server.with(wakeful::Engine::prepare).unwrap();
+        connect(&client, &work, "client", serve(&server, &work));
+        for time in [Duration::ZERO, Duration::from_millis(10)] {
+            let early = client.request(&work, &[b"?"], time).await;
+            assert!(
+                matches!(early, Err(RequestError::NotSentInTime(SendError::RouteNotConnected(_)))),
+                "{early:?}"
+            );
+        }
+        server.with(wakeful::Engine::resume).unwrap();
+        client.send(&work, &[b"the server is ready"]).await.unwrap();
+        let sent = client.request(&work, &[b"?"], Duration::from_millis(10)).await;
+        assert_eq!(sent, Err(RequestError::Unanswered(Unanswered::TimedOut)));
+    });
+}
+
+#[test]
+fn requests_beyond_the_limit_of_the_engine_wait_and_hold_up_no_message() {
+    everywhere(async |transport| {
+        let (server, work) = (start(transport), channel("work"));
+        let client = engine(transport, Config { requests_max: 1, ..Config::default() });
+        let client = wakeful_tokio::spawn(client).unwrap();
+        connect(&client, &work, "client", serve(&server, &work));
+        client.send(&work, &[b"the server is ready"]).await.unwrap();
+        let mut first = pin!(client.request(&work, &[b"first"], LONG));
+        let mut second = pin!(client.request(&work, &[b"second"], LONG));
+        assert!(
+            poll_once(first.as_mut()).await.is_pending() && poll_once(second.as_mut()).await.is_pending()
+        );
+        client.send(&work, &[b"a message"]).await.unwrap();
+        tokio::spawn(echo(server.requests(&work)));
+        assert_eq!(&second.await.unwrap()[0], b"second");
+        assert_eq!(&first.await.unwrap()[0], b"first");
+    });
+}
+
+#[test]
+fn a_caller_that_reads_nothing_holds_up_no_other_and_loses_no_reply() {
+    everywhere(async |transport| {
+        let (server, slow, other, work) =
+            (start(transport), start(transport), start(transport), channel("work"));
+        let endpoint = serve(&server, &work);
+        connect(&slow, &work, "slow", endpoint.clone());
+        connect(&other, &work, "other", endpoint);
+        let mut requests = server.requests(&work);
+        slow.with(|engine| engine.set_pressure(wakeful::Pressure::Paused));
+        let mut calls = JoinSet::new();
+        for _ in 0..30 {
+            let (slow, work) = (slow.clone(), work.clone());
+            calls.spawn(async move { slow.request(&work, &[b"?"], LONG).await });
+        }
+        until(|| requests.queued() == 30).await;
+        for _ in 0..29 {
+            requests.recv().await.unwrap().responder.reply(&[&LARGE]).unwrap();
+        }
+        drop(requests.recv().await);
+        tokio::spawn(echo(requests));
+        assert_eq!(&other.request(&work, &[b"served"], LONG).await.unwrap()[0], b"served");
+        slow.with(|engine| engine.set_pressure(wakeful::Pressure::Running));
+        let ends = calls.join_all().await;
+        assert_eq!(ends.iter().flatten().filter(|reply| reply[0] == LARGE).count(), 29);
+        assert!(ends.contains(&Err(RequestError::Declined(DeclineReason::InternalFailure))));
+    });
+}
+
+#[test]
+fn a_round_trip_allocates_only_its_two_payloads() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _entered = runtime.enter();
+    let (server, client, work) = pair(wakeful::Transport::Direct);
+    runtime.spawn(echo(server.requests(&work)));
+    let ask = || {
+        runtime.block_on(async {
+            for _ in 0..200 {
+                client.request(&work, &[b"one", b"two"], LONG).await.unwrap();
+            }
+        });
+    };
+    ask();
+    // A probe may make a buffer of the engine grow in one round.
+    let fewest = (0..3).map(|_| allocation_counter::measure(ask).count_total).min();
+    assert_eq!(fewest, Some(2 * 200));
+}

@@ -1,0 +1,111 @@
+//! Meshes, fanout, pushes to a client, and sessions.
+
+use tokio::task::JoinSet;
+use wakeful::{
+    Config, Endpoint, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler, SessionEvent,
+    SessionListener, SessionOutcome, Subscriber, Target, Weight,
+};
+
+use crate::support::*;
+
+#[test]
+fn a_mesh_node_has_a_stream_for_each_channel_and_one_for_itself() {
+    everywhere(async |transport| {
+        let (mesh, work, a, b) =
+            (MeshName::new("work").unwrap(), channel("work"), start(transport), start(transport));
+        let node = MeshNode::new(mesh.clone(), rid("a")).serve(work.clone(), Weight::new(1).unwrap());
+        let node = node.listen(Lanes { application: any_port(), completion: any_port() });
+        let bound = a.with(|engine| engine.join(node)).unwrap().unwrap();
+        let node =
+            MeshNode::new(mesh.clone(), rid("b")).peer(Endpoint::try_from(&bound.application).unwrap());
+        b.with(|engine| engine.join(node)).unwrap();
+
+        let (mut requests, mut calls) = (a.requests(&work), JoinSet::new());
+        for key in 0..60 {
+            let (caller, mesh, work) = (if key < 10 { &a } else { &b }.clone(), mesh.clone(), work.clone());
+            calls.spawn(async move {
+                caller.request(Target::MeshKeyed(&mesh, &work, &[key]), &[b"?"], LONG).await
+            });
+        }
+        until(|| requests.queued() == 60).await;
+        // These are more than the lane of replies takes at once.
+        for _ in 0..60 {
+            requests.recv().await.unwrap().responder.reply(&[&LARGE]).unwrap();
+        }
+        assert!(calls.join_all().await.into_iter().all(|reply| reply.unwrap()[0] == LARGE));
+
+        let receipt = b.send_with_receipt((&mesh, &rid("a")), &[b"to the node"]).await.unwrap();
+        let message = a.messages(&mesh).recv().await.unwrap();
+        assert_eq!(
+            (message.peer.rid(), &message.parts[0], receipt.number),
+            (&rid("b"), &b"to the node"[..], 1)
+        );
+        assert_eq!(a.messages(&work).queued(), 0);
+    });
+}
+
+#[test]
+fn a_server_pushes_to_a_slow_client_without_loss() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (mut pushes, peer) = (client.messages(&work).bounded(2, usize::MAX), ready(&server).await);
+        let sender = server.clone();
+        tokio::spawn(async move {
+            for number in 0..30 {
+                sender.send(&peer, &[&[number], &LARGE]).await.unwrap();
+            }
+        });
+        until(|| pushes.queued() == 2).await;
+        for number in 0..30 {
+            assert!(pushes.queued() <= 2);
+            assert_eq!(pushes.recv().await.unwrap().parts[0], [number]);
+        }
+    });
+}
+
+#[test]
+fn a_slow_subscriber_keeps_the_newest_records_and_counts_the_others() {
+    everywhere(async |transport| {
+        let (source, sink, news) = (start(transport), start(transport), channel("news"));
+        let bound =
+            source.with(|engine| engine.broadcast(Publisher::new(news.clone(), any_port()).numbered()));
+        let subscriber = Subscriber::new(news.clone()).numbered().filter(b"EUR");
+        let subscriber = subscriber.publisher(Endpoint::try_from(&bound.unwrap()).unwrap());
+        sink.with(|engine| engine.subscribe(subscriber)).unwrap();
+        let mut records = sink.published(&news).bounded(3, usize::MAX);
+        event(&sink, |event| matches!(event, OwnedEvent::PublisherReady { .. }).then_some(())).await;
+        for number in 0..10 {
+            source.publish(&news, b"EUR/USD", &[&[number]]).await.unwrap();
+        }
+        until(|| records.discarded() == 7).await;
+        for number in 7..10 {
+            let record = records.recv().await.unwrap();
+            assert_eq!(record.topic(), b"EUR/USD");
+            assert_eq!(record.parts.into_bytes(), [number]);
+        }
+    });
+}
+
+#[test]
+fn a_handler_gets_the_events_of_sessions_and_a_task_answers_later() {
+    everywhere(async |transport| {
+        let (mut engine, game) = (engine(transport, Config::default()), channel("game"));
+        let bound = engine.listen_sessions(SessionListener::new(game.clone(), any_port())).unwrap();
+        engine.dial_session(SessionDialler::new(game, Endpoint::try_from(&bound).unwrap())).unwrap();
+        let ((tokens, mut asked), (replies, mut answered)) =
+            (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(1));
+        let handle = wakeful_tokio::spawn_with_sessions(engine, move |event, outbox| match event {
+            SessionEvent::Opened { session, .. } if session.is_dialled() => {
+                outbox.session_request(session.id(), Packet::new("ping", b""), LONG).unwrap();
+            }
+            SessionEvent::Request { token, .. } => tokens.try_send(token.claim()).unwrap(),
+            SessionEvent::Completed { outcome: SessionOutcome::Response(packet), .. } => {
+                replies.try_send(packet.payload().to_vec()).unwrap();
+            }
+            _ => {}
+        });
+        let (handle, token) = (handle.unwrap(), asked.recv().await.unwrap());
+        handle.with(|engine| engine.outbox().session_reply(token, Packet::new("", b"pong"))).unwrap();
+        assert_eq!(answered.recv().await.unwrap(), b"pong");
+    });
+}

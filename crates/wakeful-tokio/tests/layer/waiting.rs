@@ -1,0 +1,154 @@
+//! Calls that wait for a peer or for room.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use wakeful::{Config, Endpoint, Engine, NoRoute, Registration, SendError, Server, Transport, Weight};
+
+use crate::support::*;
+
+#[test]
+fn a_slow_consumer_slows_its_sender_and_loses_nothing() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut messages = server.messages(&work).bounded(4, usize::MAX);
+        let sent = fill(&client, &work, &messages, 4).await;
+        tokio::spawn(async move {
+            for number in sent..100 {
+                client.send(&work, &[&number.to_be_bytes(), &LARGE]).await.unwrap();
+            }
+            client.drain(LONG).await
+        });
+        // The send that was dropped while it waited has sent nothing.
+        for number in 0..100_u32 {
+            assert!(messages.queued() <= 4);
+            assert_eq!(messages.recv().await.unwrap().parts[0], number.to_be_bytes());
+        }
+        assert_eq!(messages.discarded(), 0);
+    });
+}
+
+#[test]
+fn waiting_sends_leave_in_order_also_if_the_first_gives_up() {
+    everywhere(async |transport| {
+        let (server, client, work) = (start(transport), start(transport), channel("work"));
+        server.with(Engine::prepare).unwrap();
+        connect(&client, &work, "client", serve(&server, &work));
+        let mut first = Box::pin(client.send(&work, &[b"first"]));
+        let (mut second, third) = (pin!(client.send(&work, &[b"second"])), client.send(&work, &[b"third"]));
+        assert!(
+            poll_once(first.as_mut()).await.is_pending() && poll_once(second.as_mut()).await.is_pending()
+        );
+        server.with(Engine::resume).unwrap();
+        ready(&client).await;
+        let ends = tokio::join!(biased; third, second, async { drop(first) });
+        assert_eq!(ends, (Ok(()), Ok(()), ()));
+        let mut messages = server.messages(&work);
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"second");
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"third");
+    });
+}
+
+#[test]
+fn a_blocked_destination_and_a_full_stream_hold_up_no_other() {
+    everywhere(async |transport| {
+        let ((server, client, bulk), urgent) = (pair(transport), channel("urgent"));
+        connect(&client, &urgent, "client", serve(&server, &urgent));
+        let messages = server.messages(&bulk).bounded(usize::MAX, 1);
+        fill(&client, &bulk, &messages, 1).await;
+        let flood = async {
+            for _ in 0..100 {
+                client.send(&bulk, &[&LARGE]).await.unwrap();
+            }
+        };
+        tokio::spawn(echo(server.requests(&urgent)));
+        tokio::select! {
+            biased;
+            () = flood => panic!("the sender is not slowed"),
+            reply = async { client.request(&urgent, &[&LARGE], LONG).await } => assert_eq!(reply.unwrap()[0], LARGE),
+        }
+        assert_eq!(messages.queued(), 1);
+    });
+}
+
+#[test]
+fn a_waiting_send_ends_when_its_target_is_gone() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (peer, _messages) = (ready(&client).await, server.messages(&work).bounded(1, 1));
+        let mut to_peer = pin!(async {
+            for _ in 0..100 {
+                client.send(&peer, &[&LARGE]).await?;
+            }
+            Ok(())
+        });
+        assert!(poll_once(to_peer.as_mut()).await.is_pending());
+        server.with(|engine| engine.unregister(&Registration::Server(work.clone()))).unwrap();
+        assert_eq!(to_peer.await, Err(SendError::RouteNotConnected(NoRoute::Lost)));
+
+        let (sender, name) = (client.clone(), work.clone());
+        let mut to_channel = Box::pin(async move { sender.send(&name, &[b"?"]).await });
+        assert!(poll_once(to_channel.as_mut()).await.is_pending());
+        let to_channel = tokio::spawn(to_channel);
+        client.with(|engine| engine.unregister(&Registration::Client(work.clone()))).unwrap();
+        assert_eq!(to_channel.await.unwrap(), Err(SendError::UnknownChannel));
+    });
+}
+
+#[test]
+fn a_waiting_send_notices_that_a_server_has_got_a_weight() {
+    everywhere(async |transport| {
+        let (server, client, work) = (start(transport), start(transport), channel("work"));
+        let idle = Server::new(work.clone(), rid("server"), any_port()).weight(Weight::new(0).unwrap());
+        let bound = server.with(|engine| engine.serve(idle)).unwrap();
+        connect(&client, &work, "client", Endpoint::try_from(&bound).unwrap());
+        ready(&client).await;
+        let mut send = pin!(client.send(&work, &[b"at last"]));
+        assert!(poll_once(send.as_mut()).await.is_pending());
+        assert!(server.with(|engine| engine.set_weight(&work, Weight::new(1).unwrap())));
+        send.await.unwrap();
+        assert_eq!(&server.messages(&work).recv().await.unwrap().parts[0], b"at last");
+    });
+}
+
+#[test]
+fn deferred_messages_leave_without_a_further_call() {
+    everywhere(async |transport| {
+        let (server, work) = (start(transport), channel("work"));
+        let client = Engine::builder(Config::default()).transport(transport).deferred_flush(true);
+        let (client, mut messages) =
+            (wakeful_tokio::spawn(client.build().unwrap()).unwrap(), server.messages(&work));
+        connect(&client, &work, "client", serve(&server, &work));
+        for number in 0..300_u32 {
+            client.send(&work, &[&number.to_be_bytes()]).await.unwrap();
+        }
+        for number in 0..300_u32 {
+            assert_eq!(messages.recv().await.unwrap().parts[0], number.to_be_bytes());
+        }
+    });
+}
+
+#[tokio::test]
+async fn calls_and_streams_that_never_wait_let_other_tasks_run() {
+    fn neighbour() -> Arc<AtomicBool> {
+        let has_run = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&has_run);
+        tokio::spawn(async move { flag.store(true, Ordering::Relaxed) });
+        has_run
+    }
+    let (server, client, work) = pair(Transport::Direct);
+    let mut messages = server.messages(&work);
+    client.send(&work, &[b"the server is ready"]).await.unwrap();
+    let has_run = neighbour();
+    for _ in 0..200 {
+        client.send(&work, &[b"."]).await.unwrap();
+    }
+    assert!(has_run.load(Ordering::Relaxed));
+    until(|| messages.queued() == 201).await;
+    let has_run = neighbour();
+    for _ in 0..200 {
+        messages.recv().await.unwrap();
+    }
+    assert!(has_run.load(Ordering::Relaxed));
+}
