@@ -14,8 +14,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Client, Config, Endpoint, Engine, Event, Host, Inbox, IoError, Outbox, OwnedEvent, Rid,
-    SendError, Server,
+    ChannelName, Client, Endpoint, Engine, EngineBuilder, Event, Host, Inbox, IoError, Outbox, OwnedEvent,
+    Rid, SendError, Server,
 };
 
 const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
@@ -25,7 +25,7 @@ const STEPS: u32 = 5 * 60;
 const PLAYERS: usize = 8;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = EngineBuilder::new().build()?;
     let bound = engine.serve(Server::new(
         ChannelName::new("world")?,
         Rid::new("game")?,
@@ -110,7 +110,7 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
     let world = ChannelName::new("world")?;
     let mut players = Vec::new();
     for number in 1..=PLAYERS {
-        let mut engine = Engine::new(Config::default())?;
+        let mut engine = EngineBuilder::new().build()?;
         let rid = Rid::new(format!("player-{number}"))?;
         engine.connect(Client::new(world.clone(), rid).server(endpoint.clone()))?;
         players.push((engine, Inbox::default()));

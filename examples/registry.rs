@@ -21,8 +21,8 @@ use std::{env, fs, process};
 
 use serde_json::{Value, json};
 use wakeful::{
-    ChannelName, Client, Config, Descriptors, Endpoint, Engine, Event, Generation, NoRoute, Rid, SendError,
-    Server, TopologyName, host_fn,
+    ChannelName, Client, Descriptors, Endpoint, Engine, EngineBuilder, Event, Generation, NoRoute, Rid,
+    SendError, Server, TopologyName, host_fn,
 };
 use wakeful_cli::input;
 
@@ -50,7 +50,7 @@ struct Watcher {
 
 impl Watcher {
     fn new(file: PathBuf) -> Result<Self, Fault> {
-        let (mut engine, orders) = (Engine::new(Config::default())?, ChannelName::new("orders")?);
+        let (mut engine, orders) = (EngineBuilder::new().build()?, ChannelName::new("orders")?);
         engine.connect(Client::new(orders.clone(), Rid::new("watcher")?).described([]))?;
         Ok(Self { engine, orders, file, next: Instant::now(), fault: None })
     }
@@ -93,7 +93,7 @@ impl Watcher {
                     .map(|error| error.to_string())
             }
             Err(error) => {
-                self.engine.store_unavailable(&TopologyName::ClientServer(self.orders.clone()))?;
+                self.engine.registry_unavailable(&TopologyName::ClientServer(self.orders.clone()))?;
                 Some(error.to_string())
             }
         };
@@ -109,7 +109,7 @@ impl Watcher {
 
 /// Starts a run of a server. Returns the engine and the server's entry for the file.
 fn serve(rid: &str, run: u64) -> Result<(Engine, Value), Fault> {
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = EngineBuilder::new().build()?;
     let server = Server::new(ChannelName::new("orders")?, Rid::new(rid)?, "tcp://127.0.0.1:0".parse()?);
     let bound = engine.serve(server.generation(Generation::new(run)?))?;
     let endpoint = Endpoint::try_from(&bound)?.to_string();

@@ -23,7 +23,7 @@ use backend::Backend;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use wakeful::{
-    ChannelName, Client, Completion, Config, Engine, Event, Host, Outbox, RequestId, Rid, SendError,
+    ChannelName, Client, Completion, Engine, EngineBuilder, Event, Host, Outbox, RequestId, Rid, SendError,
 };
 
 /// The longest wait for a reply, the wait for a ready server included.
@@ -140,7 +140,7 @@ fn drive(
 
 fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let backend = Backend::start()?;
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = EngineBuilder::new().build()?;
     let client =
         Client::new(ChannelName::new("echo")?, Rid::new("threads")?).server(backend.endpoint.clone());
     engine.connect(client)?;

@@ -29,7 +29,7 @@ use std::{fs, thread};
 use clap::Parser;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
-    BindEndpoint, ChannelName, CloseReason, Codec, Completion, Config, DeclineReason, Engine, Event, Host,
+    BindEndpoint, ChannelName, CloseReason, Codec, Completion, DeclineReason, EngineBuilder, Event, Host,
     MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, Session, SessionEvent, SessionId,
     SessionListener, Tls,
 };
@@ -109,7 +109,7 @@ fn main() -> Result<()> {
         signal_hook::flag::register(signal, is_interrupted.clone())?;
     }
     let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?, &flags);
-    let mut engine = Engine::new(Config::default())?;
+    let mut engine = EngineBuilder::new().build()?;
     let accounts = start_accounts(gateway.mesh.clone(), gateway.accounts.clone())?;
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
     let begun = Instant::now();

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Client, Completion, Config, Delivery, Engine, Event, Generation, Lanes, LostReason,
+    ChannelName, Client, Completion, Delivery, Engine, EngineBuilder, Event, Generation, Lanes, LostReason,
     MeshName, MeshNode, Outbox, Publisher, PublisherDescriptor, Rid, SendError, Server, Subscriber,
     Transport, Weight,
 };
@@ -24,7 +24,7 @@ const JOB_CHANNEL: &str = "jobs";
 fn engine() -> Result<Engine, Box<dyn Error>> {
     let transport =
         if std::env::var_os(crate::DIRECT).is_some() { Transport::Direct } else { Transport::Libzmq };
-    Ok(Engine::builder(Config::default()).transport(transport).build()?)
+    Ok(EngineBuilder::new().transport(transport).build()?)
 }
 
 /// Runs a server that answers every request, until standard input ends.
@@ -98,7 +98,7 @@ pub fn client(name: &str, endpoint: &str) -> Result<(), Box<dyn Error>> {
 pub fn publisher(name: &str) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new(CHANNEL)?;
     let mut engine = engine()?;
-    let endpoint = engine.broadcast(Publisher::new(channel.clone(), "tcp://127.0.0.1:0".parse()?))?;
+    let endpoint = engine.bind_publisher(Publisher::new(channel.clone(), "tcp://127.0.0.1:0".parse()?))?;
     say(&format!("listens {}", endpoint.as_str()));
 
     let mut tenth = Instant::now();
@@ -108,7 +108,7 @@ pub fn publisher(name: &str) -> Result<(), Box<dyn Error>> {
         let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| say_who(&event));
         if tenth.elapsed() >= Duration::from_millis(100) {
             tenth = Instant::now();
-            engine.outbox().publish(&channel, name.as_bytes(), &[b"101.25"])?;
+            engine.publish(&channel, name.as_bytes(), &[b"101.25"])?;
         }
     }
     Ok(())
@@ -187,7 +187,7 @@ pub fn node(name: &str, run: &str, bind: &str, others: &[&str]) -> Result<(), Bo
         });
         if tenth.elapsed() >= Duration::from_millis(100) {
             tenth = Instant::now();
-            let sent = engine.outbox().request((&mesh, &channel), &[b"price?"], Duration::from_secs(2));
+            let sent = engine.request((&mesh, &channel), &[b"price?"], Duration::from_secs(2));
             if let Ok(request) = sent {
                 asked.insert(request, Instant::now());
             }

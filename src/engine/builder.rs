@@ -276,3 +276,33 @@ impl EngineBuilder {
         Engine::start(self.config, self.tuning)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_builder_sets_every_field_of_a_config() {
+        let ms = Duration::from_millis;
+        let builder = EngineBuilder::new().share_bytes_max(1).share_time_max(ms(2)).receiving_time_max(ms(3));
+        let builder =
+            builder.queue_frames_max(4).published_records_max(5).pause_records_max(6).pause_bytes_max(7);
+        let builder = builder.snapshot_entries_max(8).connections_max(9).requests_max(10).replies_max(11);
+        let config = Config {
+            share_bytes_max: 1,
+            share_time_max: ms(2),
+            receiving_time_max: ms(3),
+            queue_frames_max: 4,
+            published_records_max: 5,
+            pause_records_max: 6,
+            pause_bytes_max: 7,
+            snapshot_entries_max: 8,
+            connections_max: 9,
+            requests_max: 10,
+            replies_max: 11,
+            retry_wait_max: ms(12),
+            seed: Some(13),
+        };
+        assert_eq!(builder.retry_wait_max(ms(12)).seed(13).config, config);
+    }
+}

@@ -1,4 +1,4 @@
-//! Shows what the caps of the rotation are for, by removing them. The floods of CASES 14 and 20 run twice.
+//! Shows what the caps of the rotation are for, by removing them. The floods run twice.
 //! The first engine has its caps. The second engine reads each lane until it is empty, and only then looks at
 //! the next.
 //!

@@ -50,7 +50,6 @@ fn shared(world: &mut World, peers: usize) -> (usize, usize) {
     (lane, first)
 }
 
-// CASES 14.
 #[test]
 fn a_flooder_registered_first_does_not_starve_later_peers() {
     let mut world = World::new(CAPS);
@@ -178,7 +177,6 @@ fn a_lane_gets_one_service_per_rotation_even_if_a_callback_adds_input() {
     assert_eq!(lanes(&world.turn()), [0]);
 }
 
-// CASES 17.
 #[test]
 fn ten_thousand_records_are_served_after_a_single_wake_up() {
     let mut world = World::new(CAPS);

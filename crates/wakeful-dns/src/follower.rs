@@ -136,11 +136,11 @@ impl Follower {
 impl Dialler {
     fn set(&self, engine: &mut Engine, endpoints: &[Endpoint]) -> Result<(), RegisterError> {
         match self {
-            Self::Client(channel) => engine.set_servers(channel, endpoints),
+            Self::Client(channel) => engine.set_server_endpoints(channel, endpoints),
             Self::Subscriber(channel) => engine.set_publisher_endpoints(channel, endpoints),
             Self::Node(mesh) => {
                 let node = |endpoint: &Endpoint| NodeEndpoint { endpoint: endpoint.clone(), rid: None };
-                engine.set_endpoints(mesh, 0, &endpoints.iter().map(node).collect::<Vec<_>>())
+                engine.set_node_endpoints(mesh, 0, &endpoints.iter().map(node).collect::<Vec<_>>())
             }
         }
     }

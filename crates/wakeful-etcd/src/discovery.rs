@@ -115,7 +115,7 @@ impl Discovery {
         }
         if mail.has_failed {
             // What makes this fail also refuses the next snapshot, and is told then.
-            let _ = engine.store_unavailable(topology);
+            let _ = engine.registry_unavailable(topology);
         }
         notices
     }
@@ -141,7 +141,7 @@ fn hand_over(
         Some(ServerDescriptor { endpoint: endpoint?, rid, generation, security })
     });
     match topology {
-        TopologyName::RouteMesh(mesh) => engine.set_descriptors(mesh, nodes),
+        TopologyName::RouteMesh(mesh) => engine.set_node_descriptors(mesh, nodes),
         TopologyName::ClientServer(channel) => {
             engine.set_server_descriptors(channel, &servers.collect::<Vec<_>>())
         }
@@ -151,7 +151,7 @@ fn hand_over(
                 rid,
                 generation,
             };
-            engine.set_publishers(channel, &servers.map(publisher).collect::<Vec<_>>())
+            engine.set_publisher_descriptors(channel, &servers.map(publisher).collect::<Vec<_>>())
         }
     }
 }

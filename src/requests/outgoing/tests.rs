@@ -23,7 +23,6 @@ fn drained(requests: &mut Requests) -> impl Iterator<Item = RequestId> {
 const A: u32 = 0;
 const B: u32 = 1;
 
-/// CASES 46.
 #[test]
 fn swapped_replies_complete_their_own_requests() {
     let mut requests = Requests::new(8, EngineNumber::next());
@@ -36,7 +35,6 @@ fn swapped_replies_complete_their_own_requests() {
     }
 }
 
-/// CASES 47.
 #[test]
 fn a_late_reply_completes_neither_its_own_request_nor_a_later_one() {
     let mut requests = Requests::new(1, EngineNumber::next());
@@ -59,7 +57,6 @@ fn a_reply_from_another_connection_completes_nothing() {
     assert_eq!(requests.complete(id.correlation(), A), Some(id));
 }
 
-/// CASES 49.
 #[test]
 fn a_lost_connection_ends_each_of_its_own_requests_once() {
     let mut requests = Requests::new(2_000, EngineNumber::next());

@@ -198,7 +198,7 @@ mod tests {
         moments.iter().enumerate().map(|(before, first)| within(first) - before).max().unwrap_or(0)
     }
 
-    /// CASES 43. If the waits come from a range shorter than 3 s, more than a third of the clients try in one
+    /// If the waits come from a range shorter than 3 s, more than a third of the clients try in one
     /// second. So this test counts only attempts after the first 6.2 s. By then, all clients have reached the
     /// wait from the whole range.
     #[test]
@@ -212,7 +212,6 @@ mod tests {
         }
     }
 
-    /// CASES 43.
     #[test]
     fn every_client_tries_within_the_longest_wait_of_the_servers_return() {
         let all = attempts(1, Duration::from_secs(60));
