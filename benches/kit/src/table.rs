@@ -16,9 +16,13 @@ pub fn row(label: &str, cells: impl IntoIterator<Item = String>) {
     println!("| {label} | {} |", Vec::from_iter(cells).join(" | "));
 }
 
-/// Formats a measurement with about three significant digits, and more if it is large.
+/// Formats a measurement with two or three significant digits, and more if it is large. Only zero shows as zero.
 pub fn figure(value: f64) -> String {
     match value {
+        0.0 => "0".into(),
+        ..0.001 => format!("{value:.1e}"),
+        ..0.01 => format!("{value:.4}"),
+        ..0.1 => format!("{value:.3}"),
         ..10.0 => format!("{value:.2}"),
         ..100.0 => format!("{value:.1}"),
         _ => whole(value.round() as i64),
