@@ -255,6 +255,8 @@ mod manual {
     struct Transports;
     #[doc = include_str!("../docs/sessions.md")]
     struct Sessions;
+    #[doc = include_str!("../docs/settings.md")]
+    struct Settings;
 }
 
 /// Code that must not compile.

@@ -3,6 +3,7 @@
 
 #![allow(clippy::float_cmp, reason = "counts are whole numbers")]
 
+mod manual;
 mod many_peers;
 mod metrics;
 mod reasons;
