@@ -40,6 +40,6 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal --component rustfmt,clippy && rustup default 1.95
       - run: cargo fmt --all --check
       - run: cargo clippy --locked --workspace --all-targets -- -D warnings
-      - run: cargo doc --locked --no-deps --lib -p wakeful -p wakeful-cli -p wakeful-dns -p wakeful-etcd
+      - run: cargo doc --locked --no-deps --lib -p wakeful -p wakeful-cli -p wakeful-dns -p wakeful-etcd -p wakeful-tokio
         env:
           RUSTDOCFLAGS: -D warnings
