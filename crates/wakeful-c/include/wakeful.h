@@ -2,6 +2,7 @@
 //
 // * A call that fails changes nothing. It returns a status, and `wakeful_last_error` has the text.
 // * Zero a struct that begins with `size`, and set `size` to its `sizeof`. A field left at zero has its default.
+// * A setting outside its stated bounds is refused as `WAKEFUL_ERROR_INVALID`.
 // * A pointer must not be null unless its description allows it. An array of no elements may be null.
 // * Times are nanoseconds. One thread at a time may use an engine.
 
@@ -34,7 +35,7 @@ enum wakeful_status
     WAKEFUL_ERROR_NULL = 1,
     // A name, endpoint, key, number or struct is not valid.
     WAKEFUL_ERROR_INVALID = 2,
-    // This call is not allowed inside a callback of the same engine.
+    // This call is not allowed inside a callback of the same engine, or inside the log callback.
     WAKEFUL_ERROR_IN_CALLBACK = 3,
     // The token or id is spent, has ended, or belongs to another engine.
     WAKEFUL_ERROR_GONE = 4,
@@ -68,6 +69,27 @@ typedef uint32_t wakeful_status;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// What is known of one message. The engine never sends a message again.
+enum wakeful_fate
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The peer has said nothing of it. It may have been handled. A peer without flow control confirms nothing.
+    WAKEFUL_FATE_PENDING = 0,
+    // The peer's host has got it.
+    WAKEFUL_FATE_HANDLED = 1,
+    // The peer has discarded messages, and this may be one of them.
+    WAKEFUL_FATE_DOUBTED = 2,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum wakeful_fate wakeful_fate;
+#else
+typedef uint32_t wakeful_fate;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+
 // What has happened, and which fields of `wakeful_event` say more. Ignore a kind that you do not know.
 enum wakeful_event_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
@@ -83,7 +105,7 @@ enum wakeful_event_kind
     // An early warning: `peer` has left `value` probes unanswered.
     WAKEFUL_EVENT_MISSED = 4,
     // `peer` is gone for `reason`, with `text`. It has not confirmed the last `value` messages, and has
-    // discarded `other_value` earlier ones.
+    // discarded `other_value` earlier ones. This is the last chance for `wakeful_receipt_fate`.
     WAKEFUL_EVENT_LOST = 5,
     // Attempt number `value` to connect to `peer` has failed for `reason`, with `text`.
     WAKEFUL_EVENT_FAILED = 6,
@@ -141,6 +163,14 @@ enum wakeful_event_kind
     // The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
     // time has run out first.
     WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
+    // `peer` is gone for `reason`, with `text`, but at least `value` of its records still wait for this host. They come
+    // first, and then `WAKEFUL_EVENT_LOST`. `wakeful_close` gives them up. If nothing waits, this event does not come.
+    WAKEFUL_EVENT_DISCONNECTED = 31,
+    // The publisher `peer` is gone, but records of it still wait. `WAKEFUL_EVENT_PUBLISHER_LOST` follows them.
+    WAKEFUL_EVENT_PUBLISHER_DISCONNECTED = 32,
+    // The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
+    // has got all earlier messages and has answered every request, and 0 if the time has run out first.
+    WAKEFUL_EVENT_DRAINED = 33,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -207,6 +237,9 @@ enum wakeful_flag
     // Session listener: a load balancer checks it by connecting. The port is closed while the host does not serve or
     // the listener drains. A `tcp://` connection is a session only from its first byte on, or after 250 ms.
     WAKEFUL_FLAG_TCP_HEALTH_CHECKS = 512,
+    // Client, mesh node: the calls of a key stay in order when it moves to another member. They meet
+    // `WAKEFUL_ERROR_WOULD_BLOCK` until the old owner has finished this host's calls by key, or is lost.
+    WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -342,6 +375,26 @@ typedef uint32_t wakeful_tls_flag;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// How much a line of the log matters. Only `WAKEFUL_LOG_DEBUG` lines name peers and endpoints.
+enum wakeful_log_level
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    WAKEFUL_LOG_OFF = 0,
+    WAKEFUL_LOG_ERROR = 1,
+    WAKEFUL_LOG_WARN = 2,
+    WAKEFUL_LOG_INFO = 3,
+    WAKEFUL_LOG_DEBUG = 4,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum wakeful_log_level wakeful_log_level;
+#else
+typedef uint32_t wakeful_log_level;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+
 // An engine. It may move between threads, but only one thread at a time may use it.
 typedef struct wakeful_engine wakeful_engine;
 
@@ -374,6 +427,70 @@ typedef const char *wakeful_text;
 // Makes the calls of a batch. It must return: no exception or `longjmp` may leave it.
 typedef void (*wakeful_on_batch)(void *context, struct wakeful_engine *engine);
 
+// Whom a published record would reach now. A host that publishes at most the length of a queue while `queued` is 0
+// loses nothing to a slow subscriber.
+typedef struct wakeful_reach {
+    uint32_t size;
+    uint32_t reserved;
+    // The subscribers with a filter that matches the topic.
+    uint64_t subscribers;
+    // The most records that wait for one of them, because its socket is full.
+    uint64_t queued;
+} wakeful_reach;
+
+// The sockets of the transport, without those of sessions.
+typedef struct wakeful_sockets {
+    uint32_t size;
+    uint32_t reserved;
+    // How many are open, or still send their last records.
+    uint64_t open;
+    // How many connections of subscribers were reset. Only the direct transport counts this.
+    uint64_t reset;
+} wakeful_sockets;
+
+// Totals since the engine was made.
+typedef struct wakeful_counters {
+    uint32_t size;
+    uint32_t reserved;
+    // Replies without a pending request.
+    uint64_t late_replies;
+    // Messages for a channel that this host does not serve.
+    uint64_t misdirected;
+    // Records from connections that are not admitted or have ended.
+    uint64_t unadmitted;
+    // Published records that no filter matches.
+    uint64_t unsubscribed;
+    // Records that broke the protocol.
+    uint64_t protocol_errors;
+    // Refused connections.
+    uint64_t refused;
+    // Requests that the host neither answered nor claimed.
+    uint64_t unclaimed;
+    // Requests and messages that arrived while this host took no new work.
+    uint64_t work_refused;
+    // How often the process ran out of file descriptors.
+    uint64_t exhaustions;
+    // Accepted connections that did not complete ZeroMQ's own handshake.
+    uint64_t failed_handshakes;
+    // Connections with a key that is not allowed, with a wrong secret, or whose TLS failed.
+    uint64_t keys_refused;
+    uint64_t secrets_refused;
+    uint64_t tls_failures;
+    // Peers and publishers that were lost: after a notice, by the transport, by their deadline, or otherwise.
+    uint64_t lost_orderly;
+    uint64_t lost_transport;
+    uint64_t lost_silence;
+    uint64_t lost_otherwise;
+    // Requests that `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` has skipped.
+    uint64_t requests_expired;
+    // Requests that `request_wait_max` has declined.
+    uint64_t requests_shed;
+    // Records of numbered channels that never arrived.
+    uint64_t published_missed;
+    // Messages, requests and replies that the host never got, because their connection ended first.
+    uint64_t unhandled;
+} wakeful_counters;
+
 // What is known of sent messages. If both numbers are 0, the peers have handled all.
 typedef struct wakeful_delivery {
     uint32_t size;
@@ -384,42 +501,74 @@ typedef struct wakeful_delivery {
     uint64_t discarded;
 } wakeful_delivery;
 
-// The settings of an engine. `Config` and `EngineBuilder` of the Rust crate give their defaults and bounds.
+// Where a message went.
+typedef struct wakeful_receipt {
+    // The id of the connection, as in `wakeful_peer`.
+    uint64_t peer;
+    // Its number among the messages of that connection, from 1.
+    uint64_t number;
+} wakeful_receipt;
+
+// What an end shows under TLS, and whom it trusts. The bytes are the contents of PEM files.
+typedef struct wakeful_tls {
+    uint32_t size;
+    // Bits of `wakeful_tls_flag`.
+    uint32_t flags;
+    // The own certificate with its intermediate ones. An end that listens needs it.
+    struct wakeful_bytes certificate;
+    // Its key, unless that is in `certificate`.
+    struct wakeful_bytes key;
+    // An end that dials needs them. A listener that has them demands a certificate of each peer.
+    struct wakeful_bytes authorities;
+    // The name that each dialled certificate must have, in place of the host name or address of its endpoint.
+    wakeful_text server_name;
+} wakeful_tls;
+
+// The settings of an engine.
 typedef struct wakeful_config {
     uint32_t size;
-    // The length of ZeroMQ's queue to and from each peer.
+    // The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
     uint16_t queue_frames_max;
-    // The length of the queue between a publisher and a subscriber.
+    // The length of the queue between a publisher and a subscriber. Default 1,000; 2 to 10,000.
     uint16_t published_records_max;
-    // What one connection may bring in one turn.
+    // What one connection may bring in one turn. Default 256 KiB; 4 KiB to 16 MiB.
     uint64_t share_bytes_max;
+    // How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     uint64_t share_time_max;
-    // How long one turn receives.
+    // How long one turn receives. Default 2 ms; 100 us to 100 ms.
     uint64_t receiving_time_max;
-    // What one socket holds while the host is paused.
+    // What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     uint64_t pause_bytes_max;
+    // The same in records. Default 10,000; 1 to 1,000,000.
     uint32_t pause_records_max;
+    // The length of each list in `wakeful_snapshot`. Default 10,000; 1 to 1,000,000.
     uint32_t snapshot_entries_max;
+    // The connections at which the engine accepts no more, without sessions. Default 10,000; 1 to 1,000,000.
     uint32_t connections_max;
-    // How many sent requests may wait for their replies.
+    // How many sent requests may wait for their replies. Default 65,536; 1 to 16,777,216.
     uint32_t requests_max;
-    // How many received requests may wait for this host.
+    // How many received requests may wait for this host. One peer gets at most a quarter.
+    // Default 65,536; 1 to 16,777,216.
     uint32_t replies_max;
-    // The ceiling of each receive window, and of their growth together.
+    // The ceiling of each receive window: how much a peer may send before this host has handled it.
+    // Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB.
     uint32_t window_bytes_max;
+    // By how much all receive windows together may exceed their first 64 KiB. Default 256 MiB; 1 to 1 TiB.
     uint64_t window_budget_bytes;
-    // The longest wait between two attempts to connect.
+    // The longest wait between two attempts to connect. Default 5 s; 100 ms to 60 s.
     uint64_t retry_wait_max;
-    // How long `wakeful_wait` polls before it sleeps.
+    // How long `wakeful_wait` polls before it sleeps. Default none; 1 ns to 100 ms.
     uint64_t spin_time_max;
-    // Makes the engine's random choices repeatable, for tests.
+    // Makes the engine's random choices repeatable, for tests. Without it, each engine draws its own.
     uint64_t seed;
     // `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
     uint32_t transport;
     // 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     uint32_t deferred_flush;
-    // How long one turn works on handshakes of TLS.
+    // How long one turn works on handshakes of TLS. Default 2 ms; 100 us to 100 ms.
     uint64_t tls_time_max;
+    // Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
+    const struct wakeful_tls *tls;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -445,6 +594,15 @@ typedef struct wakeful_peer {
     struct wakeful_bytes origin;
     // Under TLS, the DNS names, URIs and IP addresses in its verified certificate, with a space between them.
     struct wakeful_bytes tls_names;
+    // The common name in that certificate, on which the engine bases no decision, and the certificate itself as DER.
+    struct wakeful_bytes tls_common_name;
+    struct wakeful_bytes tls_certificate;
+    // The port that belongs to the `address` of a session.
+    uint64_t port;
+    // In `WAKEFUL_EVENT_LOST`: how many of this host's messages it has handled or discarded in the end.
+    uint64_t confirmed;
+    // In `WAKEFUL_EVENT_LOST`: how many of its messages, requests and replies this host never got.
+    uint64_t unhandled;
 } wakeful_peer;
 
 // One entry of a packet's metadata. The key is UTF-8.
@@ -507,6 +665,10 @@ typedef struct wakeful_report {
     uint64_t unfinished_requests;
 } wakeful_report;
 
+// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts
+// are valid until it returns. It must return: no exception or `longjmp` may leave it.
+typedef void (*wakeful_on_log)(void *context, uint32_t level, wakeful_text target, wakeful_text text);
+
 // A channel that a mesh node serves.
 typedef struct wakeful_served {
     wakeful_text channel;
@@ -534,25 +696,11 @@ typedef struct wakeful_remote {
     // In the descriptor of a mesh node: its channels.
     const struct wakeful_served *serves;
     size_t serve_count;
+    // Under TLS, the name that its certificate must have in place of the address of `endpoint`.
+    wakeful_text host_name;
 } wakeful_remote;
 
-// What an end shows under TLS, and whom it trusts. The bytes are the contents of PEM files.
-typedef struct wakeful_tls {
-    uint32_t size;
-    // Bits of `wakeful_tls_flag`.
-    uint32_t flags;
-    // The own certificate with its intermediate ones. An end that listens needs it.
-    struct wakeful_bytes certificate;
-    // Its key, unless that is in `certificate`.
-    struct wakeful_bytes key;
-    // An end that dials needs them. A listener that has them demands a certificate of each peer.
-    struct wakeful_bytes authorities;
-    // The name that each dialled certificate must have, in place of the host name or address of its endpoint.
-    wakeful_text server_name;
-} wakeful_tls;
-
-// A registration. A field or flag that its role does not take is an error. The methods of the same names in the
-// Rust crate give the defaults and bounds.
+// A registration. A field or flag that its role does not take is an error.
 typedef struct wakeful_registration {
     uint32_t size;
     // A `wakeful_role`.
@@ -571,13 +719,13 @@ typedef struct wakeful_registration {
     // Server, mesh node: where peers dial, if that differs from where it listens.
     wakeful_text advertised;
     wakeful_text advertised_completion;
-    // Mesh node: its channels.
+    // Mesh node: its channels, at most 1,000.
     const struct wakeful_served *serves;
     size_t serve_count;
-    // Subscriber: the prefixes of its topics. An empty prefix matches all.
+    // Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
     const struct wakeful_bytes *filters;
     size_t filter_count;
-    // A secret that both ends share. It does not encrypt. Not for sessions.
+    // A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions.
     wakeful_text secret;
     // A second secret that a listener accepts.
     wakeful_text other_secret;
@@ -587,55 +735,68 @@ typedef struct wakeful_registration {
     // The keys that may connect. With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set.
     const struct wakeful_remote *allowed;
     size_t allowed_count;
-    // Server, client, mesh node: its security identity, and the number of this run of its process.
+    // Server, client, mesh node: its security identity.
     wakeful_text security;
+    // Server, client, mesh node: the number of this run of its process. Without it, the engine draws one.
     uint64_t generation;
     // Bits of `wakeful_flag`.
     uint64_t flags;
-    // Server, mesh node: a request that has waited longer for the host is declined.
+    // Server, mesh node: a request that has waited longer for the host is declined. Default none; from 1 ns.
     uint64_t request_wait_max;
-    // Server: its share of the calls. For a weight of 0, call `wakeful_set_weight`.
+    // Server: its share of the calls. For a weight of 0, call `wakeful_set_weight`. Default 100; 1 to 10,000.
     uint32_t weight;
     // Mesh node: a `wakeful_object_role`.
     uint32_t object_role;
-    // The largest record, or the largest payload of a session. A publisher takes it only with `queue_bytes_max`.
+    // * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
+    // * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     uint32_t message_bytes_max;
-    // Publisher, subscriber: the length of each queue.
+    // Publisher, subscriber: the length of each queue. Default `published_records_max`; 2 to 1,000,000.
     uint32_t queue_records_max;
-    // Publisher, subscriber, sessions: the bytes in each queue. The first two then need `message_bytes_max`.
+    // The bytes in the queue of each connection.
+    //
+    // * Server, client, mesh node: a record of any size is taken while less than this waits. Default none; from 1.
+    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. A numbered channel counts
+    //   a record as at least 32 KiB. Default none; from 16 KiB.
+    // * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     uint64_t queue_bytes_max;
-    // Publisher: how many filters of a subscriber may wait.
+    // Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
     uint32_t filters_queued_max;
-    // Session listener: the most open sessions.
+    // Session listener: the most open sessions. Default 16,384; 1 to 1,000,000.
     uint32_t sessions_max;
-    // Sessions: the time between pings, and the silence that ends a session. Set both or neither.
+    // Sessions: the time between pings. Set it together with the next field. Default 1 s; 10 ms to 12 h.
     uint64_t ping_time_apart;
+    // Sessions: the silence that ends a session, at least the time of two pings. Default 5 s; 20 ms to 24 h.
     uint64_t silence_time_max;
-    // Sessions: how long a frame may stay unfinished, and how long the other end may read nothing.
+    // Sessions: how long a frame may stay unfinished. Default 10 s; 10 ms to 24 h.
     uint64_t frame_time_max;
+    // Sessions: how long the other end may read nothing. Default 10 s; 10 ms to 24 h.
     uint64_t write_time_max;
     // Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
     wakeful_text path;
-    // Sessions: the time for the PROXY header and the HTTP upgrade. Default 5 s, 10 ms to a day.
+    // Sessions: the time for the PROXY header, TLS and the HTTP upgrade. Default 5 s; 10 ms to 24 h.
     uint64_t handshake_time_max;
-    // Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none, 1 KiB to 1 GiB.
+    // Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none; 1 KiB to 1 GiB.
     uint32_t unsent_bytes_max;
     // Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
-    // it could have arrived at this rate. Default 32 KiB, from 1 KiB.
+    // it could have arrived at this rate. Default 32 KiB; from 1 KiB.
     uint32_t bytes_per_second_min;
-    // Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet. Default
-    // 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
+    // Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet.
+    // Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     uint64_t queue_budget_bytes;
-    // Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none, 1 to 1,000,000.
+    // Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.
     uint64_t sessions_per_address_max;
     // Session listener: the time after a session opens within which the host must call `wakeful_mark_logged_in`.
-    // Default none, 10 ms to a day.
+    // Default none; 10 ms to 24 h.
     uint64_t login_time_max;
-    // Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
+    // Session listener: how long a client may send no packet and have no open request. Default none; 10 ms to 24 h.
     uint64_t idle_time_max;
     // Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
     // roles `WAKEFUL_TRANSPORT_DIRECT`.
     const struct wakeful_tls *tls;
+    // Server, client, mesh node: the ceiling of its receive windows. Default that of the engine; 64 KiB to 1 GiB.
+    uint32_t window_bytes_max;
+    // Publisher on the direct transport: a subscriber with more filters is closed. Default 65,536; 1 to 16,777,216.
+    uint32_t filters_max;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -709,20 +870,51 @@ wakeful_status wakeful_request(struct wakeful_engine *engine,
 // Cancels a request, also one of a session. It ends with `WAKEFUL_EVENT_UNANSWERED`.
 wakeful_status wakeful_cancel(struct wakeful_engine *engine, uint64_t request);
 
-// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record.
+// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record. On a
+// numbered channel, a topic has at most 255 bytes.
 wakeful_status wakeful_publish(struct wakeful_engine *engine,
                                const struct wakeful_target *target,
                                struct wakeful_bytes topic,
                                const struct wakeful_bytes *parts,
                                size_t part_count);
 
+// Closes the connection `peer`. The side that has dialled it dials again after a back-off.
+wakeful_status wakeful_close(struct wakeful_engine *engine, uint64_t peer);
+
+// Gives whom a record of this topic would reach now. It needs the direct transport, and walks all subscribers of the
+// channel. Not inside a callback.
+wakeful_status wakeful_read_reach(struct wakeful_engine *engine,
+                                  wakeful_text channel,
+                                  struct wakeful_bytes topic,
+                                  struct wakeful_reach *reach);
+
+// Gives how many sockets are left. After a drain with a deadline, turn until none is open: the last published records
+// then have until that deadline, and not only the second of `wakeful_engine_free`. Not inside a callback.
+wakeful_status wakeful_read_sockets(struct wakeful_engine *engine, struct wakeful_sockets *sockets);
+
+// Gives the totals of the engine. It takes a snapshot for that. Not inside a callback.
+wakeful_status wakeful_read_counters(struct wakeful_engine *engine, struct wakeful_counters *counters);
+
 // Gives what is known of the messages on the connection `peer`, or on all present connections if `peer` is 0.
 wakeful_status wakeful_delivery_to(struct wakeful_engine *engine,
                                    uint64_t peer,
                                    struct wakeful_delivery *delivery);
 
-// Closes the connection `peer`. The side that has dialled it dials again after a back-off.
-wakeful_status wakeful_close(struct wakeful_engine *engine, uint64_t peer);
+// Sends a message as `wakeful_send` does, and gives where it went.
+wakeful_status wakeful_send_with_receipt(struct wakeful_engine *engine,
+                                         const struct wakeful_target *target,
+                                         const struct wakeful_bytes *parts,
+                                         size_t part_count,
+                                         struct wakeful_receipt *receipt);
+
+// Gives what is known of the message with this receipt. After the end of its connection the call returns
+// `WAKEFUL_ERROR_GONE`, except in the callback of that `WAKEFUL_EVENT_LOST`, where it gives the final answer.
+wakeful_status wakeful_receipt_fate(struct wakeful_engine *engine,
+                                    struct wakeful_receipt receipt,
+                                    wakeful_fate *fate);
+
+// Gives the id of the connection on which a pending request of `wakeful_request` went.
+wakeful_status wakeful_peer_of_request(struct wakeful_engine *engine, uint64_t request, uint64_t *peer);
 
 // Returns the version of the library, as a static text.
 const char *wakeful_version(void);
@@ -769,6 +961,18 @@ wakeful_status wakeful_metrics(struct wakeful_engine *engine, const char **text)
 
 // Gives the present state as a text for people, in the same way as `wakeful_metrics`.
 wakeful_status wakeful_snapshot(struct wakeful_engine *engine, const char **text);
+
+// Gives `on_log` the lines of all engines, up to a `wakeful_log_level`. It replaces the earlier callback. With
+// `WAKEFUL_LOG_OFF`, as at the start, there are no lines, and `on_log` may be null.
+//
+// * The callback runs inside a call, on the thread that uses the engine. So it can run on several threads at once.
+//   Each engine writes at most ten lines a second for each target.
+// * Inside it, this function and all that take an engine return `WAKEFUL_ERROR_IN_CALLBACK`.
+// * Any thread may make this call. It waits until no thread is in the earlier callback, whose context is then free.
+//   So do not hold a lock that the callback takes.
+// * Each copy of the library in a process has its own callback. If a Rust program has linked this copy with its own
+//   `log` crate and has set a logger, that one keeps the lines, and the call returns `WAKEFUL_ERROR_STATE`.
+wakeful_status wakeful_set_logger(uint32_t level, wakeful_on_log on_log, void *context);
 
 // Registers an end. It listens at once, and dials in the next turn. Not inside a callback.
 //
@@ -887,6 +1091,24 @@ wakeful_status wakeful_relocate(struct wakeful_engine *engine, uint64_t time);
 // Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
 wakeful_status wakeful_set_paused(struct wakeful_engine *engine, bool is_paused);
 
+// Pauses one server, client or mesh node. So a gateway can pause its front, and still get the replies of its back. A
+// registration is paused while this call or `wakeful_set_paused` says so.
+wakeful_status wakeful_set_registration_paused(struct wakeful_engine *engine,
+                                               uint32_t role,
+                                               wakeful_text name,
+                                               bool is_paused);
+
+// Drains one server or mesh node, while the host serves on and may make calls. `WAKEFUL_EVENT_DRAINED` comes once: when
+// its work is finished, or after `time`, which may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is
+// resumed or unregistered.
+wakeful_status wakeful_drain_registration(struct wakeful_engine *engine,
+                                          uint32_t role,
+                                          wakeful_text name,
+                                          uint64_t time);
+
+// Ends the drain of one server or mesh node. Its peers see the state of the host again.
+wakeful_status wakeful_resume_registration(struct wakeful_engine *engine, uint32_t role, wakeful_text name);
+
 // Sets the weight of a channel that is served here, 0 to 10,000.
 wakeful_status wakeful_set_weight(struct wakeful_engine *engine, wakeful_text channel, uint32_t weight);
 
@@ -931,9 +1153,9 @@ wakeful_status wakeful_wake(const struct wakeful_waker *waker);
 void wakeful_waker_free(struct wakeful_waker *waker);
 
 // Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
-// the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
-// wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
-// registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
+// the library look each name up after every `interval` (0 for 5 s, at least 10 ms), and keep its last good answer. A
+// change ends the wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier
+// names of the registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
 // `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
 wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     uint32_t role,
@@ -942,12 +1164,24 @@ wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     size_t remote_count,
                                     uint64_t interval);
 
+// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An answer that
+// lacks an address counts only after an attempt to reach one of that name's peers has failed.
+wakeful_status wakeful_follow_names_sticky(struct wakeful_engine *engine,
+                                           uint32_t role,
+                                           wakeful_text name,
+                                           const struct wakeful_remote *remotes,
+                                           size_t remote_count,
+                                           uint64_t interval);
+
 // Replaces the TLS of a registration that has it, for all later connections. Existing ones stay. Either role of
 // sessions means both the listener and the dialler of that name.
 wakeful_status wakeful_set_tls(struct wakeful_engine *engine,
                                uint32_t role,
                                wakeful_text name,
                                const struct wakeful_tls *tls);
+
+// Replaces the `tls` of `wakeful_config`, as `wakeful_set_tls` does for one registration.
+wakeful_status wakeful_set_engine_tls(struct wakeful_engine *engine, const struct wakeful_tls *tls);
 
 // Ends each peer and session that the present TLS of its registration would not let in, with the reason `untrusted`.
 // `closed` gets their number.

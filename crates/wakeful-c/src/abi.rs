@@ -35,6 +35,11 @@ pub struct wakeful_bytes {
 }
 
 impl wakeful_text {
+    /// Lends a text to the host. It must stay in place until its callback returns.
+    pub(crate) fn lend(text: &CStr) -> Self {
+        Self(text.as_ptr())
+    }
+
     pub(crate) fn is_given(self) -> bool {
         !self.0.is_null()
     }

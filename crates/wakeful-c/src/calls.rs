@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use wakeful::{ChannelName, ConnectionId, MeshName, NoRoute, Rid, SendError, Target};
 
-use crate::abi::{self, Growing, array, need, offer, wakeful_bytes, wakeful_text, with_slices};
+use crate::abi::{array, need, offer, wakeful_bytes, wakeful_text, with_slices};
 use crate::handle::{enter, wakeful_engine};
 use crate::status::{Result, gone, guard, invalid, wakeful_status};
 
@@ -21,30 +21,16 @@ enum To {
     Peer(u64),
 }
 
-/// What is known of sent messages. If both numbers are 0, the peers have handled all.
-#[repr(C)]
-pub struct wakeful_delivery {
-    pub size: u32,
-    pub reserved: u32,
-    /// The last messages, of which the peer has said nothing yet.
-    pub pending: u64,
-    /// Earlier messages that the peer has discarded, because its host was not serving.
-    pub discarded: u64,
-}
-
-// SAFETY: Numbers after the size, without padding.
-unsafe impl Growing for wakeful_delivery {}
-
 /// Makes the calls of a batch. It must return: no exception or `longjmp` may leave it.
 pub type wakeful_on_batch = Option<extern "C" fn(context: *mut c_void, engine: &wakeful_engine)>;
 
 #[inline(never)]
-fn connection(handle: &wakeful_engine, peer: u64) -> Option<ConnectionId> {
+pub(crate) fn connection(handle: &wakeful_engine, peer: u64) -> Option<ConnectionId> {
     handle.ids.borrow().connections.id(peer)
 }
 
 #[inline(always)]
-fn resolve<'a>(handle: &wakeful_engine, target: Option<&'a wakeful_target>) -> Result<Target<'a>> {
+pub(crate) fn resolve<'a>(handle: &wakeful_engine, target: Option<&'a wakeful_target>) -> Result<Target<'a>> {
     Ok(match &need(target, "target")?.0 {
         To::Channel(channel) => Target::Channel(channel),
         To::MeshChannel(mesh, channel) => Target::MeshChannel(mesh, channel),
@@ -222,7 +208,8 @@ pub extern "C" fn wakeful_cancel(engine: Option<&wakeful_engine>, request: u64) 
     })
 }
 
-/// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record.
+/// Publishes a topic and 0 to 254 parts on a channel. A subscriber with a full queue misses the record. On a
+/// numbered channel, a topic has at most 255 bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_publish(
     engine: Option<&wakeful_engine>,
@@ -238,32 +225,6 @@ pub unsafe extern "C" fn wakeful_publish(
             return Err(invalid("target", "a publisher needs a channel without a mesh or a key"));
         };
         with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.publish(channel, topic, parts)?)))
-    })
-}
-
-/// Gives what is known of the messages on the connection `peer`, or on all present connections if `peer` is 0.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn wakeful_delivery_to(
-    engine: Option<&wakeful_engine>,
-    peer: u64,
-    delivery: *mut wakeful_delivery,
-) -> wakeful_status {
-    enter(engine, |handle| {
-        // SAFETY: The caller's promise.
-        let write = unsafe { abi::writer(delivery, "delivery") }?;
-        let id =
-            (peer != 0).then(|| connection(handle, peer).ok_or_else(|| gone("connection"))).transpose()?;
-        // A new outbox would make a turn due, so a host that asks before each wait would never sleep.
-        let known = if handle.lent().is_some() {
-            handle
-                .outbox(|outbox| Ok(id.map_or_else(|| Some(outbox.delivery()), |id| outbox.delivery_to(id))))
-        } else {
-            handle
-                .engine(|engine| Ok(id.map_or_else(|| Some(engine.delivery()), |id| engine.delivery_to(id))))
-        };
-        let known = known?.ok_or_else(|| gone("connection"))?;
-        write(wakeful_delivery { pending: known.pending, discarded: known.discarded, ..Growing::zeroed() });
-        Ok(())
     })
 }
 

@@ -5,56 +5,67 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, Report, Transport};
+use wakeful::{Config, Engine, EngineBuilder, Report, Transport};
 
 use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit};
 use crate::event::wakeful_on_event;
 use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::host::Foreign;
+use crate::logs;
 use crate::status::{Result, guard, invalid, wakeful_status};
+use crate::tls::{read_tls, wakeful_tls};
 
 /// The library libzmq, with its own threads. Only it can use keys.
 pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
 /// The engine's own sockets, without a thread. Only they can use TLS.
 pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
 
-/// The settings of an engine. `Config` and `EngineBuilder` of the Rust crate give their defaults and bounds.
+/// The settings of an engine.
 #[repr(C)]
 pub struct wakeful_config {
     pub size: u32,
-    /// The length of ZeroMQ's queue to and from each peer.
+    /// The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
     pub queue_frames_max: u16,
-    /// The length of the queue between a publisher and a subscriber.
+    /// The length of the queue between a publisher and a subscriber. Default 1,000; 2 to 10,000.
     pub published_records_max: u16,
-    /// What one connection may bring in one turn.
+    /// What one connection may bring in one turn. Default 256 KiB; 4 KiB to 16 MiB.
     pub share_bytes_max: u64,
+    /// How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     pub share_time_max: u64,
-    /// How long one turn receives.
+    /// How long one turn receives. Default 2 ms; 100 us to 100 ms.
     pub receiving_time_max: u64,
-    /// What one socket holds while the host is paused.
+    /// What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     pub pause_bytes_max: u64,
+    /// The same in records. Default 10,000; 1 to 1,000,000.
     pub pause_records_max: u32,
+    /// The length of each list in `wakeful_snapshot`. Default 10,000; 1 to 1,000,000.
     pub snapshot_entries_max: u32,
+    /// The connections at which the engine accepts no more, without sessions. Default 10,000; 1 to 1,000,000.
     pub connections_max: u32,
-    /// How many sent requests may wait for their replies.
+    /// How many sent requests may wait for their replies. Default 65,536; 1 to 16,777,216.
     pub requests_max: u32,
-    /// How many received requests may wait for this host.
+    /// How many received requests may wait for this host. One peer gets at most a quarter.
+    /// Default 65,536; 1 to 16,777,216.
     pub replies_max: u32,
-    /// The ceiling of each receive window, and of their growth together.
+    /// The ceiling of each receive window: how much a peer may send before this host has handled it.
+    /// Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB.
     pub window_bytes_max: u32,
+    /// By how much all receive windows together may exceed their first 64 KiB. Default 256 MiB; 1 to 1 TiB.
     pub window_budget_bytes: u64,
-    /// The longest wait between two attempts to connect.
+    /// The longest wait between two attempts to connect. Default 5 s; 100 ms to 60 s.
     pub retry_wait_max: u64,
-    /// How long `wakeful_wait` polls before it sleeps.
+    /// How long `wakeful_wait` polls before it sleeps. Default none; 1 ns to 100 ms.
     pub spin_time_max: u64,
-    /// Makes the engine's random choices repeatable, for tests.
+    /// Makes the engine's random choices repeatable, for tests. Without it, each engine draws its own.
     pub seed: u64,
     /// `WAKEFUL_TRANSPORT_LIBZMQ` or `WAKEFUL_TRANSPORT_DIRECT`.
     pub transport: u32,
     /// 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     pub deferred_flush: u32,
-    /// How long one turn works on handshakes of TLS.
+    /// How long one turn works on handshakes of TLS. Default 2 ms; 100 us to 100 ms.
     pub tls_time_max: u64,
+    /// Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
+    pub tls: *const wakeful_tls,
 }
 
 /// What a turn has done.
@@ -73,13 +84,13 @@ pub struct wakeful_report {
     pub unfinished_requests: u64,
 }
 
-// SAFETY: Numbers after the size, without padding.
+// SAFETY: Numbers and a raw pointer after the size, without padding.
 unsafe impl Growing for wakeful_config {}
-// SAFETY: The same.
+// SAFETY: Numbers after the size, without padding.
 unsafe impl Growing for wakeful_report {}
 
 impl wakeful_config {
-    fn start(&self) -> Result<Engine> {
+    pub(crate) fn builder(&self) -> Result<EngineBuilder> {
         let mut config = Config::default();
         macro_rules! copy {
             ($convert:path: $($field:ident),*) => {$(
@@ -106,7 +117,11 @@ impl wakeful_config {
         if self.tls_time_max != 0 {
             builder = builder.tls_time_max(Duration::from_nanos(self.tls_time_max));
         }
-        Ok(builder.build()?)
+        if !self.tls.is_null() {
+            // SAFETY: Only the caller makes this struct, and its pointer is valid for the call.
+            builder = builder.tls(unsafe { read_tls(self.tls) }?);
+        }
+        Ok(builder)
     }
 }
 
@@ -134,7 +149,7 @@ pub unsafe extern "C" fn wakeful_engine_new(
             // SAFETY: The caller's promise.
             settings = unsafe { abi::read(config, "config") }?;
         }
-        engine.write(Box::into_raw(Box::new(wakeful_engine::new(settings.start()?))));
+        engine.write(Box::into_raw(Box::new(wakeful_engine::new(settings.builder()?.build()?))));
         Ok(())
     })
 }
@@ -143,6 +158,7 @@ pub unsafe extern "C" fn wakeful_engine_new(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_engine_free(engine: *mut wakeful_engine) -> wakeful_status {
     guard(|| {
+        logs::check_outside()?;
         // SAFETY: The caller's promise.
         if let Some(handle) = unsafe { engine.as_ref() } {
             handle.check_idle()?;

@@ -21,7 +21,7 @@ pub enum wakeful_event_kind {
     /// An early warning: `peer` has left `value` probes unanswered.
     WAKEFUL_EVENT_MISSED = 4,
     /// `peer` is gone for `reason`, with `text`. It has not confirmed the last `value` messages, and has
-    /// discarded `other_value` earlier ones.
+    /// discarded `other_value` earlier ones. This is the last chance for `wakeful_receipt_fate`.
     WAKEFUL_EVENT_LOST = 5,
     /// Attempt number `value` to connect to `peer` has failed for `reason`, with `text`.
     WAKEFUL_EVENT_FAILED = 6,
@@ -79,6 +79,14 @@ pub enum wakeful_event_kind {
     /// The drain of the session listener `name` is over. `value` is 1 if all its sessions are closed, and 0 if the
     /// time has run out first.
     WAKEFUL_EVENT_SESSIONS_DRAINED = 30,
+    /// `peer` is gone for `reason`, with `text`, but at least `value` of its records still wait for this host. They come
+    /// first, and then `WAKEFUL_EVENT_LOST`. `wakeful_close` gives them up. If nothing waits, this event does not come.
+    WAKEFUL_EVENT_DISCONNECTED = 31,
+    /// The publisher `peer` is gone, but records of it still wait. `WAKEFUL_EVENT_PUBLISHER_LOST` follows them.
+    WAKEFUL_EVENT_PUBLISHER_DISCONNECTED = 32,
+    /// The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
+    /// has got all earlier messages and has answered every request, and 0 if the time has run out first.
+    WAKEFUL_EVENT_DRAINED = 33,
 }
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name

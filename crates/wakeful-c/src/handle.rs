@@ -9,6 +9,7 @@ use wakeful::{Engine, Outbox, Registration};
 use wakeful_dns::Follower;
 
 use crate::ids::Ids;
+use crate::logs;
 use crate::status::{Result, WAKEFUL_ERROR_IN_CALLBACK, WAKEFUL_ERROR_PANIC, guard, null, wakeful_status};
 
 /// An engine. It may move between threads, but only one thread at a time may use it.
@@ -32,7 +33,10 @@ pub(crate) fn enter(
     body: impl FnOnce(&wakeful_engine) -> Result,
 ) -> wakeful_status {
     let Some(handle) = handle else { return null("engine") };
-    let status = guard(|| body(handle));
+    let status = guard(|| {
+        logs::check_outside()?;
+        body(handle)
+    });
     if status == WAKEFUL_ERROR_PANIC {
         handle.has_panicked.set(true);
         handle.lent.set(None);

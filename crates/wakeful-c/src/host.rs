@@ -7,8 +7,8 @@ use std::mem;
 use std::rc::Rc;
 
 use wakeful::{
-    ChannelName, Completion, ConnectionId, Endpoint, Event, Failure, Generation, Host, Outbox, Packet, Parts,
-    Peer, PublisherInfo, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome, Unclaimed,
+    ChannelName, Completion, ConnectionId, Endpoint, Event, Failure, Generation, Host, LostReason, Outbox,
+    Packet, Parts, Peer, PublisherInfo, RequestId, Rid, SessionEnd, SessionEvent, SessionOutcome, Unclaimed,
 };
 
 use crate::abi::{Growing, List, nanos, need, wakeful_bytes};
@@ -18,6 +18,7 @@ use crate::event::{wakeful_event, wakeful_event_kind, wakeful_on_event};
 use crate::handle::wakeful_engine;
 use crate::ids::{Known, next_number};
 use crate::peer::wakeful_peer;
+use crate::role::role_and_name;
 use crate::sessions::{wakeful_entry, wakeful_packet};
 use crate::status::Result;
 
@@ -139,6 +140,23 @@ impl<'a> Foreign<'a> {
         }
     }
 
+    fn lost(&self, outbox: &mut Outbox<'_>, peer: &Peer, reason: LostReason) {
+        let (left, confirmed) = (peer.delivery().unwrap_or_default(), peer.confirmed().unwrap_or_default());
+        let mut ids = self.handle.ids.borrow_mut();
+        let known = ids.peer(peer, false);
+        ids.connections.remove(peer.connection());
+        ids.lost = Some((known.view.id, confirmed));
+        drop(ids);
+        let view = wakeful_peer {
+            confirmed: confirmed.count(),
+            unhandled: peer.unhandled().unwrap_or(0),
+            ..known.view
+        };
+        let event = WAKEFUL_EVENT_LOST.about(&raw const view).values(left.pending, left.discarded);
+        self.tell(outbox, &event.reason(reason.name()).text(&reason.to_string()));
+        self.handle.ids.borrow_mut().lost = None;
+    }
+
     /// Tells an event that carries no record.
     #[inline(never)]
     fn change(&mut self, outbox: &mut Outbox<'_>, event: &Event<'_>) {
@@ -152,11 +170,14 @@ impl<'a> Foreign<'a> {
                 WAKEFUL_EVENT_STATE_CHANGED.about(self.peer(peer)).value(state as u64).reason(name)
             }
             Event::Missed { peer, asks } => WAKEFUL_EVENT_MISSED.about(self.peer(peer)).value(asks.into()),
-            Event::Lost { peer, reason } => {
-                let event = WAKEFUL_EVENT_LOST.about(self.peer(peer)).reason(reason.name());
-                self.handle.ids.borrow_mut().connections.remove(peer.connection());
-                let left = peer.delivery().unwrap_or_default();
-                event.values(left.pending, left.discarded).text(text.insert(reason.to_string()))
+            Event::Lost { peer, reason } => return self.lost(outbox, peer, reason),
+            Event::Disconnected { peer, reason, unhandled, .. } => {
+                let event = WAKEFUL_EVENT_DISCONNECTED.about(self.peer(peer)).value(unhandled);
+                event.reason(reason.name()).text(text.insert(reason.to_string()))
+            }
+            Event::Drained { registration, is_complete, .. } => {
+                let (role, name) = role_and_name(registration);
+                WAKEFUL_EVENT_DRAINED.event().name(name).values(is_complete.into(), role as u64)
             }
             Event::Failed { topology, endpoint, failure, attempt } => {
                 let event =
@@ -180,6 +201,9 @@ impl<'a> Foreign<'a> {
             Event::PublisherLost { publisher, reason } => {
                 let event = WAKEFUL_EVENT_PUBLISHER_LOST.about(other_end.insert(source(publisher)));
                 event.reason(reason.name()).text(text.insert(reason.to_string()))
+            }
+            Event::PublisherDisconnected { publisher, .. } => {
+                WAKEFUL_EVENT_PUBLISHER_DISCONNECTED.about(other_end.insert(source(publisher)))
             }
             Event::Gap { publisher, topic, missed, .. } => {
                 WAKEFUL_EVENT_GAP.about(other_end.insert(source(publisher))).name(topic).value(missed)
@@ -267,7 +291,7 @@ fn source(publisher: &PublisherInfo) -> wakeful_peer {
     wakeful_peer {
         rid: wakeful_bytes::lend_if(publisher.rid().map(Rid::as_bytes)),
         generation: publisher.generation().map_or(0, Generation::get),
-        tls_names: wakeful_bytes::lend_if(publisher.certificate().map(wakeful::PeerCertificate::names_text)),
         ..place(publisher.channel().as_str(), Some(publisher.endpoint()))
+            .with_certificate(publisher.certificate())
     }
 }

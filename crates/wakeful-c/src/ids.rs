@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use wakeful::{
-    ChannelName, ConnectionId, Peer, PeerCertificate, ReplyToken, RequestId, Session, SessionId,
-    TopologyName, Unclaimed,
+    ChannelName, Confirmed, ConnectionId, Engine, Peer, PeerCertificate, ReplyToken, RequestId, Session,
+    SessionId, TopologyName, Unclaimed,
 };
 
 use crate::abi::{Growing, wakeful_bytes};
@@ -18,7 +18,10 @@ type Map<K, V> = HashMap<K, V, BuildHasherDefault<CounterHasher>>;
 
 #[derive(Default)]
 pub(crate) struct Ids {
-    pub(crate) connections: Table<ConnectionId, Rc<Known>>,
+    /// A call can name a connection before its first event describes it.
+    pub(crate) connections: Table<ConnectionId, Option<Rc<Known>>>,
+    /// The connection whose loss the running callback handles, and what its peer has confirmed in the end.
+    pub(crate) lost: Option<(u64, Confirmed)>,
     pub(crate) sessions: Table<SessionId, Rc<Known>>,
     /// The scheme of each session dialler's endpoint.
     pub(crate) schemes: HashMap<ChannelName, String>,
@@ -46,13 +49,12 @@ impl<K, V> Default for Table<K, V> {
 }
 
 impl<K: Copy + Eq + Hash, V> Table<K, V> {
-    pub(crate) fn entry(&mut self, id: K, make: impl FnOnce(u64) -> V) -> &V {
-        let (_, value) = self.entries.entry(id).or_insert_with(|| {
+    pub(crate) fn entry(&mut self, id: K, make: impl FnOnce(u64) -> V) -> &mut (u64, V) {
+        self.entries.entry(id).or_insert_with(|| {
             let number = next_number();
             self.ids.insert(number, id);
             (number, make(number))
-        });
-        value
+        })
     }
 
     pub(crate) fn id(&self, number: u64) -> Option<K> {
@@ -72,30 +74,25 @@ pub(crate) struct Known {
     /// The mesh, if the peer is this engine's own node. No event tells the end of that one.
     own_node_of: Option<TopologyName>,
     /// What `view` points to.
-    _bytes: [Vec<u8>; 9],
+    _bytes: [Vec<u8>; 8],
+    _certificate: Option<Box<PeerCertificate>>,
 }
 
 impl Known {
-    fn new(id: u64, generation: u64, own_node_of: Option<TopologyName>, bytes: [Vec<u8>; 9]) -> Rc<Self> {
-        let [topology, rid, endpoint, address, key, path, query, origin, tls_names] =
+    /// Completes `numbers`, which has no texts yet.
+    fn new(
+        numbers: wakeful_peer,
+        bytes: [Vec<u8>; 8],
+        certificate: Option<&PeerCertificate>,
+        own_node_of: Option<TopologyName>,
+    ) -> Rc<Self> {
+        let [topology, rid, endpoint, address, key, path, query, origin] =
             bytes.each_ref().map(wakeful_bytes::lend);
-        let (size, reserved) = (wakeful_peer::SIZE, 0);
-        let view = wakeful_peer {
-            size,
-            reserved,
-            id,
-            topology,
-            rid,
-            generation,
-            endpoint,
-            address,
-            key,
-            path,
-            query,
-            origin,
-            tls_names,
-        };
-        Rc::new(Self { view, own_node_of, _bytes: bytes })
+        let (size, certificate) = (wakeful_peer::SIZE, certificate.cloned().map(Box::new));
+        let view =
+            wakeful_peer { size, topology, rid, endpoint, address, key, path, query, origin, ..numbers }
+                .with_certificate(certificate.as_deref());
+        Rc::new(Self { view, own_node_of, _bytes: bytes, _certificate: certificate })
     }
 }
 
@@ -105,7 +102,8 @@ fn text(value: Option<impl ToString>) -> Vec<u8> {
 
 impl Ids {
     pub(crate) fn peer(&mut self, peer: &Peer, is_admission: bool) -> Rc<Known> {
-        Rc::clone(self.connections.entry(peer.connection(), |id| {
+        let (id, known) = self.connections.entry(peer.connection(), |_| None);
+        Rc::clone(known.get_or_insert_with(|| {
             let bytes = [
                 peer.topology().as_str().into(),
                 peer.rid().as_bytes().into(),
@@ -115,14 +113,14 @@ impl Ids {
                 Vec::new(),
                 Vec::new(),
                 Vec::new(),
-                text(peer.certificate().map(PeerCertificate::names_text)),
             ];
-            Known::new(id, peer.generation().get(), (!is_admission).then(|| peer.topology().clone()), bytes)
+            let numbers = wakeful_peer { id: *id, generation: peer.generation().get(), ..Growing::zeroed() };
+            Known::new(numbers, bytes, peer.certificate(), (!is_admission).then(|| peer.topology().clone()))
         }))
     }
 
     pub(crate) fn session(&mut self, session: &Session) -> Rc<Known> {
-        Rc::clone(self.sessions.entry(session.id(), |id| {
+        let (_, known) = self.sessions.entry(session.id(), |id| {
             let address = session.remote_address();
             let scheme = self.schemes.get(session.channel()).filter(|_| session.is_dialled());
             let bytes = [
@@ -134,19 +132,27 @@ impl Ids {
                 text(session.path()),
                 text(session.query()),
                 text(session.origin()),
-                text(session.certificate().map(PeerCertificate::names_text)),
             ];
-            Known::new(id, 0, None, bytes)
-        }))
+            let numbers = wakeful_peer { id, port: address.port().into(), ..Growing::zeroed() };
+            Known::new(numbers, bytes, session.certificate(), None)
+        });
+        Rc::clone(known)
     }
 
     pub(crate) fn request(&mut self, request: RequestId) -> u64 {
-        *self.requests.entry(request, |number| number)
+        self.requests.entry(request, |number| number).0
     }
 
-    pub(crate) fn forget_own_node(&mut self, mesh: &TopologyName) {
+    pub(crate) fn connection(&mut self, connection: ConnectionId) -> u64 {
+        self.connections.entry(connection, |_| None).0
+    }
+
+    pub(crate) fn forget_own_node(&mut self, engine: &Engine, mesh: &TopologyName) {
         let Table { entries, ids } = &mut self.connections;
-        entries.retain(|_, (_, known)| known.own_node_of.as_ref() != Some(mesh));
+        entries.retain(|id, (_, known)| match known {
+            Some(known) => known.own_node_of.as_ref() != Some(mesh),
+            None => engine.delivery_to(*id).is_some(),
+        });
         ids.retain(|_, id| entries.contains_key(id));
     }
 }

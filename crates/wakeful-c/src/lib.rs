@@ -10,17 +10,22 @@
 mod abi;
 mod answers;
 mod calls;
+mod counts;
+mod delivery;
 mod engine;
 mod event;
 mod handle;
 mod host;
 mod ids;
+mod logs;
 mod peer;
 mod registration;
 mod remotes;
 mod role;
 mod sessions;
 mod state;
+#[cfg(test)]
+mod stated;
 mod status;
 mod threads;
 mod tls;

@@ -1,9 +1,12 @@
 //! A peer as a foreign host sees it.
 
+use wakeful::PeerCertificate;
+
 use crate::abi::{Growing, wakeful_bytes};
 
 /// The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
 #[repr(C)]
+#[derive(Clone, Copy)]
 pub struct wakeful_peer {
     pub size: u32,
     pub reserved: u32,
@@ -26,7 +29,29 @@ pub struct wakeful_peer {
     pub origin: wakeful_bytes,
     /// Under TLS, the DNS names, URIs and IP addresses in its verified certificate, with a space between them.
     pub tls_names: wakeful_bytes,
+    /// The common name in that certificate, on which the engine bases no decision, and the certificate itself as DER.
+    pub tls_common_name: wakeful_bytes,
+    pub tls_certificate: wakeful_bytes,
+    /// The port that belongs to the `address` of a session.
+    pub port: u64,
+    /// In `WAKEFUL_EVENT_LOST`: how many of this host's messages it has handled or discarded in the end.
+    pub confirmed: u64,
+    /// In `WAKEFUL_EVENT_LOST`: how many of its messages, requests and replies this host never got.
+    pub unhandled: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
 unsafe impl Growing for wakeful_peer {}
+
+impl wakeful_peer {
+    /// Lends the fields of a certificate, which must stay in place.
+    pub(crate) fn with_certificate(self, certificate: Option<&PeerCertificate>) -> Self {
+        let Some(certificate) = certificate else { return self };
+        Self {
+            tls_names: wakeful_bytes::lend(certificate.names_text()),
+            tls_common_name: wakeful_bytes::lend_if(certificate.common_name()),
+            tls_certificate: wakeful_bytes::lend(certificate.der()),
+            ..self
+        }
+    }
+}

@@ -42,6 +42,8 @@ pub struct wakeful_remote {
     /// In the descriptor of a mesh node: its channels.
     pub serves: *const wakeful_served,
     pub serve_count: usize,
+    /// Under TLS, the name that its certificate must have in place of the address of `endpoint`.
+    pub host_name: wakeful_text,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
@@ -64,7 +66,10 @@ fn unchecked(is_given: bool, what: &str) -> Result {
 
 impl wakeful_remote {
     fn address(&self) -> Result<Endpoint> {
-        let endpoint = self.endpoint.parse("endpoint")?;
+        let mut endpoint: Endpoint = self.endpoint.parse("endpoint")?;
+        if self.host_name.is_given() {
+            endpoint = endpoint.with_host_name(self.host_name.read("host_name")?);
+        }
         Ok(self.key.optional("key")?.into_iter().fold(endpoint, Endpoint::with_key))
     }
 
@@ -81,6 +86,7 @@ impl wakeful_remote {
         unchecked(self.rid.is_given(), "rid")?;
         unchecked(self.generation != 0, "generation")?;
         unchecked(self.security.is_given(), "security")?;
+        unchecked(self.host_name.is_given(), "host_name")?;
         let name = Name::new(self.endpoint.read("endpoint")?).map_err(|error| invalid("endpoint", error))?;
         Ok(self.key.optional("key")?.into_iter().fold(name, Name::with_key))
     }
@@ -126,7 +132,7 @@ impl wakeful_remote {
             role: lookup(&OBJECT_ROLES, self.object_role, "object_role")?,
             // SAFETY: Only the caller makes this struct, and its arrays are valid for the call.
             serves: read_serves(unsafe { array(self.serves, self.serve_count, "serves") }?)?,
-            endpoint: (self.endpoint.is_given() || self.key.is_given())
+            endpoint: (self.endpoint.is_given() || self.key.is_given() || self.host_name.is_given())
                 .then(|| self.address())
                 .transpose()?,
         })
@@ -135,6 +141,7 @@ impl wakeful_remote {
     pub(crate) fn allowed(&self) -> Result<AllowedKey> {
         unchecked(self.generation != 0, "generation")?;
         unchecked(self.endpoint.is_given(), "endpoint")?;
+        unchecked(self.host_name.is_given(), "host_name")?;
         let key = AllowedKey::new(self.key.parse("key")?);
         let key = if self.rid.is_given() { key.rid(self.rid.rid()?) } else { key };
         Ok(self.security.optional("security")?.into_iter().fold(key, AllowedKey::security))

@@ -54,3 +54,14 @@ pub(crate) fn named(role: u32, name: wakeful_text) -> Result<Registration> {
         }
     }
 }
+
+/// Returns the role and the name by which the host knows a registration.
+pub(crate) fn role_and_name(end: &Registration) -> (wakeful_role, &str) {
+    match end {
+        Registration::Server(channel) => (WAKEFUL_SERVER, channel.as_str()),
+        Registration::Client(channel) => (WAKEFUL_CLIENT, channel.as_str()),
+        Registration::MeshNode(mesh) => (WAKEFUL_MESH_NODE, mesh.as_str()),
+        Registration::Publisher(channel) => (WAKEFUL_PUBLISHER, channel.as_str()),
+        Registration::Subscriber(channel) => (WAKEFUL_SUBSCRIBER, channel.as_str()),
+    }
+}

@@ -1,16 +1,22 @@
 //! Packets, and the calls on STREAM sessions.
+#![allow(
+    clippy::redundant_closure_for_method_calls,
+    reason = "only a closure takes an outbox of any lifetime"
+)]
 
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use wakeful::{NoRoute, Packet, SendError, SessionId};
+use wakeful::{NoRoute, Outbox, Packet, SendError, SessionId};
 
-use crate::abi::{self, Growing, List, array, lookup, offer, time_limit, wakeful_bytes, wakeful_text};
+use crate::abi::{self, Growing, List, array, lookup, offer, wakeful_bytes, wakeful_text};
 use crate::answers::Answer;
-use crate::engine::now;
 use crate::handle::{enter, wakeful_engine, with_outbox};
+use crate::state::deadline;
 use crate::status::{Result, gone, wakeful_status};
 use crate::values::{CLOSE_REASONS, CODECS};
+
+type Sent<T> = std::result::Result<T, SendError>;
 
 /// One entry of a packet's metadata. The key is UTF-8.
 #[repr(C)]
@@ -86,8 +92,41 @@ unsafe fn with_packet(
     })
 }
 
-fn find(handle: &wakeful_engine, session: u64) -> std::result::Result<SessionId, SendError> {
+fn find(handle: &wakeful_engine, session: u64) -> Sent<SessionId> {
     handle.ids.borrow().sessions.id(session).ok_or(SendError::RouteNotConnected(NoRoute::Lost))
+}
+
+unsafe fn to_one(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    packet: *const wakeful_packet,
+    push: impl FnOnce(&mut Outbox<'_>, SessionId, Packet<'_>) -> Sent<()>,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            handle.outbox(|outbox| Ok(push(outbox, find(handle, session)?, packet)?))
+        })
+    }
+}
+
+unsafe fn to_many(
+    engine: Option<&wakeful_engine>,
+    sessions: *const u64,
+    session_count: usize,
+    packet: *const wakeful_packet,
+    accepted: Option<&mut MaybeUninit<usize>>,
+    push: impl FnOnce(&mut Outbox<'_>, &mut dyn Iterator<Item = SessionId>, Packet<'_>) -> Sent<usize>,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe {
+        with_packet(engine, packet, |handle, packet| {
+            let mut open =
+                array(sessions, session_count, "sessions")?.iter().flat_map(|id| find(handle, *id));
+            offer(accepted, handle.outbox(|outbox| Ok(push(outbox, &mut open, packet)?))?);
+            Ok(())
+        })
+    }
 }
 
 /// Sends a one-way packet on a session.
@@ -98,11 +137,7 @@ pub unsafe extern "C" fn wakeful_push(
     packet: *const wakeful_packet,
 ) -> wakeful_status {
     // SAFETY: The caller's promise.
-    unsafe {
-        with_packet(engine, packet, |handle, packet| {
-            handle.outbox(|outbox| Ok(outbox.push(find(handle, session)?, packet)?))
-        })
-    }
+    unsafe { to_one(engine, session, packet, |outbox, id, packet| outbox.push(id, packet)) }
 }
 
 /// Pushes one packet to many sessions, and passes over those that are full or have ended. Gives how many have
@@ -117,10 +152,8 @@ pub unsafe extern "C" fn wakeful_push_many(
 ) -> wakeful_status {
     // SAFETY: The caller's promise.
     unsafe {
-        with_packet(engine, packet, |handle, packet| {
-            let open = array(sessions, session_count, "sessions")?.iter().flat_map(|id| find(handle, *id));
-            offer(accepted, handle.outbox(|outbox| Ok(outbox.push_many(open, packet)?))?);
-            Ok(())
+        to_many(engine, sessions, session_count, packet, accepted, |outbox, ids, packet| {
+            outbox.push_many(ids, packet)
         })
     }
 }
@@ -135,11 +168,7 @@ pub unsafe extern "C" fn wakeful_push_latest(
     packet: *const wakeful_packet,
 ) -> wakeful_status {
     // SAFETY: The caller's promise.
-    unsafe {
-        with_packet(engine, packet, |handle, packet| {
-            handle.outbox(|outbox| Ok(outbox.push_latest(find(handle, session)?, packet)?))
-        })
-    }
+    unsafe { to_one(engine, session, packet, |outbox, id, packet| outbox.push_latest(id, packet)) }
 }
 
 /// Works like `wakeful_push_latest`, for many sessions as in `wakeful_push_many`.
@@ -153,10 +182,8 @@ pub unsafe extern "C" fn wakeful_push_latest_many(
 ) -> wakeful_status {
     // SAFETY: The caller's promise.
     unsafe {
-        with_packet(engine, packet, |handle, packet| {
-            let open = array(sessions, session_count, "sessions")?.iter().flat_map(|id| find(handle, *id));
-            offer(accepted, handle.outbox(|outbox| Ok(outbox.push_latest_many(open, packet)?))?);
-            Ok(())
+        to_many(engine, sessions, session_count, packet, accepted, |outbox, ids, packet| {
+            outbox.push_latest_many(ids, packet)
         })
     }
 }
@@ -181,9 +208,7 @@ pub extern "C" fn wakeful_drain_sessions(
     name: wakeful_text,
     time: u64,
 ) -> wakeful_status {
-    with_outbox(engine, |outbox| {
-        Ok(outbox.drain_sessions(&name.parse("name")?, time_limit(time).map(|time| now() + time))?)
-    })
+    with_outbox(engine, |outbox| Ok(outbox.drain_sessions(&name.parse("name")?, deadline(time))?))
 }
 
 /// Sends a request on a dialled session, like `wakeful_request`.

@@ -2,6 +2,7 @@
 
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
+use std::time::Instant;
 
 use wakeful::{HostState, KeyPair, Pressure, RegisterError, Secret, Weight};
 
@@ -17,6 +18,14 @@ use crate::values::STATES;
 pub struct wakeful_key_pair {
     pub public_key: [c_char; 41],
     pub secret_key: [c_char; 41],
+}
+
+pub(crate) fn deadline(time: u64) -> Option<Instant> {
+    time_limit(time).map(|time| now() + time)
+}
+
+fn pressure(is_paused: bool) -> Pressure {
+    if is_paused { Pressure::Paused } else { Pressure::Running }
 }
 
 pub(crate) fn read_weight(weight: u32) -> Result<Weight> {
@@ -52,22 +61,59 @@ pub extern "C" fn wakeful_set_state(engine: Option<&wakeful_engine>, state: u32)
 /// `WAKEFUL_EVENT_STOPPED`. With `WAKEFUL_FOREVER`, the engine does not stop by itself.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_drain(engine: Option<&wakeful_engine>, time: u64) -> wakeful_status {
-    with_outbox(engine, |outbox| Ok(outbox.drain(time_limit(time).map(|time| now() + time))?))
+    with_outbox(engine, |outbox| Ok(outbox.drain(deadline(time))?))
 }
 
 /// Works like `wakeful_drain`, but the host may still call mesh nodes by RID.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_relocate(engine: Option<&wakeful_engine>, time: u64) -> wakeful_status {
-    with_outbox(engine, |outbox| Ok(outbox.relocate(time_limit(time).map(|time| now() + time))?))
+    with_outbox(engine, |outbox| Ok(outbox.relocate(deadline(time))?))
 }
 
 /// Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_set_paused(engine: Option<&wakeful_engine>, is_paused: bool) -> wakeful_status {
     with_outbox(engine, |outbox| {
-        outbox.set_pressure(if is_paused { Pressure::Paused } else { Pressure::Running });
+        outbox.set_pressure(pressure(is_paused));
         Ok(())
     })
+}
+
+/// Pauses one server, client or mesh node. So a gateway can pause its front, and still get the replies of its back. A
+/// registration is paused while this call or `wakeful_set_paused` says so.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_set_registration_paused(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    is_paused: bool,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        Ok(outbox.set_registration_pressure(&named(role, name)?, pressure(is_paused))?)
+    })
+}
+
+/// Drains one server or mesh node, while the host serves on and may make calls. `WAKEFUL_EVENT_DRAINED` comes once: when
+/// its work is finished, or after `time`, which may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is
+/// resumed or unregistered.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_drain_registration(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    time: u64,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| Ok(outbox.drain_registration(&named(role, name)?, deadline(time))?))
+}
+
+/// Ends the drain of one server or mesh node. Its peers see the state of the host again.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_resume_registration(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| Ok(outbox.resume_registration(&named(role, name)?)?))
 }
 
 /// Sets the weight of a channel that is served here, 0 to 10,000.

@@ -17,7 +17,7 @@ pub enum wakeful_status {
     WAKEFUL_ERROR_NULL = 1,
     /// A name, endpoint, key, number or struct is not valid.
     WAKEFUL_ERROR_INVALID = 2,
-    /// This call is not allowed inside a callback of the same engine.
+    /// This call is not allowed inside a callback of the same engine, or inside the log callback.
     WAKEFUL_ERROR_IN_CALLBACK = 3,
     /// The token or id is spent, has ended, or belongs to another engine.
     WAKEFUL_ERROR_GONE = 4,

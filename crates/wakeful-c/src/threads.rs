@@ -11,7 +11,7 @@ use crate::event::wakeful_event_kind::WAKEFUL_EVENT_NAMES;
 use crate::handle::{enter, wakeful_engine};
 use crate::host::Foreign;
 use crate::remotes::{does_not_dial, each, wakeful_remote};
-use crate::role::named;
+use crate::role::{named, role_and_name};
 use crate::status::{WAKEFUL_ERROR_SYSTEM, guard, wakeful_status};
 
 /// Ends the wait of an engine. Any number of threads may use it at once, and it may outlive its engine.
@@ -44,9 +44,9 @@ pub extern "C" fn wakeful_waker_free(waker: Option<Box<wakeful_waker>>) {
 }
 
 /// Like `wakeful_set_endpoints`, but an `endpoint` may have a host name, as in `tcp://orders.internal:5555`. Threads of
-/// the library look each name up after every `interval` (0 for 5 s), and keep its last good answer. A change ends the
-/// wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier names of the
-/// registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
+/// the library look each name up after every `interval` (0 for 5 s, at least 10 ms), and keep its last good answer. A
+/// change ends the wait, and the next turn applies it and reports `WAKEFUL_EVENT_NAMES`. A call replaces the earlier
+/// names of the registration, and a name in both lists keeps its answer. Without remotes it only ends the look-ups, as
 /// `wakeful_set_endpoints` and `wakeful_unregister` do. Not inside a callback.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_follow_names(
@@ -57,11 +57,39 @@ pub unsafe extern "C" fn wakeful_follow_names(
     remote_count: usize,
     interval: u64,
 ) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe { follow(engine, role, name, remotes, remote_count, interval, |names| names) }
+}
+
+/// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An answer that
+/// lacks an address counts only after an attempt to reach one of that name's peers has failed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_follow_names_sticky(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    remotes: *const wakeful_remote,
+    remote_count: usize,
+    interval: u64,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::sticky) }
+}
+
+unsafe fn follow(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    remotes: *const wakeful_remote,
+    remote_count: usize,
+    interval: u64,
+    adjust: fn(Names) -> Names,
+) -> wakeful_status {
     enter(engine, |handle| {
         // SAFETY: The caller's promise.
         let all: Vec<Name> =
             each(&unsafe { read_all(remotes, remote_count, "remotes") }?, wakeful_remote::name)?;
-        let (end, mut names) = (named(role, name)?, Names::new(all));
+        let (end, mut names) = (named(role, name)?, adjust(Names::new(all)));
         if interval != 0 {
             names = names.interval(Duration::from_nanos(interval));
         }
@@ -103,13 +131,7 @@ impl wakeful_engine {
 
 #[cold]
 fn tell(engine: &mut Engine, host: &Foreign<'_>, end: &Registration, notice: &Notice) {
-    let name = match end {
-        Registration::MeshNode(mesh) => mesh.as_str(),
-        Registration::Client(channel)
-        | Registration::Subscriber(channel)
-        | Registration::Server(channel)
-        | Registration::Publisher(channel) => channel.as_str(),
-    };
+    let (_, name) = role_and_name(end);
     let text = notice.to_string();
     host.tell(
         &mut engine.outbox(),

@@ -87,6 +87,16 @@ pub unsafe extern "C" fn wakeful_set_tls(
     })
 }
 
+/// Replaces the `tls` of `wakeful_config`, as `wakeful_set_tls` does for one registration.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_set_engine_tls(
+    engine: Option<&wakeful_engine>,
+    tls: *const wakeful_tls,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    with_outbox(engine, |outbox| Ok(outbox.set_tls(unsafe { read_tls(tls) }?)?))
+}
+
 /// Ends each peer and session that the present TLS of its registration would not let in, with the reason `untrusted`.
 /// `closed` gets their number.
 #[unsafe(no_mangle)]

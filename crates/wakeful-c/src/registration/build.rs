@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_TCP_HEALTH_CHECKS as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_KEEP_KEY_ORDER as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -78,7 +78,7 @@ macro_rules! session_limits {
 
 impl wakeful_registration {
     /// Returns where the new end listens.
-    pub(super) fn register(&self, engine: &mut Engine) -> Result<[Option<BindEndpoint>; 2]> {
+    pub(crate) fn register(&self, engine: &mut Engine) -> Result<[Option<BindEndpoint>; 2]> {
         let role = read_role(self.role)?;
         self.check_fields(role)?;
         // SAFETY: Only the caller makes this struct, and its arrays are valid for the call.
@@ -133,7 +133,8 @@ impl wakeful_registration {
             ("object_role", self.object_role != 0, node),
             ("message_bytes_max", self.message_bytes_max != 0, has_limit),
             ("queue_records_max", self.queue_records_max != 0, fanout),
-            ("queue_bytes_max", self.queue_bytes_max != 0, fanout || session),
+            ("window_bytes_max", self.window_bytes_max != 0, answers || client),
+            ("filters_max", self.filters_max != 0, publisher),
             ("filters_queued_max", self.filters_queued_max != 0, publisher),
             ("sessions_max", self.sessions_max != 0, listener),
             ("ping_time_apart", self.ping_time_apart != 0, session),
@@ -157,6 +158,7 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_SERVERS_LATER", self.has(WAKEFUL_FLAG_SERVERS_LATER), client),
             ("WAKEFUL_FLAG_PROXY_PROTOCOL", self.has(WAKEFUL_FLAG_PROXY_PROTOCOL), listener),
             ("WAKEFUL_FLAG_TCP_HEALTH_CHECKS", self.has(WAKEFUL_FLAG_TCP_HEALTH_CHECKS), listener),
+            ("WAKEFUL_FLAG_KEEP_KEY_ORDER", self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), client || node),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -195,7 +197,7 @@ impl wakeful_registration {
         is_given.then(|| each(&all, wakeful_remote::allowed)).transpose()
     }
 
-    fn server(&self) -> Result<Server> {
+    pub(crate) fn server(&self) -> Result<Server> {
         Ok(Server::new(self.name.parse("name")?, self.rid.rid()?, self.bind.parse("bind")?)
             .with(Generation::new(self.generation), Server::generation)
             .with(self.security.optional("security")?, Server::security)
@@ -206,6 +208,8 @@ impl wakeful_registration {
             .with(self.advertised.optional("advertised")?, Server::advertised)
             .with(given(self.weight).map(read_weight).transpose()?, Server::weight)
             .with(given(self.message_bytes_max), Server::message_bytes_max)
+            .with(given(self.window_bytes_max), Server::window_bytes_max)
+            .with(given(self.queue_bytes_max), Server::queue_bytes_max)
             .with(time(self.request_wait_max), Server::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), Server::require_flow_control)
             .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), Server::skip_expired_requests))
@@ -219,6 +223,9 @@ impl wakeful_registration {
             .with(self.tls()?, Client::tls)
             .with(self.shared_secret()?, Client::secret)
             .with(given(self.message_bytes_max), Client::message_bytes_max)
+            .with(given(self.window_bytes_max), Client::window_bytes_max)
+            .with(given(self.queue_bytes_max), Client::queue_bytes_max)
+            .when(self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), Client::keep_key_order)
             .with(self.balancing(), Client::balancing)
             .when(self.has(WAKEFUL_FLAG_SERVERS_LATER), Client::servers_later);
         if self.has(WAKEFUL_FLAG_DESCRIBED) {
@@ -242,6 +249,9 @@ impl wakeful_registration {
             .with(lanes(self.advertised, self.advertised_completion, "advertised")?, MeshNode::advertised)
             .with(serves, |node, (channel, weight)| node.serve(channel, weight))
             .with(given(self.message_bytes_max), MeshNode::message_bytes_max)
+            .with(given(self.window_bytes_max), MeshNode::window_bytes_max)
+            .with(given(self.queue_bytes_max), MeshNode::queue_bytes_max)
+            .when(self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), MeshNode::keep_key_order)
             .with(self.balancing(), MeshNode::balancing)
             .with(time(self.request_wait_max), MeshNode::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), MeshNode::require_flow_control)
@@ -252,7 +262,7 @@ impl wakeful_registration {
             }))
     }
 
-    fn listener(&self) -> Result<SessionListener> {
+    pub(crate) fn listener(&self) -> Result<SessionListener> {
         let per_address = u32::try_from(self.sessions_per_address_max)
             .map_err(|_| invalid("sessions_per_address_max", "it is too large"))?;
         Ok(session_limits!(self, SessionListener, self.bind.parse("bind")?)
@@ -271,13 +281,14 @@ impl wakeful_registration {
         Ok(session_limits!(self, SessionDialler, remote.plain()?).with(path, SessionDialler::path))
     }
 
-    fn publisher(&self) -> Result<Publisher> {
+    pub(crate) fn publisher(&self) -> Result<Publisher> {
         Ok(Publisher::new(self.name.parse("name")?, self.bind.parse("bind")?)
             .with(self.keys()?, Publisher::keys)
             .with(self.tls()?, Publisher::tls)
             .with(self.shared_secret()?, Publisher::secret)
             .with(self.allowed_keys()?, Publisher::allowed_keys)
             .with(given(self.filters_queued_max), Publisher::filters_queued_max)
+            .with(given(self.filters_max), Publisher::filters_max)
             .with(given(self.queue_records_max), Publisher::queue_records_max)
             .with(given(self.queue_bytes_max), |end, bytes| {
                 end.queue_bytes_max(bytes, self.message_bytes_max)
@@ -286,7 +297,7 @@ impl wakeful_registration {
             .when(self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), Publisher::report_subscribers))
     }
 
-    fn subscriber(&self, remotes: &[wakeful_remote]) -> Result<Subscriber> {
+    pub(crate) fn subscriber(&self, remotes: &[wakeful_remote]) -> Result<Subscriber> {
         let mut subscriber = Subscriber::new(self.name.parse("name")?)
             .with(self.keys()?, Subscriber::keys)
             .with(self.tls()?, Subscriber::tls)

@@ -42,10 +42,12 @@ pub enum wakeful_flag {
     /// Session listener: a load balancer checks it by connecting. The port is closed while the host does not serve or
     /// the listener drains. A `tcp://` connection is a session only from its first byte on, or after 250 ms.
     WAKEFUL_FLAG_TCP_HEALTH_CHECKS = 512,
+    /// Client, mesh node: the calls of a key stay in order when it moves to another member. They meet
+    /// `WAKEFUL_ERROR_WOULD_BLOCK` until the old owner has finished this host's calls by key, or is lost.
+    WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
 }
 
-/// A registration. A field or flag that its role does not take is an error. The methods of the same names in the
-/// Rust crate give the defaults and bounds.
+/// A registration. A field or flag that its role does not take is an error.
 #[repr(C)]
 pub struct wakeful_registration {
     pub size: u32,
@@ -65,13 +67,13 @@ pub struct wakeful_registration {
     /// Server, mesh node: where peers dial, if that differs from where it listens.
     pub advertised: wakeful_text,
     pub advertised_completion: wakeful_text,
-    /// Mesh node: its channels.
+    /// Mesh node: its channels, at most 1,000.
     pub serves: *const wakeful_served,
     pub serve_count: usize,
-    /// Subscriber: the prefixes of its topics. An empty prefix matches all.
+    /// Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
     pub filters: *const wakeful_bytes,
     pub filter_count: usize,
-    /// A secret that both ends share. It does not encrypt. Not for sessions.
+    /// A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions.
     pub secret: wakeful_text,
     /// A second secret that a listener accepts.
     pub other_secret: wakeful_text,
@@ -81,55 +83,68 @@ pub struct wakeful_registration {
     /// The keys that may connect. With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set.
     pub allowed: *const wakeful_remote,
     pub allowed_count: usize,
-    /// Server, client, mesh node: its security identity, and the number of this run of its process.
+    /// Server, client, mesh node: its security identity.
     pub security: wakeful_text,
+    /// Server, client, mesh node: the number of this run of its process. Without it, the engine draws one.
     pub generation: u64,
     /// Bits of `wakeful_flag`.
     pub flags: u64,
-    /// Server, mesh node: a request that has waited longer for the host is declined.
+    /// Server, mesh node: a request that has waited longer for the host is declined. Default none; from 1 ns.
     pub request_wait_max: u64,
-    /// Server: its share of the calls. For a weight of 0, call `wakeful_set_weight`.
+    /// Server: its share of the calls. For a weight of 0, call `wakeful_set_weight`. Default 100; 1 to 10,000.
     pub weight: u32,
     /// Mesh node: a `wakeful_object_role`.
     pub object_role: u32,
-    /// The largest record, or the largest payload of a session. A publisher takes it only with `queue_bytes_max`.
+    /// * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
+    /// * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     pub message_bytes_max: u32,
-    /// Publisher, subscriber: the length of each queue.
+    /// Publisher, subscriber: the length of each queue. Default `published_records_max`; 2 to 1,000,000.
     pub queue_records_max: u32,
-    /// Publisher, subscriber, sessions: the bytes in each queue. The first two then need `message_bytes_max`.
+    /// The bytes in the queue of each connection.
+    ///
+    /// * Server, client, mesh node: a record of any size is taken while less than this waits. Default none; from 1.
+    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. A numbered channel counts
+    ///   a record as at least 32 KiB. Default none; from 16 KiB.
+    /// * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     pub queue_bytes_max: u64,
-    /// Publisher: how many filters of a subscriber may wait.
+    /// Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
     pub filters_queued_max: u32,
-    /// Session listener: the most open sessions.
+    /// Session listener: the most open sessions. Default 16,384; 1 to 1,000,000.
     pub sessions_max: u32,
-    /// Sessions: the time between pings, and the silence that ends a session. Set both or neither.
+    /// Sessions: the time between pings. Set it together with the next field. Default 1 s; 10 ms to 12 h.
     pub ping_time_apart: u64,
+    /// Sessions: the silence that ends a session, at least the time of two pings. Default 5 s; 20 ms to 24 h.
     pub silence_time_max: u64,
-    /// Sessions: how long a frame may stay unfinished, and how long the other end may read nothing.
+    /// Sessions: how long a frame may stay unfinished. Default 10 s; 10 ms to 24 h.
     pub frame_time_max: u64,
+    /// Sessions: how long the other end may read nothing. Default 10 s; 10 ms to 24 h.
     pub write_time_max: u64,
     /// Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
     pub path: wakeful_text,
-    /// Sessions: the time for the PROXY header and the HTTP upgrade. Default 5 s, 10 ms to a day.
+    /// Sessions: the time for the PROXY header, TLS and the HTTP upgrade. Default 5 s; 10 ms to 24 h.
     pub handshake_time_max: u64,
-    /// Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none, 1 KiB to 1 GiB.
+    /// Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none; 1 KiB to 1 GiB.
     pub unsent_bytes_max: u32,
     /// Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
-    /// it could have arrived at this rate. Default 32 KiB, from 1 KiB.
+    /// it could have arrived at this rate. Default 32 KiB; from 1 KiB.
     pub bytes_per_second_min: u32,
-    /// Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet. Default
-    /// 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
+    /// Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet.
+    /// Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     pub queue_budget_bytes: u64,
-    /// Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none, 1 to 1,000,000.
+    /// Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.
     pub sessions_per_address_max: u64,
     /// Session listener: the time after a session opens within which the host must call `wakeful_mark_logged_in`.
-    /// Default none, 10 ms to a day.
+    /// Default none; 10 ms to 24 h.
     pub login_time_max: u64,
-    /// Session listener: how long a client may send no packet and have no open request. Default none, 10 ms to a day.
+    /// Session listener: how long a client may send no packet and have no open request. Default none; 10 ms to 24 h.
     pub idle_time_max: u64,
     /// Puts all its connections under TLS, or is null. Sessions then need a `tls://` or `wss://` endpoint, and all other
     /// roles `WAKEFUL_TRANSPORT_DIRECT`.
     pub tls: *const wakeful_tls,
+    /// Server, client, mesh node: the ceiling of its receive windows. Default that of the engine; 64 KiB to 1 GiB.
+    pub window_bytes_max: u32,
+    /// Publisher on the direct transport: a subscriber with more filters is closed. Default 65,536; 1 to 16,777,216.
+    pub filters_max: u32,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.
@@ -178,7 +193,7 @@ pub extern "C" fn wakeful_unregister(
             engine.unregister(&end)?;
             handle.unfollow(&end);
             if let Registration::MeshNode(mesh) = end {
-                handle.ids.borrow_mut().forget_own_node(&TopologyName::RouteMesh(mesh));
+                handle.ids.borrow_mut().forget_own_node(engine, &TopologyName::RouteMesh(mesh));
             }
             Ok(())
         })
