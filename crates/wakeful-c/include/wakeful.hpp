@@ -7,8 +7,11 @@
 
 #include <chrono>
 #include <exception>
+#include <functional>
 #include <memory>
+#include <mutex>
 #include <optional>
+#include <set>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -38,6 +41,7 @@ inline void check(Status status) {
     if (status != WAKEFUL_OK) throw Error(status);
 }
 
+// Both borrow, as a `std::string_view` does.
 inline wakeful_bytes bytes(std::string_view text) noexcept { return {text.data(), text.size()}; }
 inline std::string_view view(wakeful_bytes lent) noexcept { return {static_cast<const char*>(lent.data), lent.length}; }
 
@@ -49,7 +53,61 @@ Struct sized() noexcept {
     return value;
 }
 
-// These three borrow their arguments.
+namespace hpp_detail {
+
+// For the type that a forwarding reference has deduced: whether the argument is a string that is about to end.
+template <class Text>
+inline constexpr bool is_temporary = false;
+template <class Text>
+inline constexpr bool is_temporary<const Text> = is_temporary<Text>;
+template <class... Rest>
+inline constexpr bool is_temporary<std::basic_string<char, Rest...>> = true;
+
+template <class Text>
+inline constexpr bool is_string = is_temporary<std::remove_reference_t<Text>>;
+template <class Text>
+inline constexpr bool is_text = std::is_convertible_v<Text, std::string_view>;
+
+// Any text but a temporary string.
+struct Lasting {
+    template <class Text, class = std::enable_if_t<is_text<Text> && !is_temporary<Text>>>
+    Lasting(Text&& given) {
+        text = std::forward<Text>(given);
+    }
+    Lasting() noexcept = default;
+    Lasting(const char* data, size_t length) noexcept : text(data, length) {}
+
+    std::string_view text;
+};
+
+// Returns the one copy of this text, which lasts as long as the process.
+inline const std::string& intern(std::string_view text) {
+    static auto& mutex = *new std::mutex;
+    static auto& all = *new std::set<std::string, std::less<>>;
+    const std::lock_guard<std::mutex> lock(mutex);
+    const auto found = all.find(text);
+    return found != all.end() ? *found : *all.emplace(text).first;
+}
+
+template <class Text>
+decltype(auto) lasting(Text&& text) {
+    if constexpr (is_temporary<Text>) {
+        return intern(text);
+    } else {
+        return std::forward<Text>(text);
+    }
+}
+
+inline const char* c_str(const char* text) noexcept { return text; }
+template <class... Rest>
+const char* c_str(const std::basic_string<char, Rest...>& text) noexcept {
+    return text.c_str();
+}
+
+}  // namespace hpp_detail
+
+// `registration` and `remote` borrow their arguments, except a temporary `std::string`. Each distinct one of those is
+// copied once and never freed, so that all copies of the struct stay valid. Pass a variable if there are millions.
 inline wakeful_registration registration(wakeful_role role, const char* name, std::string_view rid = {}) noexcept {
     auto value = sized<wakeful_registration>();
     value.role = role;
@@ -58,37 +116,168 @@ inline wakeful_registration registration(wakeful_role role, const char* name, st
     return value;
 }
 
+template <class Name, class Rid = std::string_view,
+          class = std::enable_if_t<hpp_detail::is_string<Name> || hpp_detail::is_temporary<Rid>>>
+wakeful_registration registration(wakeful_role role, Name&& name, Rid&& rid = {}) {
+    return registration(role, hpp_detail::c_str(hpp_detail::lasting(std::forward<Name>(name))),
+                        std::string_view(hpp_detail::lasting(std::forward<Rid>(rid))));
+}
+
 inline wakeful_remote remote(const char* endpoint) noexcept {
     auto value = sized<wakeful_remote>();
     value.endpoint = endpoint;
     return value;
 }
 
-inline wakeful_packet packet(std::string_view name, std::string_view payload) noexcept {
+template <class Text, class = std::enable_if_t<hpp_detail::is_string<Text>>>
+wakeful_remote remote(Text&& endpoint) {
+    return remote(hpp_detail::lasting(std::forward<Text>(endpoint)).c_str());
+}
+
+// A packet that was made from a temporary `std::string`. It copies that string only if it outlives it. Keep it with
+// `auto`: a plain `wakeful_packet` that is copied from it borrows.
+class OwningPacket : public wakeful_packet {
+public:
+    // An argument of `packet`. It ends after a temporary packet, and just before the string that it was made from.
+    class Text {
+    public:
+        template <class Given, class = std::enable_if_t<hpp_detail::is_text<Given>>>
+        Text(Given&& given) : is_temporary_(hpp_detail::is_temporary<Given>) {
+            view_ = std::forward<Given>(given);
+        }
+        Text() noexcept = default;
+        Text(const char* data, size_t length) noexcept : view_(data, length) {}
+        Text(const Text&) = delete;
+        Text& operator=(const Text&) = delete;
+        ~Text() {
+            if (packet_) packet_->keep();
+        }
+
+    private:
+        friend class OwningPacket;
+        std::string_view view_;
+        bool is_temporary_ = false;
+        mutable OwningPacket* packet_ = nullptr;
+    };
+
+    OwningPacket(const Text& of_name, const Text& of_payload) noexcept : wakeful_packet(sized<wakeful_packet>()) {
+        name = bytes(of_name.view_), payload = bytes(of_payload.view_);
+        if (of_name.is_temporary_) (lent_[0] = &of_name)->packet_ = this;
+        if (of_payload.is_temporary_) (lent_[1] = &of_payload)->packet_ = this;
+    }
+    OwningPacket(const OwningPacket& other) : wakeful_packet(other), kept_{other.kept_[0], other.kept_[1]} {
+        copy(other.lent_);
+    }
+    OwningPacket& operator=(const OwningPacket& other) {
+        if (this == &other) return *this;
+        *this = static_cast<const wakeful_packet&>(other);
+        kept_[0] = other.kept_[0], kept_[1] = other.kept_[1];
+        copy(other.lent_);
+        return *this;
+    }
+    OwningPacket& operator=(const wakeful_packet& other) noexcept {
+        release();
+        wakeful_packet::operator=(other);
+        return *this;
+    }
+    ~OwningPacket() { release(); }
+
+private:
+    using Lent = const Text* [2];
+
+    void copy(const Lent& lent) {
+        wakeful_bytes* const fields[] = {&name, &payload};
+        for (int at = 0; at < 2; at++) {
+            if (!lent[at]) continue;
+            kept_[at] = std::make_shared<const std::string>(view(*fields[at]));
+            *fields[at] = bytes(*kept_[at]);
+        }
+    }
+    void release() noexcept {
+        for (const Text*& text : lent_) {
+            if (text) std::exchange(text, nullptr)->packet_ = nullptr;
+        }
+    }
+    void keep() noexcept {
+        copy(lent_);
+        release();
+    }
+
+    Lent lent_{};
+    std::shared_ptr<const std::string> kept_[2];
+};
+
+// It borrows its arguments, except a temporary `std::string`. As a template, the second form is taken only for that.
+inline wakeful_packet packet(hpp_detail::Lasting name, hpp_detail::Lasting payload) noexcept {
     auto value = sized<wakeful_packet>();
-    value.name = bytes(name);
-    value.payload = bytes(payload);
+    value.name = bytes(name.text);
+    value.payload = bytes(payload.text);
     return value;
 }
 
-// The borrowed parts of one call: a single text, an array, or the parts of an event.
-class Parts {
+template <class = void>
+OwningPacket packet(const OwningPacket::Text& name, const OwningPacket::Text& payload) noexcept {
+    return {name, payload};
+}
+
+// The parts of one call, as an argument: a single text, an array, or the parts of an event. It borrows them all.
+class PartsView {
 public:
-    template <class Text, class = std::enable_if_t<std::is_convertible_v<const Text&, std::string_view>>>
-    Parts(const Text& text) noexcept : only_(bytes(text)), data_(&only_), size_(1) {}
-    Parts(const wakeful_bytes* first, size_t count) noexcept : data_(first), size_(count) {}
-    Parts(const Event& event) noexcept : Parts(event.parts, event.part_count) {}
-    Parts(const Parts&) = delete;
-    Parts& operator=(const Parts&) = delete;
+    template <class Text, class = std::enable_if_t<hpp_detail::is_text<const Text&>>>
+    PartsView(const Text& text) noexcept : only_(bytes(text)), data_(&only_), size_(1) {}
+    PartsView(const wakeful_bytes* first, size_t count) noexcept : data_(first), size_(count) {}
+    PartsView(const Event& event) noexcept : PartsView(event.parts, event.part_count) {}
+    PartsView(const PartsView&) = delete;
+    PartsView& operator=(const PartsView&) = delete;
 
     const wakeful_bytes* data() const noexcept { return data_; }
     size_t size() const noexcept { return size_; }
 
 private:
+    friend class Parts;
     wakeful_bytes only_{};
     const wakeful_bytes* data_;
     size_t size_;
 };
+
+// The same as a variable. It copies a temporary `std::string`.
+class Parts : public PartsView {
+public:
+    template <class Text, class = std::enable_if_t<hpp_detail::is_text<const Text&>>>
+    Parts(const Text& text) noexcept : PartsView(text) {}
+    template <class Text, class = std::enable_if_t<hpp_detail::is_temporary<Text>>, class = void>
+    Parts(Text&& text) : PartsView(text), kept_(text.data(), text.size()) {
+        only_ = bytes(kept_);
+    }
+    Parts(const wakeful_bytes* first, size_t count) noexcept : PartsView(first, count) {}
+    Parts(const Event& event) noexcept : PartsView(event) {}
+
+private:
+    std::string kept_;
+};
+
+using LogHandler = std::function<void(wakeful_log_level level, std::string_view target, std::string_view text)>;
+
+// Calls `wakeful_set_logger`, and owns the handler until the next call. An exception of the handler is dropped.
+inline void set_logger(wakeful_log_level level, LogHandler handler = nullptr) {
+    static auto& mutex = *new std::mutex;
+    static auto& present = *new std::unique_ptr<LogHandler>;
+    static thread_local bool is_logging = false;
+    const wakeful_on_log call = [](void* context, uint32_t of_line, const char* target, const char* text) noexcept {
+        is_logging = true;
+        try {
+            (*static_cast<LogHandler*>(context))(static_cast<wakeful_log_level>(of_line), target, text);
+        } catch (...) {
+        }
+        is_logging = false;
+    };
+    auto other = std::make_unique<LogHandler>(std::move(handler));
+    // The library refuses a call from the handler. Until then, it must not wait for a thread that waits for it.
+    std::unique_lock<std::mutex> lock(mutex, std::defer_lock);
+    if (!is_logging) lock.lock();
+    check(wakeful_set_logger(level, *other ? call : nullptr, other.get()));
+    present.swap(other);
+}
 
 class Target {
 public:
@@ -130,7 +319,9 @@ public:
     // Whether it is unspent, and its engine exists.
     explicit operator bool() const noexcept { return id_ != 0 && !engine_.expired(); }
 
-    [[nodiscard]] Status reply(const Parts& parts) noexcept { return spend(wakeful_reply, parts.data(), parts.size()); }
+    [[nodiscard]] Status reply(const PartsView& parts) noexcept {
+        return spend(wakeful_reply, parts.data(), parts.size());
+    }
     [[nodiscard]] Status reply(const wakeful_packet& answer) noexcept { return spend(wakeful_session_reply, &answer); }
     [[nodiscard]] Status decline(wakeful_decline_reason reason) noexcept { return spend(wakeful_decline, reason); }
     [[nodiscard]] Status fail(const char* code, const char* message) noexcept {
@@ -178,7 +369,8 @@ struct Bound {
 };
 
 // A handler is any callable that takes a `const Event&`. If it throws, it still gets the other events of the turn,
-// and the turn then throws the first exception. A handler must not destroy its engine.
+// and the turn then throws the first exception. A request that it has neither answered nor claimed by then is declined
+// as an internal failure. A handler must not destroy its engine.
 class Engine {
 public:
     Engine() : Engine(sized<wakeful_config>()) {}
@@ -201,6 +393,10 @@ public:
     void follow_names(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
                       Time interval = Time::zero()) {
         check(wakeful_follow_names(get(), role, name, remotes, count, nanos(interval)));
+    }
+    void follow_names_sticky(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
+                             Time interval = Time::zero()) {
+        check(wakeful_follow_names_sticky(get(), role, name, remotes, count, nanos(interval)));
     }
 
     template <class Handler>
@@ -241,13 +437,18 @@ public:
         return time >= static_cast<uint64_t>(forever.count()) ? forever : Time(time);
     }
 
-    [[nodiscard]] Status send(const Target& to, const Parts& parts) noexcept {
+    [[nodiscard]] Status send(const Target& to, const PartsView& parts) noexcept {
         return wakeful_send(get(), to.get(), parts.data(), parts.size());
     }
-    [[nodiscard]] Status request(const Target& to, const Parts& parts, Time timeout, uint64_t* id = nullptr) noexcept {
+    [[nodiscard]] Status send_with_receipt(const Target& to, const PartsView& parts,
+                                           wakeful_receipt* receipt) noexcept {
+        return wakeful_send_with_receipt(get(), to.get(), parts.data(), parts.size(), receipt);
+    }
+    [[nodiscard]] Status request(const Target& to, const PartsView& parts, Time timeout,
+                                 uint64_t* id = nullptr) noexcept {
         return wakeful_request(get(), to.get(), parts.data(), parts.size(), nanos(timeout), id);
     }
-    [[nodiscard]] Status publish(const Target& to, std::string_view topic, const Parts& parts) noexcept {
+    [[nodiscard]] Status publish(const Target& to, std::string_view topic, const PartsView& parts) noexcept {
         return wakeful_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());
     }
     [[nodiscard]] Status push(uint64_t session, const wakeful_packet& content) noexcept {
@@ -279,7 +480,7 @@ public:
     bool cancel(uint64_t id) noexcept { return wakeful_cancel(get(), id) == WAKEFUL_OK; }
 
     // These two are for the handler of the request.
-    [[nodiscard]] Status reply(const Event& asked, const Parts& parts) noexcept {
+    [[nodiscard]] Status reply(const Event& asked, const PartsView& parts) noexcept {
         return wakeful_reply(get(), asked.id, parts.data(), parts.size());
     }
     [[nodiscard]] Token claim(const Event& asked) {
@@ -287,12 +488,25 @@ public:
         return {engine_, asked.id};
     }
 
-    wakeful_delivery delivery(uint64_t peer = 0) {
-        auto value = sized<wakeful_delivery>();
-        check(wakeful_delivery_to(get(), peer, &value));
-        return value;
+    wakeful_delivery delivery(uint64_t peer = 0) { return read_sized<wakeful_delivery>(wakeful_delivery_to, peer); }
+    // These two return nothing if the connection or the request has ended.
+    std::optional<wakeful_fate> fate(wakeful_receipt receipt) { return unless_gone(wakeful_receipt_fate, receipt); }
+    std::optional<uint64_t> peer_of_request(uint64_t id) { return unless_gone(wakeful_peer_of_request, id); }
+    wakeful_reach reach(const char* channel, std::string_view topic) {
+        return read_sized<wakeful_reach>(wakeful_read_reach, channel, bytes(topic));
     }
+    wakeful_sockets sockets() { return read_sized<wakeful_sockets>(wakeful_read_sockets); }
+    wakeful_counters counters() { return read_sized<wakeful_counters>(wakeful_read_counters); }
     void set_paused(bool is_paused) { check(wakeful_set_paused(get(), is_paused)); }
+    void set_registration_paused(wakeful_role role, const char* name, bool is_paused) {
+        check(wakeful_set_registration_paused(get(), role, name, is_paused));
+    }
+    void drain_registration(wakeful_role role, const char* name, Time time) {
+        check(wakeful_drain_registration(get(), role, name, nanos(time)));
+    }
+    void resume_registration(wakeful_role role, const char* name) {
+        check(wakeful_resume_registration(get(), role, name));
+    }
     void set_state(wakeful_state state) { check(wakeful_set_state(get(), state)); }
     void drain(Time time) { check(wakeful_drain(get(), nanos(time))); }
     void drain_sessions(const char* name, Time time) { check(wakeful_drain_sessions(get(), name, nanos(time))); }
@@ -306,12 +520,14 @@ private:
         Function& function;
         std::exception_ptr thrown;
 
-        static void call(void* context, wakeful_engine*, const Arguments*... arguments) noexcept {
+        static void call(void* context, [[maybe_unused]] wakeful_engine* engine,
+                         const Arguments*... arguments) noexcept {
             auto& self = *static_cast<Callback*>(context);
             try {
                 self.function(*arguments...);
             } catch (...) {
                 if (!self.thrown) self.thrown = std::current_exception();
+                (give_up(engine, *arguments), ...);
             }
         }
 
@@ -320,6 +536,14 @@ private:
             check(status);
         }
     };
+
+    // Only an unclaimed token can be claimed, so one that the handler has kept stays its own.
+    static void give_up(wakeful_engine* engine, const Event& event) noexcept {
+        if (event.kind != WAKEFUL_EVENT_REQUEST && event.kind != WAKEFUL_EVENT_SESSION_REQUEST) return;
+        if (wakeful_claim(engine, event.id) != WAKEFUL_OK) return;
+        if (wakeful_decline(engine, event.id, WAKEFUL_DECLINE_INTERNAL_FAILURE) != WAKEFUL_OK)
+            wakeful_forget(engine, event.id);
+    }
 
     static uint64_t nanos(Time time) noexcept {
         if (time == forever) return WAKEFUL_FOREVER;
@@ -330,6 +554,22 @@ private:
     Value ask(Status (*call)(wakeful_engine*, Value*)) {
         Value value{};
         check(call(get(), &value));
+        return value;
+    }
+
+    template <class Struct, class Call, class... Arguments>
+    Struct read_sized(Call call, Arguments... arguments) {
+        auto value = sized<Struct>();
+        check(call(get(), arguments..., &value));
+        return value;
+    }
+
+    template <class Value, class Key>
+    std::optional<Value> unless_gone(Status (*call)(wakeful_engine*, Key, Value*), Key key) {
+        Value value{};
+        const Status status = call(get(), key, &value);
+        if (status == WAKEFUL_ERROR_GONE) return std::nullopt;
+        check(status);
         return value;
     }
 

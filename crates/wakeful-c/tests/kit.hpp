@@ -35,13 +35,15 @@ inline constexpr const char* any_port = "tcp://127.0.0.1:0";
 // A copy of an event. Making it reads every byte that the event lends.
 struct Seen {
     wakeful_event_kind kind;
-    uint64_t id, value, peer = 0;
+    uint64_t id, value, other_value, peer = 0, port = 0, confirmed = 0, unhandled = 0;
     std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin, tls_names;
+    std::string tls_common_name, tls_certificate;
 
     explicit Seen(const Event& event)
         : kind(event.kind),
           id(event.id),
           value(event.value),
+          other_value(event.other_value),
           reason(view(event.reason)),
           name(view(event.name)),
           text(view(event.text)) {
@@ -52,7 +54,9 @@ struct Seen {
             peer = from->id, topology = view(from->topology), rid = view(from->rid);
             endpoint = view(from->endpoint), address = view(from->address), key = view(from->key);
             path = view(from->path), query = view(from->query), origin = view(from->origin);
-            tls_names = view(from->tls_names);
+            tls_names = view(from->tls_names), tls_common_name = view(from->tls_common_name);
+            tls_certificate = view(from->tls_certificate);
+            port = from->port, confirmed = from->confirmed, unhandled = from->unhandled;
         }
     }
 };
@@ -63,11 +67,12 @@ struct Node : Engine {
     std::vector<Seen> seen;
     // The last request, unless there is a handler.
     Token token;
-    std::function<void(const Event&)> on_request, on_opened;
+    std::function<void(const Event&)> on_request, on_opened, on_lost;
 
     void operator()(const Event& event) {
         seen.emplace_back(event);
         if (event.kind == WAKEFUL_EVENT_SESSION_OPENED && on_opened) on_opened(event);
+        if (event.kind == WAKEFUL_EVENT_LOST && on_lost) on_lost(event);
         if (event.kind != WAKEFUL_EVENT_REQUEST && event.kind != WAKEFUL_EVENT_SESSION_REQUEST) return;
         if (on_request) return on_request(event);
         token = claim(event);
@@ -127,6 +132,23 @@ struct Pair {
         return id;
     }
 };
+
+struct Sessions : Pair {
+    Sessions() : Pair(end(WAKEFUL_SESSION_LISTENER), end(WAKEFUL_SESSION_DIALLER)) {}
+    static wakeful_registration end(wakeful_role role) {
+        auto quiet = registration(role, "players");
+        quiet.ping_time_apart = 60'000'000'000, quiet.silence_time_max = 120'000'000'000;
+        return quiet;
+    }
+    uint64_t accepted = next(far, WAKEFUL_EVENT_SESSION_OPENED).peer;
+    uint64_t dialled = next(near, WAKEFUL_EVENT_SESSION_OPENED).peer;
+};
+
+inline wakeful_config direct() {
+    auto config = sized<wakeful_config>();
+    config.transport = WAKEFUL_TRANSPORT_DIRECT;
+    return config;
+}
 
 int main() {
     for (const auto& [name, test] : tests) {

@@ -24,6 +24,7 @@ static void call_with_zeros(Status (*call)(Arguments...)) {
 TEST(every_function_refuses_null_pointers) {
     // The build takes this list from the header, so it misses no function.
     [](auto... calls) { (call_with_zeros(calls), ...); }(FUNCTIONS);
+    FAILS(wakeful_set_logger(WAKEFUL_LOG_INFO, nullptr, nullptr), NULL, "on_log");
     OK(wakeful_engine_free(nullptr));
     wakeful_target_free(nullptr);
     wakeful_waker_free(nullptr);
@@ -56,6 +57,8 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
           "secret: this role");
     FAILS(add([](auto& end) { end.idle_time_max = 1; }), INVALID, "idle_time_max: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_PROXY_PROTOCOL; }), INVALID, "PROXY_PROTOCOL: this role");
+    FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_KEEP_KEY_ORDER; }), INVALID, "KEY_ORDER: this role");
+    FAILS(add([](auto& end) { end.filters_max = 1; }), INVALID, "filters_max: this role");
     OK(add([](auto&) {}));
     FAILS(add([](auto&) {}), INVALID, "already has a server");
 }
@@ -209,7 +212,39 @@ TEST(an_exception_of_a_handler_comes_out_of_the_turn_and_the_engine_goes_on) {
     } catch (const Error& error) {
         assert(error.status() == WAKEFUL_ERROR_INVALID && std::strstr(error.what(), "empty"));
     }
-    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_NOT_CONFIGURED);
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_INTERNAL_FAILURE);
+}
+
+// Turns until a handler has thrown.
+static void catch_one(Pair& p) {
+    try {
+        p.until([] { return false; });
+    } catch (int) {
+    }
+}
+
+TEST(a_handler_that_throws_keeps_its_answer_and_its_claim) {
+    Pair p;
+    p.far.on_request = [&](const Event& event) {
+        if (view(event.parts[0]) == "now") OK(p.far.reply(event, "now"));
+        if (view(event.parts[0]) == "later") p.far.token = p.far.claim(event);
+        throw 1;
+    };
+    OK(p.near.request(p.orders, "now", 60s));
+    catch_one(p);
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "now");
+    OK(p.near.request(p.orders, "later", 60s));
+    catch_one(p);
+    OK(p.far.token.reply("later"));
+    assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "later");
+}
+
+TEST(the_request_of_a_session_fails_as_internal_if_its_handler_throws) {
+    Sessions p;
+    p.far.on_request = [](const Event&) { throw 1; };
+    OK(p.near.request(p.dialled, packet("login", ""), 60s));
+    catch_one(p);
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).payload.find("InternalFailure") != std::string::npos);
 }
 
 TEST(the_longest_times_do_not_overflow) {

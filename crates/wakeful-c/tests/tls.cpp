@@ -1,6 +1,8 @@
 // TLS. Each end has a self-signed certificate, which openssl makes.
 #include "kit.hpp"
 
+namespace under_tls {
+
 // Returns a key and its certificate for this name and for loopback.
 static std::string issue(const std::string& name) {
     const std::string command =
@@ -41,6 +43,29 @@ TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
     assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsOwnUntrusted");
 }
 
+TEST(the_tls_of_an_engine_covers_its_registrations_and_a_remote_names_its_host) {
+    auto far_config = direct(), near_config = direct();
+    auto of_far = settings(far, near), of_near = settings(near, far);
+    far_config.tls = &of_far, near_config.tls = &of_near;
+    auto to = remote(nullptr);
+    to.host_name = "other";
+    Pair p(Pair::server(), Pair::client(), to, far_config, near_config);
+    assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsWrongName");
+    to.endpoint = p.bound.endpoint.c_str(), to.host_name = "far";
+    auto named = Pair::client();
+    named.remotes = &to, named.remote_count = 1;
+    p.near.remove(WAKEFUL_CLIENT, "orders");
+    p.near.add(named);
+    const Seen client = p.next(p.far, WAKEFUL_EVENT_READY);
+    assert(client.tls_common_name == "near" && client.tls_certificate.rfind("\x30\x82", 0) == 0);
+
+    of_far = settings(far, other);
+    OK(wakeful_set_engine_tls(p.far.get(), &of_far));
+    size_t closed = 0;
+    OK(wakeful_close_untrusted(p.far.get(), &closed));
+    assert(closed == 1 && p.next(p.far, WAKEFUL_EVENT_LOST).tls_certificate == client.tls_certificate);
+}
+
 TEST(a_session_opens_once_its_dialler_trusts_the_listener) {
     auto listener = registration(WAKEFUL_SESSION_LISTENER, "players", {});
     auto dialler = registration(WAKEFUL_SESSION_DIALLER, "players", {});
@@ -68,3 +93,5 @@ TEST(bad_settings_name_their_cause) {
     tls.flags = 4;
     FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "flag");
 }
+
+}  // namespace under_tls

@@ -174,17 +174,6 @@ TEST(a_numbered_subscriber_learns_how_many_records_it_has_missed) {
     assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_LOST).reason == "unregistered");
 }
 
-struct Sessions : Pair {
-    Sessions() : Pair(end(WAKEFUL_SESSION_LISTENER), end(WAKEFUL_SESSION_DIALLER)) {}
-    static wakeful_registration end(wakeful_role role) {
-        auto quiet = registration(role, "players");
-        quiet.ping_time_apart = 60'000'000'000, quiet.silence_time_max = 120'000'000'000;
-        return quiet;
-    }
-    uint64_t accepted = next(far, WAKEFUL_EVENT_SESSION_OPENED).peer;
-    uint64_t dialled = next(near, WAKEFUL_EVENT_SESSION_OPENED).peer;
-};
-
 TEST(a_session_carries_requests_pushes_and_a_closing_notice) {
     Sessions p;
     const wakeful_entry entry{bytes("trace"), bytes("17")};
@@ -272,7 +261,8 @@ TEST(a_listener_behind_a_load_balancer_knows_its_client_and_closes_its_port_in_a
                          "Origin: https://game.example\r\nSec-WebSocket-Version: 13\r\n"
                          "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n");
     const Seen opened = p.next(p.far, WAKEFUL_EVENT_SESSION_OPENED);
-    assert(opened.address == "192.0.2.7" && opened.origin == "https://game.example" && opened.query.empty());
+    assert(opened.address == "192.0.2.7" && opened.port == 4000);
+    assert(opened.origin == "https://game.example" && opened.query.empty());
     // This client never closes, so the time runs out.
     p.far.drain_sessions("players", 0s);
     const Seen drained = p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED);
@@ -426,4 +416,16 @@ TEST(a_client_without_servers_follows_a_name_and_keeps_its_peer_when_another_doe
     p.near.follow_names(WAKEFUL_SUBSCRIBER, "absent", names, 1);
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "refused");
+}
+
+TEST(a_sticky_follower_finds_its_server) {
+    Pair p;
+    p.near.remove(WAKEFUL_CLIENT, "orders");
+    auto client = Pair::client();
+    client.flags = WAKEFUL_FLAG_SERVERS_LATER;
+    p.near.add(client);
+    const auto name = remote("tcp://localhost" + p.bound.endpoint.substr(p.bound.endpoint.rfind(':')));
+    p.near.follow_names_sticky(WAKEFUL_CLIENT, "orders", &name, 1);
+    assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
+    assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
 }
