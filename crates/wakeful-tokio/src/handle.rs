@@ -145,8 +145,12 @@ impl Handle {
         topic: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendError> {
-        coop::consume_budget().await;
-        self.lock().engine.publish(channel, topic, parts)
+        poll_fn(|context| {
+            let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
+            state.host.pace.charge(&budget, context);
+            Poll::Ready(state.engine.publish(channel, topic, parts))
+        })
+        .await
     }
 
     /// Returns a stream of the requests to a channel, or to this engine's node of a mesh.
@@ -277,7 +281,7 @@ impl<'a> Attempt<'a> {
         let ticket =
             self.place.map(|it| it.0).or_else(|| (!lines.is_empty()).then(|| lines.ticket(self.wait)));
         let result = ticket.and_then(|ticket| lines.ahead_of(ticket)).map_or_else(|| call(&mut state), Err);
-        let Dispatcher { lines, wakeups, .. } = &mut state.host;
+        let Dispatcher { lines, pace, wakeups, .. } = &mut state.host;
         match result {
             Err(error) if self.wait.outlasts(error) => {
                 let ticket = ticket.unwrap_or_else(|| lines.ticket(self.wait));
@@ -289,7 +293,7 @@ impl<'a> Attempt<'a> {
                 if let Some((ticket, _)) = self.place.take() {
                     lines.leave(ticket, wakeups);
                 }
-                budget.made_progress();
+                pace.charge(&budget, context);
                 Poll::Ready(result)
             }
         }

@@ -92,17 +92,13 @@ impl<T> Incoming<T> {
         };
         self.note_room(&mut state);
         (self.finish)(&mut record, &self.handle);
-        budget.made_progress();
+        state.host.pace.charge(&budget, context);
         Poll::Ready(Some(record))
     }
 
     /// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
     fn note_room(&self, State { engine, host }: &mut State) {
-        let queue = self.queue(host);
-        if queue.may_resume() {
-            let ends = std::mem::take(&mut queue.paused);
-            host.pauses.resume(ends, &mut engine.outbox());
-        }
+        self.queue(host).resume_if_free(engine);
         if host.stopped.is_some() {
             host.wake_lines();
         }

@@ -36,6 +36,7 @@ mod error;
 mod handle;
 mod incoming;
 mod lines;
+mod pace;
 mod parts;
 mod queue;
 mod records;

@@ -1,11 +1,11 @@
 //! The bounded queues between the engine and the streams: one for each kind of record and each address.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::{ChannelName, MeshName, Outbox, Peer, Pressure, Registration, TopologyName};
+use wakeful::{ChannelName, Engine, MeshName, Outbox, Peer, Pressure, Registration, TopologyName};
 
 /// The tasks to wake when the lock is free again.
 pub(crate) type Wakeups = SmallVec<[Waker; 8]>;
@@ -50,7 +50,7 @@ pub(crate) struct Queue<T> {
     /// Whether no stream is expected any more.
     pub(crate) is_abandoned: bool,
     /// The registrations that this queue has paused.
-    pub(crate) paused: Vec<Registration>,
+    paused: Vec<Registration>,
     pub(crate) discarded: u64,
 }
 
@@ -63,10 +63,34 @@ impl<T> Queue<T> {
         self.len() >= self.bounds.records || self.bytes >= self.bounds.bytes
     }
 
-    /// Returns whether the queue should end its pauses: it is at most half full, or nobody would empty it.
-    pub(crate) fn may_resume(&self) -> bool {
+    /// Pauses the registration of a peer if its call has filled the queue, and a stream will empty it. A paused
+    /// registration delivers nothing, so no second queue pauses it.
+    pub(crate) fn pause_if_full(&mut self, peer: &Peer, outbox: &mut Outbox<'_>) {
+        if !self.is_full() || self.streams.is_empty() {
+            return;
+        }
+        let end = match peer.topology() {
+            TopologyName::RouteMesh(mesh) => Registration::MeshNode(mesh.clone()),
+            TopologyName::ClientServer(name) if peer.endpoint().is_some() => {
+                Registration::Client(name.clone())
+            }
+            TopologyName::ClientServer(name) => Registration::Server(name.clone()),
+            TopologyName::Fanout(_) => return,
+        };
+        // This fails only for a registration that is gone, and that delivers no more.
+        if outbox.set_registration_pressure(&end, Pressure::Paused).is_ok() && !self.paused.contains(&end) {
+            self.paused.push(end);
+        }
+    }
+
+    /// Ends the pauses if the queue is at most half full, or if nobody would empty it.
+    pub(crate) fn resume_if_free(&mut self, engine: &mut Engine) {
         let is_half_empty = self.len() <= self.bounds.records / 2 && self.bytes <= self.bounds.bytes / 2;
-        !self.paused.is_empty() && (is_half_empty || self.streams.is_empty())
+        if is_half_empty || self.streams.is_empty() {
+            while let Some(end) = self.paused.pop() {
+                let _ = engine.set_registration_pressure(&end, Pressure::Running);
+            }
+        }
     }
 
     pub(crate) fn push(&mut self, record: T, bytes: usize, wakeups: &mut Wakeups) {
@@ -155,44 +179,5 @@ impl<T> Queues<T> {
 
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups) {
         self.all.iter_mut().for_each(|queue| queue.wake(wakeups));
-    }
-}
-
-/// How many queues have paused each registration. It runs again when the last of them has room.
-#[derive(Default)]
-pub(crate) struct Pauses(HashMap<Registration, usize>);
-
-impl Pauses {
-    /// Pauses the registration of a peer if its call has filled a queue that a stream will empty.
-    pub(crate) fn regulate<T>(&mut self, queue: &mut Queue<T>, peer: &Peer, outbox: &mut Outbox<'_>) {
-        if !queue.is_full() || queue.streams.is_empty() {
-            return;
-        }
-        let end = match peer.topology() {
-            TopologyName::RouteMesh(mesh) => Registration::MeshNode(mesh.clone()),
-            TopologyName::ClientServer(name) if peer.endpoint().is_some() => {
-                Registration::Client(name.clone())
-            }
-            TopologyName::ClientServer(name) => Registration::Server(name.clone()),
-            TopologyName::Fanout(_) => return,
-        };
-        // This fails only for a registration that is gone, and that delivers no more.
-        let _ = outbox.set_registration_pressure(&end, Pressure::Paused);
-        if !queue.paused.contains(&end) {
-            *self.0.entry(end.clone()).or_default() += 1;
-            queue.paused.push(end);
-        }
-    }
-
-    /// Ends one pause of each of these registrations.
-    pub(crate) fn resume(&mut self, ends: Vec<Registration>, outbox: &mut Outbox<'_>) {
-        for end in ends {
-            if let Some(queues @ 2..) = self.0.get_mut(&end) {
-                *queues -= 1;
-            } else {
-                self.0.remove(&end);
-                let _ = outbox.set_registration_pressure(&end, Pressure::Running);
-            }
-        }
     }
 }

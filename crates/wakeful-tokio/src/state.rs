@@ -14,8 +14,9 @@ use wakeful::{
 use crate::answers::Answers;
 use crate::error::RequestError;
 use crate::lines::Lines;
+use crate::pace::Pace;
 use crate::parts::OwnedParts;
-use crate::queue::{Bounds, Pauses, Queues, Wakeups};
+use crate::queue::{Bounds, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
 /// Requests in a queue are beyond the engine's defences against overload, so this one is short.
@@ -51,10 +52,10 @@ pub(crate) struct Dispatcher {
     pub(crate) messages: Queues<Message>,
     pub(crate) published: Queues<Published>,
     pub(crate) events: Queues<OwnedEvent>,
-    pub(crate) pauses: Pauses,
     pub(crate) calls: HashMap<RequestId, Call>,
     pub(crate) answers: Answers,
     pub(crate) lines: Lines,
+    pub(crate) pace: Pace,
     pub(crate) wakeups: Wakeups,
     /// What was left undone, once the engine has stopped.
     pub(crate) stopped: Option<Unfinished>,
@@ -70,10 +71,10 @@ impl State {
             messages: Queues::new(Some("messages"), MESSAGES),
             published: Queues::new(Some("published records"), BURSTS),
             events: Queues::new(None, BURSTS),
-            pauses: Pauses::default(),
             calls: HashMap::new(),
             answers: Answers::default(),
             lines: Lines::default(),
+            pace: Pace::new(),
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,
@@ -183,7 +184,7 @@ impl Host for Dispatcher {
                 let parts = OwnedParts::copy(&[], parts.iter());
                 let bytes = parts.size();
                 queue.push(Request { peer: peer.clone(), parts, responder }, bytes, &mut self.wakeups);
-                self.pauses.regulate(queue, peer, outbox);
+                queue.pause_if_full(peer, outbox);
             }
             Event::Message { peer, channel, parts } => {
                 self.news.records += 1;
@@ -193,7 +194,7 @@ impl Host for Dispatcher {
                 }
                 let bytes = parts.size();
                 queue.push(Message { peer: peer.clone(), parts }, bytes, &mut self.wakeups);
-                self.pauses.regulate(queue, peer, outbox);
+                queue.pause_if_full(peer, outbox);
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;

@@ -145,15 +145,17 @@ fn a_round_trip_allocates_only_its_two_payloads() {
     let _entered = runtime.enter();
     let (server, client, work) = pair(wakeful::Transport::Direct);
     runtime.spawn(echo(server.requests(&work)));
-    let ask = || {
-        runtime.block_on(async {
-            for _ in 0..200 {
+    let allocations = |trips| {
+        let ask = async {
+            // The runtime allocates for the first yield in each `block_on`.
+            tokio::task::yield_now().await;
+            for _ in 0..trips {
                 client.request(&work, &[b"one", b"two"], LONG).await.unwrap();
             }
-        });
+        };
+        allocation_counter::measure(|| runtime.block_on(ask)).count_total
     };
-    ask();
-    // A probe may make a buffer of the engine grow in one round.
-    let fewest = (0..3).map(|_| allocation_counter::measure(ask).count_total).min();
-    assert_eq!(fewest, Some(2 * 200));
+    // Buffers grow in the first rounds, and perhaps for a probe.
+    let fewest = |trips| (0..5).map(|_| allocations(trips)).min().unwrap();
+    assert_eq!(fewest(100) - fewest(0), 2 * 100);
 }

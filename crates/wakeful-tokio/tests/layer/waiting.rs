@@ -129,14 +129,32 @@ fn deferred_messages_leave_without_a_further_call() {
     });
 }
 
+/// Returns a flag that another task of the runtime raises as soon as it may run.
+fn neighbour() -> Arc<AtomicBool> {
+    let has_run = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_run);
+    tokio::spawn(async move { flag.store(true, Ordering::Relaxed) });
+    has_run
+}
+
+#[tokio::test]
+async fn a_handler_that_computes_lets_other_tasks_run_after_few_records() {
+    let (server, client, work) = pair(Transport::Direct);
+    let mut messages = server.messages(&work);
+    for _ in 0..3 {
+        client.send(&work, &[b"."]).await.unwrap();
+    }
+    until(|| messages.queued() == 3).await;
+    let has_run = neighbour();
+    for _ in 0..3 {
+        messages.recv().await.unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    assert!(has_run.load(Ordering::Relaxed));
+}
+
 #[tokio::test]
 async fn calls_and_streams_that_never_wait_let_other_tasks_run() {
-    fn neighbour() -> Arc<AtomicBool> {
-        let has_run = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&has_run);
-        tokio::spawn(async move { flag.store(true, Ordering::Relaxed) });
-        has_run
-    }
     let (server, client, work) = pair(Transport::Direct);
     let mut messages = server.messages(&work);
     client.send(&work, &[b"the server is ready"]).await.unwrap();

@@ -1,0 +1,39 @@
+//! Makes tasks yield whose calls and streams never have to wait.
+//!
+//! tokio lets a task make 128 steps before it yields. If each step computes for 100 ms, a driver on the same thread
+//! would not turn for 13 s, and the peers would judge this host. So time uses up the task's budget, too.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::task::coop::{self, RestoreOnPending};
+use tokio::time::Instant;
+
+const SLICE: Duration = Duration::from_millis(10);
+/// The whole budget of a task. An unconstrained task has no end of it.
+const STEPS_MAX: usize = 128;
+
+pub(crate) struct Pace {
+    slice_end: Instant,
+}
+
+impl Pace {
+    pub(crate) fn new() -> Self {
+        Self { slice_end: Instant::now() + SLICE }
+    }
+
+    /// Charges the task for one step. After the end of a slice, the task yields at its next step.
+    pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) {
+        step.made_progress();
+        let now = Instant::now();
+        if now < self.slice_end {
+            return;
+        }
+        self.slice_end = now + SLICE;
+        for _ in (0..STEPS_MAX).take_while(|_| coop::has_budget_remaining()) {
+            if let Poll::Ready(step) = coop::poll_proceed(context) {
+                step.made_progress();
+            }
+        }
+    }
+}
