@@ -51,5 +51,5 @@ pub use queue::Address;
 pub use records::{Message, Published, Request, Responder};
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/tokio.md")]
+#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
 struct Manual;

@@ -1,11 +1,11 @@
 //! What lies behind the lock: the engine, and the host that sorts its events into queues and futures.
 
-use std::collections::HashMap;
 use std::mem;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
+use rustc_hash::FxHashMap;
 use wakeful::{
     Completion, DeclineReason, Engine, Event, Host, Outbox, OwnedEvent, Report, RequestId, SendError,
     SessionEvent, Unfinished,
@@ -52,7 +52,8 @@ pub(crate) struct Dispatcher {
     pub(crate) messages: Queues<Message>,
     pub(crate) published: Queues<Published>,
     pub(crate) events: Queues<OwnedEvent>,
-    pub(crate) calls: HashMap<RequestId, Call>,
+    /// The engine chooses the keys, so a fast hash is safe.
+    pub(crate) calls: FxHashMap<RequestId, Call>,
     pub(crate) answers: Answers,
     pub(crate) lines: Lines,
     pub(crate) pace: Pace,
@@ -71,7 +72,7 @@ impl State {
             messages: Queues::new(Some("messages"), MESSAGES),
             published: Queues::new(Some("published records"), BURSTS),
             events: Queues::new(None, BURSTS),
-            calls: HashMap::new(),
+            calls: FxHashMap::default(),
             answers: Answers::default(),
             lines: Lines::default(),
             pace: Pace::new(),
