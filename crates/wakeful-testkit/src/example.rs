@@ -1,5 +1,6 @@
 //! Builds the crate's examples, for tests that run them as programs.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -13,7 +14,14 @@ pub fn build(name: &str) -> PathBuf {
         "debug" => "dev",
         other => other,
     };
+    // Cargo sets these for a test. The build script of ring watches them, so all that uses ring would be built again,
+    // here and in the next run of Cargo.
+    let is_inherited = |name: &OsString| {
+        !["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+    };
     let status = Command::new(env!("CARGO"))
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)))
         .args(["build", "--quiet", "--locked", "--example", name, "--profile", profile_name, "--target-dir"])
         .arg(profile.parent().unwrap())
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
