@@ -71,7 +71,7 @@ fn a_client_waits_for_authentication_and_its_records_carry_the_answers_user_id()
     let asked = await_record(&door);
     assert_eq!((&asked[1][..], &asked[2][..], &asked[4][..]), (&b""[..], &b"1.0"[..], &b"a lane"[..]));
     assert_eq!((&asked[7][..], &asked[8][..]), (&b"CURVE"[..], &client.public_key[..]));
-    assert!(never(|| recv(&router)), "the record waits for the answer");
+    assert!(never(&context, || recv(&router)), "the record waits for the answer");
     let answer: [&[u8]; 8] = [&asked[0], b"", b"1.0", &asked[3], b"200", b"OK", b"its name", b""];
     send(&door, &answer).unwrap();
     let mut frame = Message::new();

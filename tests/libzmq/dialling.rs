@@ -6,7 +6,7 @@ use zmq::Error::EAGAIN;
 use zmq::SocketEvent::{ACCEPTED, CLOSED, CONNECTED, DISCONNECTED, HANDSHAKE_SUCCEEDED};
 use zmq::{Context, POLLOUT, SocketType};
 
-use crate::kit::{Watched, acquaint, await_record, bind, closed_port, never, send, socket, until};
+use crate::kit::{Watched, acquaint, await_record, bind, closed_port, has_no_room, send, socket, until};
 
 /// Creates a DEALER with ZMQ_IMMEDIATE. This option attaches a pipe only to an established connection.
 fn immediate(context: &Context) -> Watched {
@@ -49,7 +49,7 @@ fn with_immediate_a_dealer_accepts_records_only_after_the_handshake() {
     let dealer = immediate(&context);
     dealer.connect(&format!("tcp://{}", mute.local_addr().unwrap())).unwrap();
     dealer.await_event(CONNECTED);
-    assert!(never(|| send(&dealer, &[b"record"]).ok()), "connected is not enough");
+    assert!(has_no_room(&context, &dealer, &[b"record"]), "connected is not enough");
 
     let router = socket(&context, SocketType::ROUTER);
     let dealer = immediate(&context);
@@ -82,7 +82,7 @@ fn without_immediate_a_dealer_whose_peer_is_gone_accepts_records_and_loses_them(
     acquaint(&dealer, &router);
     drop(router);
     dealer.await_event(DISCONNECTED);
-    assert!(never(|| send(&dealer, &[b"record"]).err()));
+    assert!(!has_no_room(&context, &dealer, &[b"record"]));
 }
 
 // The engine does not set ZMQ_IMMEDIATE, as above. A test in `endings` shows the drawback of the option.

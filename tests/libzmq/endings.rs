@@ -1,11 +1,11 @@
 //! The end of a connection: which of its records survive, and that libzmq does not reconnect.
 
-use std::time::{Duration, Instant};
-
-use zmq::SocketEvent::{ACCEPTED, CONNECT_RETRIED, DISCONNECTED, HANDSHAKE_SUCCEEDED};
+use zmq::SocketEvent::{ACCEPTED, CONNECT_RETRIED, DISCONNECTED, HANDSHAKE_SUCCEEDED, LISTENING};
 use zmq::{Context, SocketType};
 
-use crate::kit::{Watched, acquaint, await_record, bind, fill_the_way, never, recv, send, socket, until};
+use crate::kit::{
+    Watched, acquaint, await_record, bind, fill_the_way, narrow, never, recv, send, socket, until,
+};
 
 /// Returns a dialler with this reconnect interval, whose listener has ended, and a new listener at the same
 /// endpoint.
@@ -23,12 +23,14 @@ fn orphan(context: &Context, interval: i32) -> (Watched, Watched) {
 }
 
 // The engine relies on this: it reconnects by itself, so that no record reaches a process that it was not
-// meant for.
+// meant for. The announced retry is why the engine's monitor leaves out CONNECT_RETRIED.
 #[test]
-fn with_the_longest_reconnect_interval_libzmq_does_not_reconnect() {
+fn with_the_longest_reconnect_interval_libzmq_reconnects_only_days_later() {
     let context = Context::new();
-    let (_dealer, again) = orphan(&context, i32::MAX);
-    assert!(never(|| again.seen().filter(|seen| seen.event == ACCEPTED)));
+    let (dealer, again) = orphan(&context, i32::MAX);
+    let millis = dealer.await_event(CONNECT_RETRIED).pop().unwrap().value;
+    assert!(millis > 86_400_000, "{millis}");
+    assert!(never(&context, || again.seen_but(LISTENING)));
 }
 
 // This shows that the test above would see a reconnect.
@@ -37,18 +39,6 @@ fn with_a_reconnect_interval_of_1_ms_libzmq_reconnects() {
     let context = Context::new();
     let (_dealer, again) = orphan(&context, 1);
     again.await_event(ACCEPTED);
-}
-
-// This is why the engine's monitor leaves out CONNECT_RETRIED.
-#[test]
-fn the_longest_reconnect_interval_is_reported_as_a_retry_days_later() {
-    let context = Context::new();
-    let (router, endpoint) = Watched::listen(&context, SocketType::ROUTER);
-    let dealer = Watched::dial(&context, SocketType::DEALER, &endpoint);
-    dealer.await_event(HANDSHAKE_SUCCEEDED);
-    router.close();
-    let story = dealer.await_event(CONNECT_RETRIED);
-    assert!(Duration::from_millis(u64::from(story.last().unwrap().value)) > Duration::from_secs(86_400));
 }
 
 /// Sends 100 records to a dialler that reads none, then ends the connection. Returns how many can still be
@@ -71,7 +61,7 @@ fn survivors(interval: i32, immediate: bool) -> usize {
     dealer.await_event(DISCONNECTED);
     // If the end of the connection destroys records, they are gone by now. The socket notices that only when
     // it reads its events.
-    assert!(never(|| dealer.seen().filter(|seen| seen.event != CONNECT_RETRIED)));
+    assert!(never(&context, || dealer.seen_but(CONNECT_RETRIED)));
     dealer.get_events().unwrap();
     std::iter::from_fn(|| recv(&dealer)).count()
 }
@@ -114,16 +104,13 @@ fn a_linger_of_200_ms_delivers_the_last_record() {
 
 // The engine relies on this: a close never blocks a turn, even if records linger.
 #[test]
-fn a_close_returns_at_once_though_records_linger() {
+fn a_close_returns_while_records_linger_without_a_limit() {
     let context = Context::new();
-    let dealer = socket(&context, SocketType::DEALER);
-    let router = socket(&context, SocketType::ROUTER);
-    router.set_rcvhwm(1).unwrap();
-    dealer.connect(&bind(&router)).unwrap();
-    fill_the_way(&dealer, &[&vec![0; 100_000]], 10_000);
-    dealer.set_linger(5_000).unwrap();
-    let start = Instant::now();
+    let (dealer, router) = narrow(&context, 10);
+    let taken = fill_the_way(&context, &dealer, &[&[0; 100_000]]);
+    dealer.set_linger(-1).unwrap();
     drop(dealer);
-    assert!(start.elapsed() < Duration::from_secs(1));
-    drop(router);
+    for _ in 0..taken {
+        await_record(&router);
+    }
 }

@@ -2,7 +2,7 @@
 
 use zmq::{Context, DONTWAIT, POLLIN, SNDMORE, Socket, SocketType};
 
-use crate::kit::{await_record, bind, never, recv, send, socket, until};
+use crate::kit::{await_record, bind, endpoint_in, never, recv, send, socket, until};
 
 /// Creates a SUB socket with these prefixes and connects it to `endpoint`.
 fn subscriber(context: &Context, endpoint: &str, prefixes: &[&[u8]]) -> Socket {
@@ -15,12 +15,21 @@ fn subscriber(context: &Context, endpoint: &str, prefixes: &[&[u8]]) -> Socket {
 }
 
 /// Publishes `topic` until the subscriber gets a record. Then reads the copies that are left.
-fn await_subscription(publisher: &Socket, subscriber: &Socket, topic: &[u8]) {
+fn await_subscription(context: &Context, publisher: &Socket, subscriber: &Socket, topic: &[u8]) {
     until("the subscription is in force", || {
         send(publisher, &[topic, b"first"]).unwrap();
         recv(subscriber)
     });
-    while !never(|| recv(subscriber)) {}
+    read_all(context, subscriber);
+}
+
+/// Reads all records that are on their way.
+fn read_all(context: &Context, subscriber: &Socket) -> Vec<Vec<Vec<u8>>> {
+    let mut all = Vec::new();
+    while !never(context, || recv(subscriber).map(|record| all.push(record))) {
+        all.extend(std::iter::from_fn(|| recv(subscriber)));
+    }
+    all
 }
 
 // The engine relies on this: the beacon's topic needs its own subscription, and a longer topic that begins
@@ -30,7 +39,7 @@ fn a_subscriber_gets_every_topic_that_begins_with_one_of_its_prefixes_and_no_oth
     let context = Context::new();
     let publisher = socket(&context, SocketType::PUB);
     let subscriber = subscriber(&context, &bind(&publisher), &[b"\x01ZLF1", b"news"]);
-    await_subscription(&publisher, &subscriber, b"news");
+    await_subscription(&context, &publisher, &subscriber, b"news");
     for topic in
         [&b"\x01ZLF1"[..], b"\x01ZLF", b"\x01ZLF1longer", b"new", b"", b"newspaper", b"news", b"NEWS"]
     {
@@ -39,7 +48,7 @@ fn a_subscriber_gets_every_topic_that_begins_with_one_of_its_prefixes_and_no_oth
     for topic in [&b"\x01ZLF1"[..], b"\x01ZLF1longer", b"newspaper", b"news"] {
         assert_eq!(await_record(&subscriber), [topic, b"body"]);
     }
-    assert!(never(|| recv(&subscriber)));
+    assert!(never(&context, || recv(&subscriber)));
 }
 
 // The engine relies on this: if two filters match a record, the record is not doubled.
@@ -48,10 +57,10 @@ fn overlapping_prefixes_deliver_a_record_once() {
     let context = Context::new();
     let publisher = socket(&context, SocketType::PUB);
     let subscriber = subscriber(&context, &bind(&publisher), &[b"", b"a", b"ab"]);
-    await_subscription(&publisher, &subscriber, b"x");
+    await_subscription(&context, &publisher, &subscriber, b"x");
     send(&publisher, &[b"abc", b"body"]).unwrap();
     assert_eq!(await_record(&subscriber), [b"abc", &b"body"[..]]);
-    assert!(never(|| recv(&subscriber)));
+    assert!(never(&context, || recv(&subscriber)));
 }
 
 // This is why a publisher is ready only with its first record, and why earlier records may be lost.
@@ -62,7 +71,7 @@ fn a_record_published_without_a_subscriber_is_lost() {
     let endpoint = bind(&publisher);
     assert_eq!(send(&publisher, &[b"news", b"early"]), Ok(()));
     let subscriber = subscriber(&context, &endpoint, &[b"news"]);
-    await_subscription(&publisher, &subscriber, b"news");
+    await_subscription(&context, &publisher, &subscriber, b"news");
     send(&publisher, &[b"news", b"late"]).unwrap();
     assert_eq!(await_record(&subscriber)[1], b"late");
 }
@@ -75,19 +84,19 @@ fn a_publisher_never_blocks_and_drops_records_only_for_the_slow_subscriber() {
     let context = Context::new();
     let publisher = socket(&context, SocketType::PUB);
     publisher.set_sndhwm(10).unwrap();
-    publisher.set_sndbuf(16_384).unwrap();
-    let endpoint = bind(&publisher);
+    let directory = tempfile::tempdir().unwrap();
+    let endpoint = endpoint_in(&directory);
+    publisher.bind(&endpoint).unwrap();
     let [slow, quick] = [(); 2].map(|()| {
         let subscriber = socket(&context, SocketType::SUB);
         subscriber.set_rcvhwm(10).unwrap();
-        subscriber.set_rcvbuf(16_384).unwrap();
         subscriber.set_subscribe(b"").unwrap();
         subscriber.connect(&endpoint).unwrap();
         subscriber
     });
-    await_subscription(&publisher, &quick, b"");
-    await_subscription(&publisher, &slow, b"");
-    while !never(|| recv(&quick)) {}
+    await_subscription(&context, &publisher, &quick, b"");
+    await_subscription(&context, &publisher, &slow, b"");
+    read_all(&context, &quick);
     for n in 0..RECORDS {
         // Without this call, a busy sender does not notice returned credit. Then the quick subscriber would
         // lose records, too.
@@ -98,8 +107,7 @@ fn a_publisher_never_blocks_and_drops_records_only_for_the_slow_subscriber() {
     }
     // The slow subscriber keeps the first records and loses the rest, including the last one.
     let last = (RECORDS - 1).to_be_bytes();
-    let mut kept = vec![await_record(&slow)];
-    while !never(|| recv(&slow).map(|record| kept.push(record))) {}
+    let kept = read_all(&context, &slow);
     assert_eq!(kept[0][0], [0; 4]);
     assert!(
         kept.len() < 100 && kept.iter().all(|record| record[0] != last),
@@ -107,6 +115,7 @@ fn a_publisher_never_blocks_and_drops_records_only_for_the_slow_subscriber() {
         kept.len()
     );
     // After the slow subscriber has read its queue, it gets records again.
+    publisher.get_events().unwrap();
     send(&publisher, &[b"again", b""]).unwrap();
     assert_eq!(await_record(&slow)[0], b"again");
 }
@@ -131,5 +140,5 @@ fn a_publisher_reads_all_filters_of_one_record_in_one_call_despite_its_high_wate
     for number in 0..FILTERS {
         assert_eq!(publisher.recv_bytes(DONTWAIT), Ok(vec![1, number]));
     }
-    assert!(never(|| publisher.recv_bytes(DONTWAIT).ok()));
+    assert!(never(&context, || publisher.recv_bytes(DONTWAIT).ok()));
 }

@@ -12,8 +12,6 @@ use zmq::{Context, DONTWAIT, Message, SNDMORE, Socket, SocketEvent, SocketType};
 
 /// The longest wait for an expected event. Only a loaded machine comes near it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a test checks that something does not happen.
-pub(crate) const SILENCE: Duration = Duration::from_millis(150);
 
 /// Calls `look` until it returns something.
 ///
@@ -21,22 +19,37 @@ pub(crate) const SILENCE: Duration = Duration::from_millis(150);
 /// If `look` finds nothing within [`PATIENCE`].
 #[track_caller]
 pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    within(PATIENCE, look).unwrap_or_else(|| panic!("not in time: {what}"))
+    within(look).unwrap_or_else(|| panic!("not in time: {what}"))
 }
 
-/// Returns whether `look` finds nothing for [`SILENCE`].
-pub(crate) fn never<T>(look: impl FnMut() -> Option<T>) -> bool {
-    within(SILENCE, look).is_none()
+/// Returns whether `look` finds nothing, although the threads of `context` have [caught up](catch_up).
+pub(crate) fn never<T>(context: &Context, mut look: impl FnMut() -> Option<T>) -> bool {
+    catch_up(context);
+    look().is_none()
 }
 
-fn within<T>(bound: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+/// Sends markers behind all work of the threads of `context`, and waits for them.
+///
+/// The only I/O thread serves every ready connection in each of its rounds, and a marker takes two rounds. So the
+/// other connections get 256 rounds, which move more than half of any high-water mark of these tests. The close at the
+/// end passes the thread that closes sockets.
+pub(crate) fn catch_up(context: &Context) {
+    let (router, endpoint) = Watched::listen(context, SocketType::ROUTER);
+    let dealer = socket(context, SocketType::DEALER);
+    dealer.connect(&endpoint).unwrap();
+    for _ in 0..128 {
+        acquaint(&dealer, &router);
+    }
+}
+
+fn within<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
         let found = look();
-        if found.is_some() || start.elapsed() > bound {
+        if found.is_some() || start.elapsed() > PATIENCE {
             return found;
         }
-        std::thread::sleep(Duration::from_micros(200));
+        std::thread::sleep(Duration::from_micros(20));
     }
 }
 
@@ -56,6 +69,26 @@ pub(crate) fn socket(context: &Context, kind: SocketType) -> Socket {
 pub(crate) fn bind(socket: &Socket) -> String {
     socket.bind("tcp://127.0.0.1:*").unwrap();
     socket.get_last_endpoint().unwrap().unwrap()
+}
+
+/// Connects over ipc, with this high-water mark everywhere. A full path stays full there. Over TCP, a timer of the
+/// kernel can make room at any time. Returns the dialler's routing id.
+pub(crate) fn connect_narrowly(dialler: &Socket, router: &Socket, mark: i32) -> Vec<u8> {
+    for socket in [dialler, router] {
+        socket.set_sndhwm(mark).unwrap();
+        socket.set_rcvhwm(mark).unwrap();
+    }
+    let directory = tempfile::tempdir().unwrap();
+    router.bind(&endpoint_in(&directory)).unwrap();
+    dialler.connect(&endpoint_in(&directory)).unwrap();
+    acquaint(dialler, router)
+}
+
+/// Creates a DEALER and a ROUTER that are [connected narrowly](connect_narrowly).
+pub(crate) fn narrow(context: &Context, mark: i32) -> (Socket, Socket) {
+    let (dealer, router) = (socket(context, SocketType::DEALER), socket(context, SocketType::ROUTER));
+    connect_narrowly(&dealer, &router, mark);
+    (dealer, router)
 }
 
 /// Returns the address of a tcp endpoint, for a raw connection to it.
@@ -81,28 +114,21 @@ pub(crate) fn send(socket: &Socket, frames: &[&[u8]]) -> zmq::Result<()> {
     socket.send(*last, DONTWAIT)
 }
 
-/// Sends copies of one record until the socket refuses with EAGAIN. Returns how many it took.
-pub(crate) fn fill(socket: &Socket, frames: &[&[u8]], most: usize) -> usize {
-    for taken in 0..most {
-        match send(socket, frames) {
-            Ok(()) => {}
-            Err(refusal) => {
-                assert_eq!(refusal, zmq::Error::EAGAIN);
-                return taken;
-            }
-        }
-    }
-    panic!("no refusal within {most} records");
-}
-
-/// Sends until the whole path to the peer is full and stays full for three times [`SILENCE`]. Returns how
-/// many records that took.
-pub(crate) fn fill_the_way(socket: &Socket, frames: &[&[u8]], most: usize) -> usize {
+/// Sends copies of one record until the whole path to the peer is full. Returns how many it took.
+pub(crate) fn fill_the_way(context: &Context, socket: &Socket, frames: &[&[u8]]) -> usize {
     let mut taken = 0;
-    while !(0..3).all(|_| never(|| send(socket, frames).ok())) {
-        taken += 1 + fill(socket, frames, most - taken);
+    while !has_no_room(context, socket, frames) {
+        taken += 1 + (0..1_000).take_while(|_| send(socket, frames).is_ok()).count();
+        assert!(taken < 1_000, "no refusal within {taken} records");
     }
     taken
+}
+
+/// Returns whether a record is refused with EAGAIN, after all credit has reached the socket.
+pub(crate) fn has_no_room(context: &Context, socket: &Socket, frames: &[&[u8]]) -> bool {
+    catch_up(context);
+    socket.get_events().unwrap();
+    send(socket, frames).inspect_err(|refusal| assert_eq!(*refusal, zmq::Error::EAGAIN)).is_err()
 }
 
 /// Returns the next record if it can be read now.
@@ -185,6 +211,11 @@ impl Watched {
         read_event(&self.monitor)
     }
 
+    /// Returns the next event of another kind, if there is one now.
+    pub(crate) fn seen_but(&self, event: SocketEvent) -> Option<Seen> {
+        std::iter::from_fn(|| self.seen()).find(|seen| seen.event != event)
+    }
+
     /// Waits for `event`. Returns all events up to and including it.
     #[track_caller]
     pub(crate) fn await_event(&self, event: SocketEvent) -> Vec<Seen> {
@@ -216,7 +247,7 @@ impl Deref for Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if self.socket.take().is_some() {
-            within(PATIENCE, || self.seen().filter(|seen| seen.event == SocketEvent::MONITOR_STOPPED));
+            within(|| self.seen().filter(|seen| seen.event == SocketEvent::MONITOR_STOPPED));
         }
     }
 }
@@ -271,14 +302,17 @@ impl Look {
         !self.events.is_empty()
     }
 
-    /// Polls until a poll of length [`SILENCE`] reports nothing. A level-triggered descriptor would go on
-    /// reporting.
-    pub(crate) fn falls_silent(&mut self) {
-        let mut fired = 0;
-        while self.fires(SILENCE) {
-            fired += 1;
-            assert!(fired < 1000, "the descriptor is not edge-triggered");
-        }
+    /// Returns whether the file descriptor has no edge, although the threads of `context` have caught up.
+    pub(crate) fn is_silent(&mut self, context: &Context) -> bool {
+        never(context, || self.fires(Duration::ZERO).then_some(()))
+    }
+
+    /// Takes the edge, if there is one. A level-triggered descriptor would go on reporting.
+    pub(crate) fn falls_silent(&mut self, context: &Context) {
+        assert!(
+            self.is_silent(context) || !self.fires(Duration::ZERO),
+            "the descriptor is not edge-triggered"
+        );
     }
 }
 

@@ -5,7 +5,7 @@
 //! If a test fails, the linked libzmq behaves differently. Then review that part of the engine before you
 //! change the test.
 
-// These tests measure real time. They have no virtual time.
+// These tests bound their waits in real time.
 #![allow(clippy::disallowed_methods)]
 
 mod curve;

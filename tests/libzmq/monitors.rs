@@ -9,7 +9,7 @@ use zmq::SocketEvent::{
 use zmq::{Context, Socket, SocketType};
 
 use crate::kit::{
-    SILENCE, Watched, acquaint, address, await_event, await_record, bind, closed_port, endpoint_in, never,
+    PATIENCE, Watched, acquaint, address, await_event, await_record, bind, closed_port, endpoint_in, never,
     recv, send, socket, until, watch,
 };
 
@@ -37,7 +37,7 @@ fn an_ipc_dial_reports_connected_and_handshake_succeeded_without_delayed() {
     let nobody = format!("{}-nobody", endpoint_in(&directory));
     let dealer = Watched::dial(&context, SocketType::DEALER, &nobody);
     assert_eq!(dealer.story(CLOSED), [CLOSED]);
-    assert!(never(|| dealer.seen().filter(|seen| seen.event != CONNECT_RETRIED)));
+    assert!(never(&context, || dealer.seen_but(CONNECT_RETRIED)));
 }
 
 // The listener's table of accepted file descriptors relies on this.
@@ -65,7 +65,7 @@ fn a_dial_to_a_closed_port_reports_delayed_and_closed() {
     let dealer = Watched::dial(&context, SocketType::DEALER, &endpoint);
     assert_eq!(dealer.story(CLOSED), [CONNECT_DELAYED, CLOSED]);
     // Only CONNECT_RETRIED may still come. It announces a retry in about 24 days.
-    assert!(never(|| dealer.seen().filter(|seen| seen.event != CONNECT_RETRIED)));
+    assert!(never(&context, || dealer.seen_but(CONNECT_RETRIED)));
 }
 
 // The dialler relies on this to notice a lost peer at once.
@@ -77,7 +77,7 @@ fn a_dialler_reports_disconnected_when_its_peer_is_gone() {
     dealer.await_event(HANDSHAKE_SUCCEEDED);
     router.close();
     assert_eq!(dealer.story(DISCONNECTED), [DISCONNECTED]);
-    assert!(never(|| dealer.seen().filter(|seen| seen.event != CONNECT_RETRIED)));
+    assert!(never(&context, || dealer.seen_but(CONNECT_RETRIED)));
 }
 
 // The engine relies on this: only MONITOR_STOPPED shows that a closed socket's connection is gone.
@@ -114,9 +114,9 @@ fn a_disconnect_reports_nothing_and_waits_for_the_next_operation_on_its_socket()
     dealer.await_event(HANDSHAKE_SUCCEEDED);
     router.await_event(HANDSHAKE_SUCCEEDED);
     dealer.disconnect(&endpoint).unwrap();
-    assert!(never(|| router.seen()), "the connection still stands");
+    assert!(never(&context, || router.seen()), "the connection still stands");
     until("the connection is closed", || dealer.get_events().map(|_| router.seen()).unwrap());
-    assert!(never(|| dealer.seen()));
+    assert!(never(&context, || dealer.seen()));
 }
 
 // The engine relies on this to deliver the last records after a transport loss.
@@ -156,26 +156,34 @@ fn with_a_full_receive_queue_disconnected_waits_until_the_backlog_is_read() {
         send(&dealer, &[&[0; 1000]]).unwrap();
     }
     drop(dealer);
-    assert!(never(|| router.seen()));
+    assert!(never(&context, || router.seen()));
     for _ in 0..500 {
         await_record(&router);
     }
     router.await_event(DISCONNECTED);
 }
 
-/// Opens and closes raw connections, and returns their number. For each connection the I/O thread sends three
-/// monitor events. Stops at the first connection that is not accepted: then the I/O thread is stopped or
-/// busy.
-fn stir(endpoint: &str, connections: usize) -> usize {
-    (0..connections).take_while(|_| TcpStream::connect_timeout(&address(endpoint), SILENCE).is_ok()).count()
+/// Binds with a backlog that holds all connections of [`stir`], even if the I/O thread accepts none.
+fn bind_deeply(listener: &Socket) -> String {
+    listener.set_backlog(1_000).unwrap();
+    bind(listener)
 }
 
-/// Opens connections to `endpoint` until no record passes between two other sockets of the same context.
-fn stir_until_stopped(endpoint: &str, (dealer, router): &(Socket, Socket)) {
+/// Opens and closes 800 raw connections. For each connection the I/O thread sends three monitor events.
+fn stir(endpoint: &str) {
+    for _ in 0..800 {
+        TcpStream::connect_timeout(&address(endpoint), PATIENCE).unwrap();
+    }
+}
+
+/// Waits until no record passes the canary. A stopped thread passes no marker either, so the markers go through
+/// another context, whose thread competes for the same processors.
+fn await_stop((dealer, router): &(Socket, Socket)) {
+    let witness = Context::new();
     until("the I/O thread stops", || {
-        stir(endpoint, 400);
+        while recv(router).is_some() {}
         send(dealer, &[b"record"]).unwrap();
-        (0..5).all(|_| never(|| recv(router))).then_some(())
+        (0..10).all(|_| never(&witness, || recv(router))).then_some(())
     });
 }
 
@@ -197,7 +205,8 @@ fn an_unread_monitor_with_a_bounded_reader_stops_the_contexts_io_thread() {
     // The monitor's sending side holds 1,000 events, whatever limit the reader has.
     reader.set_rcvhwm(1).unwrap();
     reader.connect(&watch(&busy)).unwrap();
-    stir_until_stopped(&bind(&busy), &canary);
+    stir(&bind_deeply(&busy));
+    await_stop(&canary);
     drop(busy);
     await_event(&reader, MONITOR_STOPPED);
     await_record(&canary.1);
@@ -208,12 +217,8 @@ fn an_unread_monitor_with_a_bounded_reader_stops_the_contexts_io_thread() {
 fn an_unbounded_monitor_reader_holds_any_number_of_unread_events() {
     let context = Context::new();
     let (dealer, router) = canary(&context);
-    let (busy, endpoint) = Watched::listen(&context, SocketType::ROUTER);
-    let mut stirred = 0;
-    until("800 connections came and went", || {
-        stirred += stir(&endpoint, 800 - stirred);
-        (stirred == 800).then_some(())
-    });
+    let busy = Watched::new(&context, SocketType::ROUTER);
+    stir(&bind_deeply(&busy));
     send(&dealer, &[b"record"]).unwrap();
     await_record(&router);
     for _ in 0..800 {
@@ -229,11 +234,12 @@ fn a_monitor_reader_dropped_before_its_socket_stops_the_io_thread_for_good() {
     let busy = socket(&context, SocketType::ROUTER);
     let reader = context.socket(SocketType::PAIR).unwrap();
     reader.connect(&watch(&busy)).unwrap();
-    let endpoint = bind(&busy);
+    let endpoint = bind_deeply(&busy);
     drop(reader);
-    stir_until_stopped(&endpoint, &canary);
+    stir(&endpoint);
+    await_stop(&canary);
     drop(busy);
-    assert!(never(|| recv(&canary.1)), "closing the socket does not free it");
+    assert!(never(&Context::new(), || recv(&canary.1)), "closing the socket does not free it");
     // This context can never end: its end would wait for the stopped thread.
     std::mem::forget(canary);
 }

@@ -1,51 +1,27 @@
 //! Full pipes, returned credit, and records that are too large.
 
 use zmq::Error::EAGAIN;
-use zmq::{Context, POLLOUT, Socket, SocketEvent, SocketType};
+use zmq::{Context, POLLOUT, SocketEvent, SocketType};
 
 use crate::kit::{
-    Look, PATIENCE, Watched, acquaint, await_record, bind, fill_the_way, never, send, socket, until,
+    Look, PATIENCE, Watched, acquaint, await_record, bind, fill_the_way, has_no_room, narrow, send, socket,
+    until,
 };
 
 /// The high-water mark on both sides.
 const MARK: i32 = 100;
-/// A record so large that the small kernel buffers hold only a few of them.
-const RECORD: [u8; RECORD_BYTES as usize] = [0; RECORD_BYTES as usize];
-/// The size of [`RECORD`]. The sockets ask for kernel buffers of the same size.
-const RECORD_BYTES: i32 = 16_384;
+/// A record so large that the kernel's buffers hold only a few of them.
+const RECORD: &[&[u8]] = &[&[0; 16_384]];
 
-/// Creates a connected DEALER and ROUTER with [`MARK`] on both sides and small kernel buffers.
-fn narrow(context: &Context) -> (Socket, Socket) {
-    let [router, dealer] = [SocketType::ROUTER, SocketType::DEALER].map(|kind| {
-        let socket = socket(context, kind);
-        socket.set_sndhwm(MARK).unwrap();
-        socket.set_rcvhwm(MARK).unwrap();
-        socket.set_sndbuf(RECORD_BYTES).unwrap();
-        socket.set_rcvbuf(RECORD_BYTES).unwrap();
-        socket
-    });
-    dealer.connect(&bind(&router)).unwrap();
-    acquaint(&dealer, &router);
-    (dealer, router)
-}
-
-// WouldBlock on a ClientServer lane relies on this.
+// WouldBlock on a ClientServer lane relies on this. And SNDHWM and RCVHWM limit the memory for one peer.
 #[test]
-fn a_dealer_with_a_full_pipe_returns_eagain() {
+fn a_dealer_returns_eagain_after_both_high_water_marks_and_few_records_more() {
     let context = Context::new();
-    let (dealer, _router) = narrow(&context);
-    fill_the_way(&dealer, &[&RECORD], 1000);
+    let (dealer, _router) = narrow(&context, MARK);
+    let taken = fill_the_way(&context, &dealer, RECORD);
+    assert!((190..=230).contains(&taken), "it took {taken} records");
     assert_eq!(send(&dealer, &[b"small"]), Err(EAGAIN));
     assert!(!dealer.get_events().unwrap().contains(POLLOUT));
-}
-
-// The engine relies on this: SNDHWM and RCVHWM limit the memory for one peer.
-#[test]
-fn the_queues_to_a_stalled_peer_hold_both_high_water_marks_and_few_records_more() {
-    let context = Context::new();
-    let (dealer, _router) = narrow(&context);
-    let taken = fill_the_way(&dealer, &[&RECORD], 1000);
-    assert!((190..=230).contains(&taken), "it took {taken} records");
 }
 
 // This is why SNDHWM and RCVHWM are small: behind a full pipe, a probe waits until the peer has read half of
@@ -53,50 +29,35 @@ fn the_queues_to_a_stalled_peer_hold_both_high_water_marks_and_few_records_more(
 #[test]
 fn credit_returns_in_batches_of_half_the_high_water_mark() {
     let context = Context::new();
-    let (dealer, router) = narrow(&context);
-    fill_the_way(&dealer, &[&RECORD], 1000);
+    let (dealer, router) = narrow(&context, MARK);
+    fill_the_way(&context, &dealer, RECORD);
     for _ in 0..40 {
         await_record(&router);
     }
-    assert!(never(|| send(&dealer, &[&RECORD]).ok()), "less than half the mark brings no room");
+    assert!(has_no_room(&context, &dealer, RECORD), "less than half the mark brings no room");
     for _ in 40..60 {
         await_record(&router);
     }
-    until("there is room", || send(&dealer, &[&RECORD]).ok());
-    let slots = 1 + fill_the_way(&dealer, &[&RECORD], 1000);
+    until("there is room", || send(&dealer, RECORD).ok());
+    let slots = 1 + fill_the_way(&context, &dealer, RECORD);
     assert!((40..=60).contains(&slots), "{slots} slots became free at once");
 }
 
 // `wait` relies on this while control records wait for a slot: the file descriptor signals a free slot, too.
+// And this is why the engine reads the socket's events before it retries queued control records.
 #[test]
-fn returned_credit_signals_the_file_descriptor() {
+fn returned_credit_signals_the_file_descriptor_and_is_usable_after_zmq_events_was_read() {
     let context = Context::new();
-    let (dealer, router) = narrow(&context);
-    fill_the_way(&dealer, &[&RECORD], 1000);
-    assert!(!dealer.get_events().unwrap().contains(POLLOUT));
+    let (dealer, router) = narrow(&context, MARK);
+    fill_the_way(&context, &dealer, RECORD);
     let mut look = Look::at(&dealer);
-    look.falls_silent();
-    for _ in 0..60 {
-        await_record(&router);
-    }
-    assert!(look.fires(PATIENCE));
-    until("ZMQ_EVENTS reports room", || dealer.get_events().unwrap().contains(POLLOUT).then_some(()));
-}
-
-// This is why the engine reads the socket's events before it retries queued control records.
-#[test]
-fn returned_credit_is_usable_after_zmq_events_was_read() {
-    let context = Context::new();
-    let (dealer, router) = narrow(&context);
-    fill_the_way(&dealer, &[&RECORD], 1000);
-    let mut look = Look::at(&dealer);
-    look.falls_silent();
+    look.falls_silent(&context);
     for _ in 0..60 {
         await_record(&router);
     }
     assert!(look.fires(PATIENCE), "the credit is at the socket");
-    dealer.get_events().unwrap();
-    assert_eq!(send(&dealer, &[&RECORD]), Ok(()));
+    assert!(dealer.get_events().unwrap().contains(POLLOUT));
+    assert_eq!(send(&dealer, RECORD), Ok(()));
 }
 
 // The engine sets its size limit as MAXMSGSIZE, so that no peer can make it allocate more.

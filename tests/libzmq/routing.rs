@@ -3,7 +3,10 @@
 use zmq::Error::{EAGAIN, EHOSTUNREACH};
 use zmq::{Context, SocketEvent, SocketType};
 
-use crate::kit::{Watched, acquaint, await_record, bind, fill_the_way, never, recv, send, socket, until};
+use crate::kit::{
+    Watched, acquaint, await_record, bind, connect_narrowly, fill_the_way, has_no_room, never, recv, send,
+    socket, until,
+};
 
 // The connection table relies on this: behind a listener, this id is its key.
 #[test]
@@ -114,18 +117,14 @@ fn a_vanished_peer_is_unreachable() {
 #[test]
 fn sends_to_a_vanished_peer_with_a_full_pipe_return_eagain_until_its_input_is_read() {
     let context = Context::new();
-    let (router, endpoint) = Watched::listen(&context, SocketType::ROUTER);
-    let dealer = socket(&context, SocketType::DEALER);
-    dealer.set_rcvhwm(10).unwrap();
-    dealer.connect(&endpoint).unwrap();
-    let id = acquaint(&dealer, &router);
-    fill_the_way(&router, &[&id, &[0; 10_000]], 20_000);
+    let (dealer, router) = (socket(&context, SocketType::DEALER), Watched::new(&context, SocketType::ROUTER));
+    let id = connect_narrowly(&dealer, &router, 10);
+    fill_the_way(&context, &router, &[&id, &[0; 10_000]]);
     dealer.set_linger(-1).unwrap();
     send(&dealer, &[b"unread"]).unwrap();
     drop(dealer);
     router.await_event(SocketEvent::DISCONNECTED);
-    router.get_events().unwrap();
-    assert!(never(|| send(&router, &[&id, b"record"]).err().filter(|refusal| *refusal != EAGAIN)));
+    assert!(has_no_room(&context, &router, &[&id, b"record"]));
     assert_eq!(recv(&router).unwrap()[1], b"unread");
     // libzmq notices the end only when it reads past the last record.
     assert_eq!(recv(&router), None);
@@ -137,16 +136,9 @@ fn sends_to_a_vanished_peer_with_a_full_pipe_return_eagain_until_its_input_is_re
 fn a_mandatory_router_returns_eagain_only_for_the_peer_with_the_full_pipe() {
     let context = Context::new();
     let router = socket(&context, SocketType::ROUTER);
-    let endpoint = bind(&router);
-    let [slow, quick] = [(); 2].map(|()| {
-        let dealer = socket(&context, SocketType::DEALER);
-        dealer.set_rcvhwm(10).unwrap();
-        dealer.connect(&endpoint).unwrap();
-        dealer
-    });
-    let slow_id = acquaint(&slow, &router);
-    let quick_id = acquaint(&quick, &router);
-    fill_the_way(&router, &[&slow_id, &[0; 10_000]], 20_000);
+    let [slow, quick] = [(); 2].map(|()| socket(&context, SocketType::DEALER));
+    let [slow_id, quick_id] = [&slow, &quick].map(|dealer| connect_narrowly(dealer, &router, 10));
+    fill_the_way(&context, &router, &[&slow_id, &[0; 10_000]]);
     assert_eq!(send(&router, &[&slow_id, b"record"]), Err(EAGAIN));
     // The refusal leaves no half-sent record.
     send(&router, &[&quick_id, b"record"]).unwrap();
@@ -160,15 +152,14 @@ fn a_full_pipe_refuses_at_the_id_frame_and_accepted_records_arrive_whole() {
     let context = Context::new();
     let router = socket(&context, SocketType::ROUTER);
     let dealer = socket(&context, SocketType::DEALER);
-    dealer.connect(&bind(&router)).unwrap();
-    let id = acquaint(&dealer, &router);
+    let id = connect_narrowly(&dealer, &router, 10);
     let parts: [&[u8]; 4] = [&id, b"one", &[2; 10_000], b"three"];
-    let taken = fill_the_way(&router, &parts, 20_000);
+    let taken = fill_the_way(&context, &router, &parts);
     assert_eq!(router.send(&id[..], zmq::DONTWAIT | zmq::SNDMORE), Err(EAGAIN));
     for _ in 0..taken {
         assert_eq!(await_record(&dealer), parts[1..]);
     }
-    assert!(never(|| recv(&dealer)), "no part of a refused record arrives");
+    assert!(never(&context, || recv(&dealer)), "no part of a refused record arrives");
 }
 
 // The admission of foreign diallers relies on this. The engine sets no routing id on a socket that dials.
@@ -203,13 +194,13 @@ fn a_second_connection_with_a_used_id_is_ignored_without_a_refusal() {
     for body in [&b"one"[..], b"two", b"three"] {
         send(&second, &[body]).unwrap();
     }
-    assert!(never(|| recv(&router)), "no record of the second arrives");
+    assert!(never(&context, || recv(&router)), "no record of the second arrives");
     send(&router, &[b"same", b"answer"]).unwrap();
     assert_eq!(await_record(&first), [b"answer"]);
     // The second connection stays silent even after the end of the first. No event reports it.
     drop(first);
     router.await_event(SocketEvent::DISCONNECTED);
     send(&second, &[b"four"]).unwrap();
-    assert!(never(|| recv(&router).map(drop).or(second.seen().map(drop))));
+    assert!(never(&context, || recv(&router).map(drop).or(second.seen().map(drop))));
     assert_eq!(send(&router, &[b"same", b"answer"]), Err(EHOSTUNREACH));
 }

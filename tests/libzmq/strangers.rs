@@ -93,7 +93,7 @@ fn garbage_ends_its_own_connection_only() {
     }
     send(&dealer, &[b"record"]).unwrap();
     assert_eq!(await_record(&router), [&id[..], b"record"]);
-    assert!(never(|| recv(&router)), "no raw connection delivered a record");
+    assert!(never(&context, || recv(&router)), "no raw connection delivered a record");
 }
 
 // Because of this, every listener of the engine has a ZAP domain. libzmq then refuses ZMTP 1.0.
@@ -121,7 +121,7 @@ fn a_connection_closed_at_once_reports_accepted_handshake_failed_and_disconnecte
     let (router, endpoint) = Watched::listen(&context, SocketType::ROUTER);
     drop(raw(&endpoint, b""));
     assert_eq!(router.story(DISCONNECTED), [LISTENING, ACCEPTED, HANDSHAKE_FAILED_NO_DETAIL, DISCONNECTED]);
-    assert!(never(|| recv(&router)));
+    assert!(never(&context, || recv(&router)));
 }
 
 // Because of this, an authenticator cannot refuse the routing id that a peer claims. So `docs/security.md`

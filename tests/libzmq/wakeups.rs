@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zmq::{Context, POLLIN, Socket, SocketType};
 
-use crate::kit::{Look, PATIENCE, SILENCE, acquaint, await_record, bind, recv, send, socket, until};
+use crate::kit::{Look, PATIENCE, acquaint, await_record, bind, recv, send, socket, until};
 
 /// Creates a connected ROUTER and DEALER. The ROUTER was read until EAGAIN. Also returns the DEALER's routing
 /// id.
@@ -30,7 +30,7 @@ fn the_file_descriptor_falls_silent_while_records_are_still_unread() {
     for _ in 0..64 {
         await_record(&router);
     }
-    look.falls_silent();
+    look.falls_silent(&context);
     for _ in 64..900 {
         await_record(&router);
     }
@@ -44,13 +44,13 @@ fn reading_zmq_events_consumes_the_edge_and_shows_the_true_state() {
     let (router, dealer, _) = pair(&context);
     let mut other = Look::at(&router);
     let mut look = Look::at(&router);
-    look.falls_silent();
-    other.falls_silent();
+    look.falls_silent(&context);
+    other.falls_silent(&context);
     assert!(!router.get_events().unwrap().contains(POLLIN));
     send(&dealer, &[b"record"]).unwrap();
     assert!(other.fires(PATIENCE), "there is an edge");
     assert!(router.get_events().unwrap().contains(POLLIN), "ZMQ_EVENTS shows the record");
-    assert!(!look.fires(SILENCE), "the edge is gone, though the record waits");
+    assert!(look.is_silent(&context), "the edge is gone, though the record waits");
     assert!(router.get_events().unwrap().contains(POLLIN), "ZMQ_EVENTS still shows the record");
     assert_eq!(await_record(&router)[1], b"record");
     assert!(!router.get_events().unwrap().contains(POLLIN), "nothing is left");
@@ -65,9 +65,9 @@ fn a_reader_that_stops_at_the_last_record_gets_no_edge_for_the_next() {
     let mut look = Look::at(&router);
     send(&dealer, &[b"last"]).unwrap();
     await_record(&router);
-    look.falls_silent();
+    look.falls_silent(&context);
     send(&dealer, &[b"next"]).unwrap();
-    assert!(!look.fires(SILENCE));
+    assert!(look.is_silent(&context));
     assert_eq!(await_record(&router)[1], b"next");
 }
 
@@ -78,15 +78,15 @@ fn a_send_consumes_the_edge_while_input_waits() {
     let (router, dealer, id) = pair(&context);
     let mut other = Look::at(&router);
     let mut look = Look::at(&router);
-    look.falls_silent();
-    other.falls_silent();
+    look.falls_silent(&context);
+    other.falls_silent(&context);
     send(&dealer, &[b"record"]).unwrap();
     assert!(other.fires(PATIENCE), "there is an edge");
     // A send processes commands only if about 3 million processor ticks have passed since a send last
     // processed them.
     std::thread::sleep(Duration::from_millis(20));
     send(&router, &[&id, b"answer"]).unwrap();
-    assert!(!look.fires(SILENCE), "the edge is gone, though the record waits");
+    assert!(look.is_silent(&context), "the edge is gone, though the record waits");
     assert!(router.get_events().unwrap().contains(POLLIN));
     assert_eq!(await_record(&router)[1], b"record");
 }
