@@ -83,7 +83,7 @@ impl Watcher {
     /// Reads the file. Passes its content to the engine, or reports that the file cannot be read.
     fn read_store(&mut self) -> Result<(), Fault> {
         let fault = match input::read(&self.file, input::registry) {
-            Ok(input::Registry { revision, servers, .. }) => {
+            Ok(input::Registry { revision, servers, warning, .. }) => {
                 let snapshot = Descriptors::at(revision, &servers);
                 // A file from a backup has an older revision. The engine refuses it, and the host prints the
                 // error.
@@ -91,6 +91,7 @@ impl Watcher {
                     .set_server_descriptors(&self.orders, snapshot)
                     .err()
                     .map(|error| error.to_string())
+                    .or(warning)
             }
             Err(error) => {
                 self.engine.registry_unavailable(&TopologyName::ClientServer(self.orders.clone()))?;

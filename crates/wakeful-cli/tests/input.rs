@@ -119,24 +119,45 @@ fn a_fault_names_its_file_its_line_and_its_cause() {
     let file = |entry: &str| format!("{{\"revision\": 1, \"servers\": [\n{ENTRY},\n{entry}]}}");
     refuses(registry, &file(ENTRY), "f, line 3: an earlier entry");
     refuses(registry, &file("{}"), "f, line 3: `generation` is missing");
-    let with =
-        |field: &str| file(&format!(r#"{{"rid": "b", "generation": 1, "endpoint": "ipc://b", {field}}}"#));
-    refuses(registry, &with(r#""RID": "c""#), "f, line 3: `rid` is given twice");
-    refuses(registry, &with(r#""key": "short""#), "f, line 3: the key has 5 characters");
-    refuses(registry, &with(r#""security": 7"#), "f, line 3: `security` is missing, or is not a text");
-    refuses(registry, &with(r#""a": 1"#).replace("ipc://b", "ws://127.0.0.1:1"), "f, line 3: `endpoint`");
+    refuses(registry, &file(&ENTRY.replace("tcp:", "ws:")), "f, line 3: `endpoint`");
     refuses(registry, &file("7"), "f, line 3: `servers` is missing, or is not a list of objects");
     refuses(
         registry,
         "\"long\"",
         "f: it is no valid JSON of this format: invalid type: text, expected an object",
     );
-    for field in ["servers", "revision"] {
-        let twice = format!("{{\"revision\": 1, \"servers\": [{ENTRY}],\n\"{field}\": []}}");
-        refuses(registry, &twice, &format!("f, line 2: `{field}` is given twice"));
+    let endless = format!("{{\"revision\": 1, \"servers\": [\n{}0]}}", "0,\n".repeat(100_000));
+    refuses(registry, &endless, "f, line 2: `servers` is missing, or is not a list of objects");
+}
+
+#[test]
+fn a_registry_may_have_more_than_100_000_servers() {
+    let entry = |number| format!(r#"{{"rid":"{number}","generation":1,"endpoint":"ipc://{number}"}}"#);
+    let entries = (0..=100_000).map(entry).collect::<Vec<_>>().join(",");
+    let read = registry(format!(r#"{{"revision":1,"servers":[{entries}]}}"#).as_bytes()).unwrap();
+    assert_eq!((read.servers.len(), read.servers[100_000].endpoint.as_str()), (100_001, "ipc://100000"));
+}
+
+#[test]
+fn a_doubtful_registry_means_what_it_meant_in_0_1_1_and_has_a_warning() {
+    let file = |before: &str, inside: &str| {
+        let entry = ENTRY.replacen(", ", &format!(",\n{inside} "), 1);
+        registry(format!("{{{before}\n\"revision\": 1, \"servers\": [{entry}]}}").as_bytes()).unwrap()
+    };
+    let plain = file("", "");
+    assert_eq!(plain.warning, None);
+    for (before, inside, words) in [
+        (r#""revision": 9,"#, "", "line 2: `revision` is given twice"),
+        (r#""servers": 7,"#, "", "line 2: `servers` is given twice"),
+        ("", r#""RID": "c","#, "line 3: `rid` is given twice"),
+        ("", r#""generation": "x","#, "line 3: `generation` is given twice"),
+        ("", r#""key": "short","#, "line 2: the key has 5 characters"),
+        ("", r#""security": 7,"#, "line 2: `security` is missing, or is not a text"),
+    ] {
+        let read = file(before, inside);
+        assert_eq!((read.revision, &read.servers), (1, &plain.servers), "{words}");
+        assert!(read.warning.as_ref().is_some_and(|it| it.starts_with(words)), "{read:?}");
     }
-    let endless = format!("{{\"revision\": 1, \"servers\": [{}0]}}", "0,\n".repeat(100_000));
-    refuses(registry, &endless, "f, line 100001: the list is too long; the limit is 100000 servers");
 }
 
 #[test]

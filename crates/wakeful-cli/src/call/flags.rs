@@ -11,6 +11,7 @@ use crate::input;
 use crate::node::flags::millis;
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
+use crate::output::say;
 
 /// Where the peers are, and how to meet them.
 #[derive(Args)]
@@ -55,7 +56,9 @@ fn url(text: &str) -> Result<Url, String> {
 }
 
 fn servers(file: &str) -> Result<Box<[ServerDescriptor]>, input::Fault> {
-    Ok(input::read(file, input::registry)?.servers.into())
+    let registry = input::read(file, input::registry)?;
+    registry.warning.inspect(|warning| say!("warning: {file}, {warning}"));
+    Ok(registry.servers.into())
 }
 
 /// The flags that a listener of sessions has no use for.

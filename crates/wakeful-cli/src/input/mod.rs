@@ -78,6 +78,7 @@ pub enum Cause {
     NoCommand,
     #[error("`{0}` is given twice")]
     FieldTwice(&'static str),
+    /// No reader returns this.
     #[error("the list is too long; the limit is {0} servers")]
     TooManyServers(usize),
 }

@@ -6,12 +6,9 @@ use std::fmt;
 
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::value::RawValue;
-use wakeful::{Endpoint, Generation, ServerDescriptor};
+use wakeful::{Endpoint, Generation, PublicKey, ServerDescriptor};
 
 use super::{Cause, Fault, decode, legible};
-
-/// Each server costs its client a connection, so no client could use more.
-const SERVERS_MAX: usize = 100_000;
 
 /// The content of a registry file.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,57 +18,68 @@ pub struct Registry {
     pub revision: u64,
     /// The servers, in the order of the file.
     pub servers: Vec<ServerDescriptor>,
+    /// The first field that was passed over although it may matter, with its line.
+    pub warning: Option<String>,
 }
 
 /// Reads a registry file. An entry has `rid`, `generation` and `endpoint`, and may have the server's public `key` and
 /// its `security` identity. Numbers may stand in quotes, names of fields may have any case, and unknown fields are
-/// ignored.
+/// ignored. Files of earlier releases may have a field twice, or other things under `key` and `security`. So that is
+/// only a [warning](Registry::warning): the last field counts, and a bad `key` or `security` is ignored.
 ///
 /// # Errors
 ///
-/// The first fault, with the line in which its entry begins. So a slip in an edit removes no server. A field that is
-/// given twice is a fault, and so are more than 100,000 servers.
+/// The first fault, with the line in which its entry begins. So a slip in an edit removes no server.
 pub fn registry(bytes: &[u8]) -> Result<Registry, Fault> {
     let text = decode(bytes);
     // A raw value is a slice of the text.
     let line =
         |raw: &RawValue| 1 + text[..raw.get().as_ptr().addr() - text.as_ptr().addr()].matches('\n').count();
-    let fields = visit(&text, Fields(["revision", "servers"])).map_err(|error| Fault::at(None, error))?;
-    let [revision, list] = fields.map_err(|(name, raw)| Fault::at(line(raw), Cause::FieldTwice(name)))?;
-
+    let ([revision, list], mut doubt) =
+        visit(&text, Fields(["revision", "servers"])).map_err(|error| Fault::at(None, error))?;
     let revision = number("revision", revision).map_err(|cause| Fault::at(revision.map(line), cause))?;
-    let entries = visit(list.map_or("", RawValue::get), Entries)
-        .map_err(|_| Fault::at(list.map(line), Cause::Field("servers", "a list")))?;
-    if let Some(excess) = entries.get(SERVERS_MAX) {
-        return Err(Fault::at(line(excess), Cause::TooManyServers(SERVERS_MAX)));
-    }
     let (mut servers, mut rids, mut endpoints) = (Vec::new(), HashSet::new(), HashSet::new());
-    for entry in entries {
-        let server = server(entry).map_err(|cause| Fault::at(line(entry), cause))?;
-        if !rids.insert(server.rid.clone()) || !endpoints.insert(server.endpoint.as_str().to_owned()) {
+    let take = |entry| {
+        let (mut server, key) = server(entry, &mut doubt).map_err(|cause| Fault::at(line(entry), cause))?;
+        if !rids.insert(server.rid.clone()) || !endpoints.insert(server.endpoint.clone()) {
             return Err(Fault::at(line(entry), Cause::EntryTwice));
         }
+        server.endpoint = key.into_iter().fold(server.endpoint, Endpoint::with_key);
         servers.push(server);
-    }
-    Ok(Registry { revision, servers })
+        Ok(())
+    };
+    visit(list.map_or("", RawValue::get), Entries(take))
+        .map_err(|_| Fault::at(list.map(line), Cause::Field("servers", "a list")))??;
+    Ok(Registry {
+        revision,
+        servers,
+        warning: doubt.map(|(raw, cause)| Fault::at(line(raw), cause).to_string()),
+    })
 }
 
-fn server(entry: &RawValue) -> Result<ServerDescriptor, Cause> {
+/// The first thing that was passed over.
+type Doubt<'a> = Option<(&'a RawValue, Cause)>;
+
+fn server<'a>(
+    entry: &'a RawValue,
+    doubt: &mut Doubt<'a>,
+) -> Result<(ServerDescriptor, Option<PublicKey>), Cause> {
     let fields = visit(entry.get(), Fields(["rid", "generation", "endpoint", "key", "security"]));
-    let [rid, generation, endpoint, key, security] = fields
-        .map_err(|_| Cause::Field("servers", "a list of objects"))?
-        .map_err(|(name, _)| Cause::FieldTwice(name))?;
+    let ([rid, generation, endpoint, key, security], twice) =
+        fields.map_err(|_| Cause::Field("servers", "a list of objects"))?;
     let required = |name, raw| text(name, raw)?.ok_or(Cause::Field(name, "a text"));
     let generation = Generation::new(number("generation", generation)?)?;
-    let mut endpoint: Endpoint = required("endpoint", endpoint)?.parse()?;
+    let endpoint: Endpoint = required("endpoint", endpoint)?.parse()?;
     if !["tcp:", "ipc:"].iter().any(|scheme| endpoint.as_str().starts_with(scheme)) {
         return Err(Cause::Field("endpoint", "a tcp:// or ipc:// endpoint"));
     }
-    if let Some(key) = text("key", key)?.filter(|key| !key.trim().is_empty()) {
-        endpoint = endpoint.with_key(key.trim().parse()?);
-    }
-    let security = text("security", security)?.unwrap_or_default().parse()?;
-    Ok(ServerDescriptor { endpoint, rid: required("rid", rid)?.parse()?, generation, security })
+    *doubt = doubt.take().or(twice);
+    let mut pass_over = |cause| _ = doubt.get_or_insert((entry, cause));
+    let key = text("key", key).map(|key| key.filter(|key| !key.trim().is_empty()));
+    let key = key.and_then(|key| Ok(key.map(|key| key.trim().parse()).transpose()?)).map_err(&mut pass_over);
+    let security = text("security", security).and_then(|text| Ok(text.unwrap_or_default().parse()?));
+    let (rid, security) = (required("rid", rid)?.parse()?, security.map_err(pass_over).unwrap_or_default());
+    Ok((ServerDescriptor { endpoint, rid, generation, security }, key.unwrap_or_default()))
 }
 
 /// Reads a text. `null` is the same as no field.
@@ -106,40 +114,42 @@ fn visit<'a, V: Visitor<'a>>(text: &'a str, visitor: V) -> serde_json::Result<V:
 struct Fields<const N: usize>([&'static str; N]);
 
 impl<'a, const N: usize> Visitor<'a> for Fields<N> {
-    /// The values, or a field that comes a second time.
-    type Value = Result<[Option<&'a RawValue>; N], (&'static str, &'a RawValue)>;
+    type Value = ([Option<&'a RawValue>; N], Doubt<'a>);
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
     fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        let (mut values, mut twice) = ([None; N], None);
+        let (mut values, mut exact, mut twice) = ([None; N], [None; N], None);
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
-            let at = self.0.iter().position(|known| known.eq_ignore_ascii_case(name.trim()));
-            twice = twice.or(at.and_then(|at| values[at].replace(value).map(|_| (self.0[at], value))));
+            let Some(at) = self.0.iter().position(|known| known.eq_ignore_ascii_case(name.trim())) else {
+                continue;
+            };
+            twice = twice.or(values[at].map(|_| (value, Cause::FieldTwice(self.0[at]))));
+            // A name in another case never replaces the exact one.
+            exact[at] = (name == self.0[at]).then_some(value).or(exact[at]);
+            values[at] = exact[at].or(Some(value));
         }
-        Ok(twice.map_or(Ok(values), Err))
+        Ok((values, twice))
     }
 }
 
-/// Takes the entries of a list, up to one too many.
-struct Entries;
+/// Passes on the entries of a list, up to the first fault.
+struct Entries<F>(F);
 
-impl<'a> Visitor<'a> for Entries {
-    type Value = Vec<&'a RawValue>;
+impl<'a, F: FnMut(&'a RawValue) -> Result<(), Fault>> Visitor<'a> for Entries<F> {
+    type Value = Result<(), Fault>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
     }
 
-    fn visit_seq<S: SeqAccess<'a>>(self, mut list: S) -> Result<Self::Value, S::Error> {
-        let mut entries = Vec::new();
-        while let Some(entry) = list.next_element::<&RawValue>()? {
-            if entries.len() <= SERVERS_MAX {
-                entries.push(entry);
-            }
+    fn visit_seq<S: SeqAccess<'a>>(mut self, mut list: S) -> Result<Self::Value, S::Error> {
+        let mut taken = Ok(());
+        while let Some(entry) = list.next_element()? {
+            taken = taken.and_then(|()| self.0(entry));
         }
-        Ok(entries)
+        Ok(taken)
     }
 }
