@@ -150,6 +150,16 @@ calls!(
         publishing::publish(self.lend().core, channel, topic, parts)
     }
 
+    /// Sends a publisher's beacon now, in addition to those every 5 s. A new subscriber is ready at its first beacon,
+    /// or hangs up if it refuses the publisher. So a host can sort its subscribers out before it publishes.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
+    pub fn send_beacon(&mut self, channel: &ChannelName) -> Result<(), SendError> {
+        publishing::send_beacon(self.lend().core, channel)
+    }
+
     /// Sends what the calls so far have left in unfinished packs, as far as flow control allows. Without this call, that
     /// happens soon in a turn, when an outbox is dropped between turns, or as
     /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says.

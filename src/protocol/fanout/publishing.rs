@@ -98,6 +98,16 @@ pub(crate) fn flush(core: &mut Core) {
     core.io.flush();
 }
 
+/// Sends a beacon that the host has asked for.
+pub(crate) fn send_beacon(core: &mut Core, channel: &ChannelName) -> Result<(), SendError> {
+    if core.host.state == HostState::Stopped {
+        return Err(SendError::ShuttingDown);
+    }
+    let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
+    beacon(core, index);
+    Ok(())
+}
+
 /// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
 pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     let Some((mut socket, numbers)) = socket(core, index) else { return };

@@ -156,7 +156,7 @@ impl Broadcast {
         reach.map_or((self.connected, false), |reach| (reach.subscribers, reach.queued > 0))
     }
 
-    /// Waits until enough subscribers have stayed for a while. One of another numbered channel hangs up in that time,
+    /// Waits until enough subscribers have stayed for a while. One that refuses this publisher hangs up in that time,
     /// and the filters of the others arrive, which libzmq does not report.
     fn gather(&mut self, wanted: usize, time: Duration, bound: &BindEndpoint) -> Outcome {
         let (end, mut since, mut has_hung_up) = (Instant::now() + time, None, false);
@@ -166,12 +166,19 @@ impl Broadcast {
                 if now >= *since.get_or_insert(now) + self.settle {
                     return Ok(());
                 }
+                // A numbered subscriber refuses a classic publisher only when it hears from it.
+                if !self.is_numbered {
+                    self.engine.send_beacon(&self.channel)?;
+                }
             } else if since.take().is_some() {
                 has_hung_up = true;
             }
             if found < wanted && now >= end {
-                let refusal =
-                    if has_hung_up { "; one hung up at once, so it may want another channel" } else { "" };
+                let refusal = match (has_hung_up, self.is_numbered) {
+                    (false, _) => "",
+                    (true, false) => "; one hung up at once, so it may want --numbered",
+                    (true, true) => "; one hung up at once, so it may want another channel",
+                };
                 let others = match self.connected.saturating_sub(found) {
                     0 => String::new(),
                     others => format!("; subscribers that want other topics: {others}"),
@@ -245,7 +252,7 @@ impl Broadcast {
         while self.reach().0 > 0 && self.first_record.is_some_and(|at| at.elapsed() < stay) {
             self.step(None)?;
         }
-        // A numbered subscriber refuses a classic publisher only at its first record.
+        // A refusal that took longer than `--settle` looks like a subscriber that has had enough.
         if self.reach().0 < subscribers && !self.is_numbered {
             say!(
                 "hint: a subscriber hung up first; if it is numbered, it has taken nothing, so add --numbered"
