@@ -1,6 +1,4 @@
 //! The `wakeful` command, and the [readers](input) of the files that people write for it.
-// The `json!` of a snapshot is long.
-#![recursion_limit = "256"]
 #![deny(missing_docs)]
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
@@ -8,7 +6,7 @@ mod call;
 mod connection;
 mod credentials;
 pub mod input;
-mod json;
+mod lines;
 mod node;
 mod output;
 mod signals;

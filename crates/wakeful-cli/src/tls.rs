@@ -4,8 +4,7 @@ use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use serde_json::{Value, json};
-use wakeful::{PeerCertificate, Tls, TlsError};
+use wakeful::{Tls, TlsError};
 
 use crate::input::{self, Fault};
 use crate::text::printable;
@@ -87,9 +86,4 @@ fn bytes(file: &Path) -> Result<Vec<u8>, Fault> {
 fn refused(files: &[Option<&PathBuf>]) -> impl FnOnce(TlsError) -> BadFiles {
     let names: Vec<_> = files.iter().flatten().map(|file| printable(&file.to_string_lossy())).collect();
     move |error| BadFiles::Refused(names.join(" and "), error)
-}
-
-/// Returns the fields of a line that tell of a peer's certificate.
-pub fn fields(certificate: Option<&PeerCertificate>) -> Value {
-    certificate.map_or_else(|| json!({}), |it| json!({ "tls_names": it.names().collect::<Vec<_>>() }))
 }

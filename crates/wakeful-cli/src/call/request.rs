@@ -5,13 +5,13 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::json;
 use wakeful::{Event, RequestId};
 
 use crate::call::Outcome;
 use crate::call::caller::{Caller, NoReply, ended, is_temporary};
 use crate::call::flags::{DialFlags, ResponderFlags};
 use crate::call::records::{Next, PayloadFlags, Records, usage};
+use crate::lines::{self, objects::Parts};
 use crate::output::{self, Failed};
 use crate::text::printable_lines;
 
@@ -51,7 +51,7 @@ impl Open<'_> {
 
     fn written(&self, parts: &[&[u8]]) -> Vec<u8> {
         if self.flags.json {
-            return crate::json::line(&crate::json::with_parts(json!({}), parts)).into_bytes();
+            return lines::written(&Parts::of(parts)).into_bytes();
         }
         let end: &[u8] = if self.flags.raw { b"" } else { b"\n" };
         let bytes = parts.iter().flat_map(|part| [*part, end]).collect::<Vec<_>>().concat();

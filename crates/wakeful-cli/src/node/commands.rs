@@ -7,13 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use serde_json::json;
 use wakeful::{Engine, Pressure};
 
 use crate::credentials::read_allowed;
 use crate::input::{self, Command};
+use crate::lines::Line;
+use crate::lines::objects::{FANOUT, STREAM, Snapshot};
 use crate::node::host::Node;
-use crate::node::roles::{FANOUT, STREAM};
 use crate::output::say;
 
 const LINE_BYTES_MAX: u64 = 8 << 10;
@@ -101,12 +101,10 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
                 Some(sessions) => engine.set_session_tls(&sessions.channel, tls)?,
                 None => engine.set_tls(tls)?,
             }
-            node.lines.print("reloaded", json!({}));
+            node.lines.print(Line::Reloaded);
         }
-        Command::CloseUntrusted => {
-            node.lines.print("untrusted", json!({ "closed": engine.close_untrusted() }));
-        }
-        Command::Snapshot => node.lines.snapshot(&engine.snapshot()),
+        Command::CloseUntrusted => node.lines.print(Line::Untrusted { closed: engine.close_untrusted() }),
+        Command::Snapshot => node.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot()))),
         Command::Stop => node.is_done = true,
     }
     Ok(())

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use wakeful::{
     ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, Parts, Peer,
-    Pressure, PublisherInfo, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
+    Pressure, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
 };
 
-use crate::json::{with_bytes, with_parts};
+use crate::lines::objects::{self, Certificate, Topic, ms};
+use crate::lines::words::{capital, failed, lost};
+use crate::lines::{Line, Lines};
 use crate::node::flags::{CommonFlags, Publication};
 use crate::node::hints::Hints;
-use crate::node::lines::{Lines, failed, lost, whole_ms};
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
 use crate::output::say;
-use crate::tls::{self, TlsFlags};
+use crate::tls::TlsFlags;
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
 pub const RESPONSE_MAX: Duration = Duration::from_millis(50);
@@ -235,51 +235,37 @@ impl Host for Node {
 }
 
 impl Node {
-    /// Takes the time of `--slow` for a record. Returns whether the record gets a line.
-    fn takes_record(&self) -> bool {
+    /// Takes the time of `--slow` for a record. Returns its parts, if the record gets a line.
+    fn take(&self, parts: Parts<'_>) -> Option<objects::Parts> {
         thread::sleep(self.slow);
-        !self.lines.is_quiet
-    }
-
-    fn record(&mut self, event: &str, peer: &Peer, channel: Option<&str>, parts: Parts<'_>) {
-        if self.takes_record() {
-            self.lines.peer(event, peer, with_parts(json!({ "channel": channel }), &parts.slices()));
-        }
-    }
-
-    fn published(&mut self, publisher: &PublisherInfo, topic: &[u8], parts: Parts<'_>) {
-        if self.takes_record() {
-            let line = with_parts(with_bytes(json!({}), "topic", topic), &parts.slices());
-            self.lines.publisher("published", publisher, line);
-        }
+        (!self.lines.is_quiet).then(|| objects::Parts::of(&parts.slices()))
     }
 
     fn completed(&mut self, outcome: Completion<'_>) {
+        let none = Some(objects::Parts::default());
         let (outcome, parts) = match outcome {
-            Completion::Reply(_) if !self.takes_record() => return,
-            Completion::Reply(parts) => ("Reply".to_owned(), parts.iter().collect()),
-            Completion::Declined(kind) => (format!("{kind:?}"), Vec::new()),
-            Completion::Unanswered(why) => (format!("{why:?}"), Vec::new()),
-            _ => ("Unknown".to_owned(), Vec::new()),
+            Completion::Reply(parts) => ("Reply".to_owned(), self.take(parts)),
+            Completion::Declined(kind) => (kind.to_string(), none),
+            Completion::Unanswered(why) => (capital(why.name()), none),
+            _ => ("Unknown".to_owned(), none),
         };
-        self.lines.print("completed", with_parts(json!({ "outcome": outcome }), &parts));
+        let Some(parts) = parts else { return };
+        self.lines.print(Line::Completed { outcome, parts });
     }
 
     fn handle(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        let lines = &mut self.lines;
+        let (lines, tls) = (&mut self.lines, |shown: Option<_>| shown.map(Certificate::of));
         match event {
-            Event::Admitted { peer } => lines.peer("admitted", peer, tls::fields(peer.certificate())),
-            Event::Ready { peer } => lines.peer("ready", peer, tls::fields(peer.certificate())),
-            Event::StateChanged { peer, state } => {
-                lines.peer("state", peer, json!({ "state": state.to_string() }));
-            }
-            Event::Missed { peer, asks } => lines.peer("missed", peer, json!({ "asks": asks })),
+            Event::Admitted { peer } => lines.peer(peer, Line::Admitted { tls: tls(peer.certificate()) }),
+            Event::Ready { peer } => lines.peer(peer, Line::Ready { tls: tls(peer.certificate()) }),
+            Event::StateChanged { peer, state } => lines.peer(peer, Line::State { state: state.to_string() }),
+            Event::Missed { peer, asks } => lines.peer(peer, Line::Missed { asks }),
             Event::Lost { peer, reason } => {
-                lines.peer("lost", peer, json!({ "reason": lost(reason) }));
+                lines.peer(peer, Line::Lost { reason: lost(reason) });
                 self.unsent.remove(&peer.connection());
             }
             Event::Disconnected { peer, reason, unhandled, .. } => {
-                lines.peer("disconnected", peer, json!({ "reason": lost(reason), "unhandled": unhandled }));
+                lines.peer(peer, Line::Disconnected { reason: lost(reason), unhandled });
             }
             Event::Writable { peer, .. } => {
                 if let Some(peer) = peer {
@@ -288,27 +274,32 @@ impl Node {
                 self.wake_floods();
             }
             Event::Failed { topology, endpoint, failure, attempt } => {
-                let line = json!({
-                    "topology": lines.topology, "name": topology.as_str(), "rid": null,
-                    "endpoint": endpoint.as_str(), "reason": failed(failure), "attempt": attempt,
-                });
-                lines.print("refused", line);
+                let line = Line::Refused { reason: failed(failure), attempt };
+                lines.endpoint(topology.as_str(), endpoint.as_str(), None, line);
             }
-            Event::Message { peer, channel, parts } => self.record("message", peer, channel, parts),
+            Event::Message { peer, channel, parts } => {
+                let Some(parts) = self.take(parts) else { return };
+                self.lines.peer(peer, Line::Message { channel, parts });
+            }
             Event::Request { peer, channel, parts, token } => {
-                self.record("request", peer, channel, parts);
+                if let Some(parts) = self.take(parts) {
+                    self.lines.peer(peer, Line::Request { channel, parts });
+                }
                 self.answer(peer, token, parts, outbox);
             }
             Event::Completed { outcome, .. } => self.completed(outcome),
             Event::PublisherReady { publisher } => {
-                lines.publisher("publisher_ready", publisher, tls::fields(publisher.certificate()));
+                lines.publisher(publisher, Line::PublisherReady { tls: tls(publisher.certificate()) });
             }
             Event::PublisherLost { publisher, reason } => {
-                lines.publisher("publisher_lost", publisher, json!({ "reason": lost(reason) }));
+                lines.publisher(publisher, Line::PublisherLost { reason: lost(reason) });
             }
-            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts),
+            Event::Published { publisher, topic, parts } => {
+                let Some(parts) = self.take(parts) else { return };
+                self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts });
+            }
             Event::Gap { publisher, topic, missed, .. } => {
-                lines.publisher("gap", publisher, with_bytes(json!({ "missed": missed }), "topic", topic));
+                lines.publisher(publisher, Line::Gap { topic: Topic::of(topic), missed });
             }
             Event::Session(event) => {
                 if matches!(event, SessionEvent::Message { .. } | SessionEvent::Request { .. }) {
@@ -316,13 +307,10 @@ impl Node {
                 }
                 self.sessions.on_event(event.into(), self.echo, lines, outbox);
             }
-            Event::Stalled { unwatched } => {
-                lines.print("stall", json!({ "unwatched_ms": whole_ms(unwatched) }));
-            }
+            Event::Stalled { unwatched } => lines.print(Line::Stall { unwatched_ms: ms(unwatched) }),
             Event::Stopped { unfinished } => {
                 self.is_done = true;
-                let left = json!({ "replies": unfinished.replies, "requests": unfinished.requests });
-                lines.print("stopped", left);
+                lines.print(Line::Stopped { replies: unfinished.replies, requests: unfinished.requests });
             }
             _ => {}
         }

@@ -5,7 +5,6 @@ mod commands;
 pub mod flags;
 mod hints;
 mod host;
-mod lines;
 mod monitor;
 pub mod names;
 mod pace;
@@ -17,9 +16,9 @@ use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use wakeful::{Engine, Generation};
 
+use crate::lines::{Line, objects::Snapshot};
 use crate::signals;
 use flags::{CommonFlags, Role};
 pub use host::RESPONSE_MAX;
@@ -66,13 +65,13 @@ fn serve(
             break;
         }
         if report.as_mut().is_some_and(|pace| pace.is_due(now)) {
-            node.lines.snapshot(&engine.snapshot());
+            node.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot())));
         }
         for notice in node.names.as_mut().map(|names| names.apply(engine)).unwrap_or_default() {
-            node.lines.print("names", json!({ "notice": notice.name(), "text": notice.to_string() }));
+            node.lines.print(Line::Names { notice: notice.name(), text: notice.to_string() });
         }
         for (notice, text) in node.registry.apply(engine) {
-            node.lines.print("registry", json!({ "notice": notice, "text": text }));
+            node.lines.print(Line::Registry { notice, text });
         }
         monitor.keep_up(engine, &mut node.lines, now);
         node.send(&mut engine.outbox(), now);

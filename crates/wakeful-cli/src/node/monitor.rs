@@ -5,11 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use serde_json::json;
-use wakeful::Engine;
+use wakeful::{Counters, Engine};
 
+use crate::lines::{Line, Lines};
 use crate::node::flags::CommonFlags;
-use crate::node::lines::Lines;
 use crate::node::pace::Pace;
 use crate::output::say;
 
@@ -42,13 +41,10 @@ impl Monitor {
         if !self.pace.is_due(now) {
             return;
         }
-        let counters = engine.snapshot().counters;
-        let denied = (counters.keys_refused, counters.secrets_refused, counters.tls_failures);
+        let Counters { keys_refused, secrets_refused, tls_failures, .. } = engine.snapshot().counters;
+        let denied = (keys_refused, secrets_refused, tls_failures);
         if std::mem::replace(&mut self.denied, denied) != denied {
-            lines.print(
-                "denied",
-                json!({ "keys_refused": denied.0, "secrets_refused": denied.1, "tls_failures": denied.2 }),
-            );
+            lines.print(Line::Denied { keys_refused, secrets_refused, tls_failures });
         }
         self.report(engine);
     }

@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::time::Duration;
 
-use serde_json::json;
 use wakeful::{
     BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NameError, NodeDescriptor,
     PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
@@ -11,22 +10,18 @@ use wakeful::{
 };
 use wakeful_dns::Follower;
 
+use crate::lines::Line;
+use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
 use crate::node::flags::{
     Addressed, ClientFlags, CommonFlags, MeshFlags, ObjectRole, PublisherFlags, Role, ServerFlags,
     SessionsFlags, SubscriberFlags,
 };
 use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
-use crate::node::lines::rid_text;
 use crate::node::names::{known, with_key};
 use crate::node::pace::Pace;
 use crate::node::random_generation;
 use crate::node::registry::{Part, Registry};
-
-pub const CLIENT_SERVER: &str = "ClientServer";
-pub const FANOUT: &str = "Fanout";
-pub const STREAM: &str = "Stream";
-const ROUTE_MESH: &str = "RouteMesh";
 
 /// The time that a mesh node waits for a reply.
 const REPLY_PATIENCE: Duration = Duration::from_secs(5);
@@ -44,7 +39,8 @@ pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box
 }
 
 fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let mut node = Node::new(CLIENT_SERVER, &flags.common);
+    let (mut node, credentials) =
+        (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
     let rid = flags.rid.map_or_else(
         || if flags.registry.is_given() { unique_rid("server") } else { own_rid("server") },
@@ -53,15 +49,11 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind);
     let generation = flags.generation.unwrap_or_else(random_generation);
     server = server.generation(generation);
-    server = flags.common.connection.credentials.protect(server, Server::keys, Server::secret);
-    if let Some(allowed) = flags.door.allow {
-        server = server.allowed_keys(allowed);
-    }
-    if let Some(endpoint) = flags.door.advertise.clone() {
-        server = server.advertised(endpoint);
-    }
-    let (bound, key) = (engine.serve(server)?, flags.common.connection.credentials.public());
-    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
+    server = credentials.protect(server, Server::keys, Server::secret);
+    server = flags.door.allow.into_iter().fold(server, Server::allowed_keys);
+    server = flags.door.advertise.clone().into_iter().fold(server, Server::advertised);
+    let (bound, key) = (engine.serve(server)?, credentials.public());
+    node.registry = Registry::start(&flags.registry, credentials, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         let own =
             ServerDescriptor { endpoint, rid: rid.clone(), generation, security: SecurityId::default() };
@@ -72,18 +64,18 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
 }
 
 fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let mut node = Node::new(CLIENT_SERVER, &flags.common);
+    let (mut node, credentials) =
+        (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
-    client = flags.common.connection.credentials.protect(client, Client::keys, Client::secret);
+    client = credentials.protect(client, Client::keys, Client::secret);
     if flags.registry.is_given() {
         client = client.described([]);
     }
     let targets = known(flags.connect)?;
     engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
-    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
-        Ok(Part::Client(flags.channel.clone()))
-    })?;
+    node.registry =
+        Registry::start(&flags.registry, credentials, || Ok(Part::Client(flags.channel.clone())))?;
     node.names = Some(Follower::client(engine, flags.channel.clone(), targets)?);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     let timeout = Duration::from_millis(flags.timeout);
@@ -93,7 +85,8 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
 }
 
 fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let mut node = Node::new(ROUTE_MESH, &flags.common);
+    let (mut node, credentials) =
+        (Node::new(ROUTE_MESH, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
     let role = match flags.role {
         ObjectRole::None => wakeful::ObjectRole::None,
@@ -106,10 +99,8 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
     }
-    options = flags.common.connection.credentials.protect(options, MeshNode::keys, MeshNode::secret);
-    if let Some(allowed) = flags.door.allow {
-        options = options.allowed_keys(allowed);
-    }
+    options = credentials.protect(options, MeshNode::keys, MeshNode::secret);
+    options = flags.door.allow.into_iter().fold(options, MeshNode::allowed_keys);
     if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
     {
         options = options.advertised(Lanes { application, completion });
@@ -120,8 +111,8 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     let targets = known(flags.connect)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Some(Follower::mesh(engine, flags.mesh.clone(), targets)?);
-    let key = flags.common.connection.credentials.public();
-    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
+    let key = credentials.public();
+    node.registry = Registry::start(&flags.registry, credentials, || {
         let endpoint =
             bound.as_ref().map(|at| dialable(&at.application, flags.door.advertise, key)).transpose()?;
         let (rid, security) = (flags.rid.clone(), SecurityId::default());
@@ -146,18 +137,16 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
 }
 
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let mut node = Node::new(FANOUT, &flags.common);
+    let (mut node, credentials) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
-    publisher = flags.common.connection.credentials.protect(publisher, Publisher::keys, Publisher::secret);
+    publisher = credentials.protect(publisher, Publisher::keys, Publisher::secret);
     if flags.numbered {
         publisher = publisher.numbered();
     }
-    if let Some(allowed) = flags.door.allow {
-        publisher = publisher.allowed_keys(allowed);
-    }
-    let (bound, key) = (engine.broadcast(publisher)?, flags.common.connection.credentials.public());
+    publisher = flags.door.allow.into_iter().fold(publisher, Publisher::allowed_keys);
+    let (bound, key) = (engine.broadcast(publisher)?, credentials.public());
     let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
-    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
+    node.registry = Registry::start(&flags.registry, credentials, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         Ok(Part::Publisher(
             flags.channel.clone(),
@@ -172,18 +161,16 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
 }
 
 fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let mut node = Node::new(FANOUT, &flags.common);
+    let (mut node, credentials) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let targets = known(flags.connect)?;
     let mut subscriber = Subscriber::new(flags.channel.clone());
-    subscriber =
-        flags.common.connection.credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    subscriber = credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {
         subscriber = subscriber.numbered();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
-    node.registry = Registry::start(&flags.registry, &flags.common.connection.credentials, || {
-        Ok(Part::Subscriber(flags.channel.clone()))
-    })?;
+    node.registry =
+        Registry::start(&flags.registry, credentials, || Ok(Part::Subscriber(flags.channel.clone())))?;
     node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
@@ -215,12 +202,9 @@ fn listening(
     key: Option<PublicKey>,
 ) {
     let (rid, generation) = identity.unzip();
-    let line = json!({
-        "topology": node.lines.topology, "name": name, "rid": rid.map(rid_text),
-        "generation": generation.map(Generation::get), "endpoint": endpoint.as_str(),
-        "completion": completion.map(BindEndpoint::as_str), "key": key.map(|key| key.to_string()),
-    });
-    node.lines.print("listening", line);
+    let (generation, key) = (generation.map(Generation::get), key.map(|key| key.to_string()));
+    let line = Line::Listening { generation, completion: completion.map(BindEndpoint::as_str), key };
+    node.lines.endpoint(name, endpoint.as_str(), rid, line);
 }
 
 fn own_rid(role: &str) -> Result<Rid, NameError> {

@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use serde_json::{Value, json};
 use wakeful::{
-    Outbox, OwnedPacket, OwnedSessionEvent as Event, ReplyError, ReplyToken, SendError, Session, SessionId,
+    Outbox, OwnedPacket, OwnedSessionEvent as Event, ReplyError, ReplyToken, SendError, SessionId,
 };
 
-use crate::json::with_bytes;
-use crate::node::lines::Lines;
-use crate::tls;
+use crate::lines::objects::{Certificate, Payload, Upgrade};
+use crate::lines::{Line, Lines};
 
 /// The requests whose answers wait for room, by session.
 #[derive(Default)]
@@ -17,24 +15,19 @@ pub struct Sessions(BTreeMap<SessionId, VecDeque<(ReplyToken, OwnedPacket)>>);
 
 impl Sessions {
     pub fn on_event(&mut self, event: Event, echo: bool, lines: &mut Lines, outbox: &mut Outbox<'_>) {
-        let mut print = |event, session: &Session, mut line: Value| {
-            line["topology"] = lines.topology.into();
-            line["name"] = session.channel().as_str().into();
-            line["remote"] = session.remote_address().to_string().into();
-            lines.print(event, line);
-        };
         match event {
             Event::Opened { session, .. } => {
-                let mut line = tls::fields(session.certificate());
-                // A query often carries a token, so it stays out of the lines.
-                if let Some(path) = session.path() {
-                    (line["path"], line["origin"]) = (path.into(), session.origin().into());
-                }
-                print("session_opened", &session, line);
+                let (tls, upgrade) = (
+                    session.certificate().map(Certificate::of),
+                    session.path().map(|_| Upgrade::of(&session)),
+                );
+                lines.session(&session, Line::SessionOpened { tls, upgrade });
             }
-            Event::Message { session, packet, .. } => print("session_message", &session, content(&packet)),
+            Event::Message { session, packet, .. } => {
+                lines.session(&session, Line::SessionMessage(Payload::of(packet.as_packet())));
+            }
             Event::Request { session, packet, token, .. } => {
-                print("session_request", &session, content(&packet));
+                lines.session(&session, Line::SessionRequest(Payload::of(packet.as_packet())));
                 let waiting = self.0.entry(session.id()).or_default();
                 waiting.push_back((token, packet));
                 if waiting.len() == 1 {
@@ -44,7 +37,7 @@ impl Sessions {
             Event::Writable { session, .. } => self.answer(session.id(), echo, outbox),
             Event::Closed { session, end, text, .. } => {
                 self.0.remove(&session.id());
-                print("session_closed", &session, json!({ "reason": end.name(), "text": text }));
+                lines.session(&session, Line::SessionClosed { reason: end.name(), text: &text });
             }
             _ => {}
         }
@@ -74,9 +67,4 @@ impl Sessions {
             }
         }
     }
-}
-
-fn content(packet: &OwnedPacket) -> Value {
-    let packet = packet.as_packet();
-    with_bytes(json!({ "packet": packet.name() }), "payload", packet.payload())
 }

@@ -8,8 +8,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
+use crate::lines::{self, Heard};
 use crate::watch::feed::Feed;
 
 /// The processes of the demonstration, and the signals that they will get.
@@ -35,8 +35,9 @@ impl Demo {
             let mut output = BufReader::new(output);
             let mut line = String::new();
             output.read_line(&mut line)?;
-            let listening: Value = serde_json::from_str(&line)?;
-            let endpoint = listening["endpoint"].as_str().ok_or("the node does not listen")?.to_owned();
+            let (_, Heard::Listening { endpoint }) = lines::read(serde_json::from_str(&line)?) else {
+                return Err("the node does not listen".into());
+            };
             feed.read(names.len(), || Ok(output), false);
             names.push(name.to_owned());
             clients.push((server, endpoint));

@@ -10,7 +10,6 @@
 
 mod demo;
 mod feed;
-mod field;
 mod model;
 mod picture;
 mod remarks;

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use serde_json::Value;
-
 use crate::input::log_line;
+use crate::lines::objects::{Connection, Snapshot, Source};
+use crate::lines::{self, Heard};
 use crate::text::printable;
 use crate::watch::feed::News;
-use crate::watch::field::{number, text};
 use crate::watch::remarks::Remarks;
 
 /// The number of round trips that are kept for each peer.
@@ -28,16 +27,9 @@ pub struct Node {
     pub name: String,
     /// `None` before the first snapshot.
     pub host: Option<String>,
-    pub is_paused: bool,
-    pub stalls: u64,
-    pub unwatched_ms: u64,
-    /// The last stalls: how long ago each ended, and its unwatched time, in milliseconds.
-    pub ledger: Vec<(u64, u64)>,
-    pub requests: u64,
+    /// The last snapshot, without its peers.
+    pub report: Snapshot,
     pub peers: BTreeMap<String, Peer>,
-    pub losses: Vec<Loss>,
-    /// The number of peers that the node's snapshot leaves out.
-    pub left_out: u64,
     /// The number of lines that are no JSON object with an event.
     pub broken_lines: u64,
     /// The reason why no more lines will arrive.
@@ -77,14 +69,6 @@ pub struct Peer {
     answered: Option<(u64, u64, u64)>,
 }
 
-/// A peer or publisher that was lost.
-#[derive(Clone)]
-pub struct Loss {
-    pub who: String,
-    pub reason: String,
-    pub ago_ms: u64,
-}
-
 impl Model {
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let nodes =
@@ -98,7 +82,7 @@ impl Model {
         match news {
             News::Ended(why) => node.ended = Some(why),
             News::Line(line) => match log_line(line.as_bytes()) {
-                Ok(Some(line)) => node.hear(&line, self.now),
+                Ok(Some(line)) => node.hear(lines::read(line), self.now),
                 Ok(None) => {}
                 Err(_) => node.broken_lines += 1,
             },
@@ -107,18 +91,20 @@ impl Model {
 }
 
 impl Node {
-    fn hear(&mut self, line: &Value, now: Option<Instant>) {
-        let is_earlier = line["at_ms"].as_u64().is_some_and(|at_ms| at_ms < self.at_ms);
-        let has_stopped = line["event"] == "stopped";
+    fn hear(&mut self, (at_ms, heard): (Option<u64>, Heard), now: Option<Instant>) {
+        let is_earlier = at_ms.is_some_and(|at_ms| at_ms < self.at_ms);
+        let has_stopped = matches!(heard, Heard::Stopped);
         // What was known of a run holds neither after its end nor for the next run.
         if has_stopped || self.has_stopped || is_earlier {
             let name = std::mem::take(&mut self.name);
             *self = Self { name, has_stopped, broken_lines: self.broken_lines, ..Self::default() };
         }
         self.was_heard = true;
-        if line["event"] == "snapshot" {
-            self.take(line);
-            self.remarks.take(line, self.report_ms);
+        if let Heard::Snapshot(snapshot) = heard {
+            let at_ms = at_ms.unwrap_or_default();
+            (self.at_ms, self.report_ms) = (at_ms, at_ms.saturating_sub(self.at_ms));
+            self.remarks.take(&snapshot, self.report_ms);
+            self.take(*snapshot);
             self.seen_at = now;
         }
     }
@@ -133,39 +119,21 @@ impl Node {
         self.ended.is_none() && self.silent_ms(now).is_none()
     }
 
-    fn take(&mut self, line: &Value) {
-        let at_ms = number(&line["at_ms"]);
-        let passed_ms = at_ms.saturating_sub(self.at_ms);
-        (self.at_ms, self.report_ms) = (at_ms, passed_ms);
-        self.host = Some(text(&line["host"]).to_lowercase());
-        self.is_paused = line["pressure"] == "Paused";
-        (self.stalls, self.unwatched_ms) = (number(&line["stalls"]), number(&line["unwatched_ms"]));
-        self.requests = number(&line["requests"]);
-        self.left_out = number(&line["left_out"]);
-        let ledger = line["last_stalls"].as_array().into_iter().flatten();
-        self.ledger =
-            ledger.map(|stall| (number(&stall["ago_ms"]), number(&stall["unwatched_ms"]))).collect();
-        let losses = line["losses"].as_array().into_iter().flatten();
-        self.losses = losses
-            .map(|loss| Loss {
-                who: text(&loss["who"]),
-                reason: text(&loss["reason"]),
-                ago_ms: number(&loss["ago_ms"]),
-            })
-            .collect();
+    fn take(&mut self, line: Snapshot) {
+        (self.host, self.report) = (Some(line.host.to_lowercase()), line);
+        let sources = self.report.sources.drain(..).map(|source| {
+            let Source { mut rid, endpoint, name, state, left_ms, received, capped, .. } = source;
+            rid.rid.get_or_insert(endpoint);
+            Connection { name, rid, state, left_ms, received, capped, ..Connection::default() }
+        });
         let (mut before, mut alike) = (std::mem::take(&mut self.peers), BTreeMap::new());
-        for list in ["connections", "sources"] {
-            for seen in line[list].as_array().into_iter().flatten() {
-                let who = [&seen["rid"], &seen["endpoint"]].into_iter().find(|who| who.is_string());
-                let mut key = format!("{} of {}", who.map_or("?".to_owned(), text), text(&seen["name"]));
-                // Names that differ only in what cannot be shown must not hide each other.
-                let count = alike.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
-                if *count > 1 {
-                    key = format!("{key} ({count})");
-                }
-                let peer = before.remove(&key).unwrap_or_default();
-                self.peers.insert(key, peer.after(seen, passed_ms));
-            }
+        for seen in self.report.connections.drain(..).chain(sources) {
+            let key = format!("{} of {}", seen.rid.rid.as_deref().unwrap_or("?"), seen.name);
+            // Names that differ only in what cannot be shown must not hide each other.
+            let count = alike.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
+            let key = if *count > 1 { format!("{key} ({count})") } else { key };
+            let peer = before.remove(&key).unwrap_or_default();
+            self.peers.insert(key, peer.after(seen, self.report_ms));
         }
         let all: u64 = self.peers.values().map(|peer| peer.in_rate).sum();
         for peer in self.peers.values_mut() {
@@ -192,9 +160,8 @@ impl Node {
 
 impl Peer {
     /// Updates the peer from the next snapshot, `passed_ms` milliseconds later.
-    fn after(mut self, seen: &Value, passed_ms: u64) -> Self {
-        let (received, sent) = (number(&seen["received"]["records"]), number(&seen["sent"]["records"]));
-        let capped: u64 = seen["capped"].as_array().into_iter().flatten().map(number).sum();
+    fn after(mut self, seen: Connection, passed_ms: u64) -> Self {
+        let (received, sent, capped) = (seen.received.records, seen.sent.records, seen.capped.iter().sum());
         let is_same = received >= self.received && sent >= self.sent && !self.state.is_empty();
         let rate = |now: u64, before: u64| {
             if is_same { ((now - before) * 1_000).checked_div(passed_ms).unwrap_or_default() } else { 0 }
@@ -202,13 +169,9 @@ impl Peer {
         (self.in_rate, self.out_rate) = (rate(received, self.received), rate(sent, self.sent));
         self.is_flooding = is_same && capped > self.capped;
         (self.received, self.sent, self.capped) = (received, sent, capped);
-        self.state = text(&seen["state"]);
-        (self.left_ms, self.asks, self.asked_ms) =
-            (seen["left_ms"].as_u64(), number(&seen["asks"]), seen["asked_ms"].as_u64());
-        let trip = &seen["round_trip"];
-        let answered = trip["last_us"]
-            .as_u64()
-            .map(|_| (number(&trip["last_us"]), number(&trip["smoothed_us"]), number(&trip["worst_us"])));
+        (self.state, self.left_ms, self.asks, self.asked_ms) =
+            (seen.state, seen.left_ms, seen.asks, seen.asked_ms);
+        let answered = seen.round_trip.map(|trip| (trip.last_us, trip.smoothed_us, trip.worst_us));
         // Snapshots repeat the last round trip until the next answer, usually for five seconds.
         if let Some((last, ..)) = answered.filter(|_| answered != self.answered) {
             if self.trips.len() == TRIPS {
@@ -292,11 +255,10 @@ mod tests {
 
     #[test]
     fn no_name_holds_a_control_character() {
-        assert_eq!(text(&json!("a\u{1b}[2J\nb")), "a·[2J·b");
         let mut model = Model::new(["gateway".to_owned()]);
-        let line = json!({ "event": "snapshot", "connections": [{ "rid": "\u{1b}[2J", "name": "a\tb" }] });
+        let line = json!({ "event": "snapshot", "connections": [{ "rid": "\u{1b}[2J", "name": "a\t\nb" }] });
         model.take(0, News::Line(line.to_string()));
-        assert_eq!(model.nodes[0].peers.keys().collect::<Vec<_>>(), ["·[2J of a·b"]);
+        assert_eq!(model.nodes[0].peers.keys().collect::<Vec<_>>(), ["·[2J of a··b"]);
     }
 
     #[test]

@@ -139,21 +139,21 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
             }
             _ if node.lacks_report() => "no snapshot yet".yellow(),
             (None, None) => "no line yet".dark_gray(),
-            (None, Some(host)) if node.is_paused => format!("{host}, paused").yellow(),
+            (None, Some(host)) if node.report.pressure == "Paused" => format!("{host}, paused").yellow(),
             (None, Some(host)) if host == "serving" => host.clone().green(),
             (None, Some(host)) => host.clone().yellow(),
         };
-        let stalls = match node.ledger.first() {
+        let stalls = match node.report.last_stalls.first() {
             None => "none".dark_gray(),
-            Some((ago, unwatched)) => {
-                let words =
-                    format!("{}, {} unwatched {} ago", node.stalls, seconds(*unwatched), seconds(*ago));
-                if *ago < 60_000 { words.red() } else { words.yellow() }
+            Some(last) => {
+                let (unwatched, ago) = (seconds(last.unwatched_ms), seconds(last.ago_ms));
+                let words = format!("{}, {unwatched} unwatched {ago} ago", node.report.stalls);
+                if last.ago_ms < 60_000 { words.red() } else { words.yellow() }
             }
         };
         let mut trouble = vec![stalls];
-        if node.left_out > 0 {
-            trouble.push(format!("  {} peers left out", node.left_out).red());
+        if node.report.left_out > 0 {
+            trouble.push(format!("  {} peers left out", node.report.left_out).red());
         }
         if node.broken_lines > 0 {
             trouble.push(format!("  broken lines: {}", node.broken_lines).red());
@@ -180,7 +180,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, model: &Model) {
 }
 
 fn is_in_trouble(node: &Node, now: Option<Instant>) -> bool {
-    let has_stalled = node.ledger.first().is_some_and(|(ago, _)| *ago < 60_000);
+    let has_stalled = node.report.last_stalls.first().is_some_and(|last| last.ago_ms < 60_000);
     !node.is_current(now)
         || node.has_stopped
         || !node.remarks.troubles.is_empty()
@@ -319,7 +319,8 @@ fn share(peer: &Peer) -> Span<'static> {
 
 /// Returns the losses, the newest first: when, at which node, which peer, and why.
 fn losses(model: &Model, width: u16) -> Vec<(u64, Line<'static>)> {
-    let (names, each) = (node_names(model, NODE_WIDTH), || model.nodes.iter().flat_map(|node| &node.losses));
+    let (names, each) =
+        (node_names(model, NODE_WIDTH), || model.nodes.iter().flat_map(|node| &node.report.losses));
     let name_width = model.nodes.iter().map(|node| node.name.len().min(NODE_WIDTH.into())).max();
     let taken = "  1.0 s ago   lost : ".len()
         + name_width.unwrap_or(0)
@@ -329,7 +330,7 @@ fn losses(model: &Model, width: u16) -> Vec<(u64, Line<'static>)> {
     let mut all: Vec<(u64, Line<'static>)> = model
         .nodes
         .iter()
-        .flat_map(|node| node.losses.iter().map(move |loss| (node, loss)))
+        .flat_map(|node| node.report.losses.iter().map(move |loss| (node, loss)))
         .map(|(node, loss)| {
             let words = vec![
                 format!("{:>7} ago  ", seconds(loss.ago_ms)).dark_gray(),
