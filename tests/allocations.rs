@@ -5,13 +5,14 @@
 //! allocates for its own messages.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
+use std::cell::RefCell;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use wakeful::{
     ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot, Transport,
 };
-use wakeful_testkit::{CHANNEL, Node, channel, ms, raw, rid, s, transport, until, wait_until, zmtp};
+use wakeful_testkit::{CHANNEL, Node, channel, raw, rid, s, transport, until, wait_until, zmtp};
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
 
@@ -74,11 +75,7 @@ impl Nodes {
 
     /// Turns all engines until `done`.
     fn until(&mut self, done: impl Fn(&[(Engine, Counting)]) -> bool) {
-        let begin = Instant::now();
-        while !done(&self.all) {
-            self.turn();
-            assert!(begin.elapsed() < s(10), "not in 10 s");
-        }
+        wait_until("done", || (self.turn(), done(&self.all)).1);
     }
 
     /// Sends `count` messages with `parts` parts each from every client. Waits until the server has received
@@ -150,14 +147,15 @@ fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
 #[test]
 fn a_probe_and_its_ack_allocate_nothing() {
     let mut nodes = Nodes::new(3);
+    let seen = RefCell::new(Snapshot::default());
+    let is_answered = |(engine, _): &(Engine, Counting)| {
+        engine.snapshot_into(&mut seen.borrow_mut());
+        seen.borrow().connections.iter().all(|each| each.asks == 0)
+    };
     let interval = |nodes: &mut Nodes| {
         for _ in 0..5 {
             nodes.now += s(1);
-            // The records of both directions need a moment of real time.
-            let begin = Instant::now();
-            while begin.elapsed() < ms(2) {
-                nodes.turn();
-            }
+            nodes.until(|all| all.iter().all(is_answered));
         }
     };
     // Without an ACK for 15 s, a peer would be lost and the host would panic. So probes and ACKs did arrive.

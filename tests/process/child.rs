@@ -99,7 +99,6 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["direct-price"] => crate::direct::price(),
         ["direct-pipe"] => crate::direct::broken_pipe(),
         ["id"] => println!("id: {}", std::process::id()),
-        ["few-descriptors"] => crate::strangers::serves_with_few_file_descriptors(),
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
         ["interrupted"] => crate::listening::interrupted(),
         ["abstract"] => crate::listening::beside_a_file(),
@@ -130,6 +129,17 @@ pub fn limit(descriptors: u64) {
 /// Returns how many file descriptors this process has open.
 pub fn descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
+}
+
+/// Returns whether `work` has put this thread to sleep. Unlike its duration, that does not depend on the machine's load.
+pub fn blocks(work: impl FnOnce()) -> bool {
+    let sleeps = || {
+        let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+        status.lines().rev().find(|line| line.starts_with("voluntary_ctxt")).map(String::from)
+    };
+    let before = sleeps();
+    work();
+    sleeps() != before
 }
 
 /// Returns how many file descriptors a mailbox of ZeroMQ takes. It is 2 in the build from source, and 1 if

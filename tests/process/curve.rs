@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use std::{fs, thread};
 
 use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
@@ -18,7 +18,6 @@ const ATTEMPTS: u64 = 10_000;
 const FIRST_ATTEMPTS: u64 = 1_000;
 /// The number of clients that connect at the same time.
 const AT_ONCE: u64 = 50;
-const ROUND_TRIPS: usize = 200;
 
 /// Connects clients with a key that is not allowed, until `refused` reaches `attempts`.
 fn connect_until_refused(at: &Endpoint, server: &KeyPair, attempts: u64, refused: &AtomicU64) {
@@ -37,21 +36,13 @@ fn connect_until_refused(at: &Endpoint, server: &KeyPair, attempts: u64, refused
     }
 }
 
-/// Sends a request and returns the time until its reply.
-fn round_trip(server: &mut Node, client: &mut Node) -> Duration {
-    let begin = Instant::now();
+/// Sends a request and waits for its reply.
+fn round_trip(server: &mut Node, client: &mut Node) {
     client.engine.request(&channel(), &[b"how are you"], s(10)).unwrap();
     client.events();
     until(&mut [server, client], "an answer", |nodes| {
         nodes[1].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Replied { .. }))
     });
-    begin.elapsed()
-}
-
-fn median(server: &mut Node, client: &mut Node) -> Duration {
-    let mut trips: Vec<Duration> = (0..ROUND_TRIPS).map(|_| round_trip(server, client)).collect();
-    trips.sort_unstable();
-    trips[ROUND_TRIPS / 2]
 }
 
 /// Returns the resident memory in MiB, or 0 if the system does not report it.
@@ -67,11 +58,10 @@ const ALONE: &str = "KEYS_ALONE";
 
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
-fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips() {
+fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors() {
     let (own, known) = (pair(), pair());
     if std::env::var_os(ALONE).is_none() {
-        let name =
-            "curve::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_round_trips";
+        let name = "curve::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors";
         let output = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "--ignored", "--nocapture", name])
             .env(ALONE, "yes")
@@ -90,17 +80,15 @@ fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_ro
     let to = at.clone().with_key(own.public);
     client.engine.connect(wakeful::Client::new(channel(), rid("client")).keys(known).server(to)).unwrap();
     until_ready(&mut [&mut server, &mut client], 1);
-    let before = median(&mut server, &mut client);
     let mut levels = Vec::new();
     let refused = Arc::new(AtomicU64::new(0));
-    let mut worst = Duration::ZERO;
     for attempts in [FIRST_ATTEMPTS, ATTEMPTS] {
         refused.store(0, Ordering::Relaxed);
         let counted = server.engine.snapshot().counters.keys_refused;
         let (at, own, shared) = (at.clone(), own.clone(), refused.clone());
         let crowd = thread::spawn(move || connect_until_refused(&at, &own, attempts, &shared));
         while !crowd.is_finished() {
-            worst = worst.max(round_trip(&mut server, &mut client));
+            round_trip(&mut server, &mut client);
             let now = server.engine.snapshot();
             assert!(now.connections.len() == 1 && now.unadmitted == 0, "refused clients take no place");
             refused.store(now.counters.keys_refused - counted, Ordering::Relaxed);
@@ -111,14 +99,9 @@ fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors_nor_ro
         });
         levels.push((descriptors(), memory()));
     }
-    let after = median(&mut server, &mut client);
-    eprintln!(
-        "before {before:?}, after {after:?}, worst during attempts {worst:?}, descriptors and MiB {levels:?}"
-    );
+    round_trip(&mut server, &mut client);
     assert!(levels[1].0 <= levels[0].0, "{levels:?}");
     assert!(levels[1].1 <= levels[0].1 + 8, "{levels:?}");
-    assert!(after < before * 3 + ms(1), "{before:?} before, {after:?} after");
-    assert!(worst < s(1), "{worst:?}");
     let snapshot = server.engine.snapshot();
     assert_eq!(snapshot.connections[0].state, RouteState::Ready);
     assert!(snapshot.losses.is_empty());

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 
 use wakeful::{Client, Config, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::{channel, ms, rid, transport, wait_until};
+use wakeful_testkit::{channel, rid, transport, wait_until};
 
 use crate::child;
 
@@ -64,12 +64,12 @@ pub fn say() {
     engine.connect(Client::new("orders-2".parse().unwrap(), rid("a")).server(mute)).unwrap();
     let _ = engine.turn(&mut Inbox::default());
     // ZeroMQ's I/O thread opens the descriptor of the TCP connection.
-    std::thread::sleep(ms(100));
-    say("dialled server", 0);
+    let _dial = mutes[0].accept().unwrap();
+    say("dialled server", 1);
     engine.subscribe(Subscriber::new(channel()).publisher(other)).unwrap();
     let _ = engine.turn(&mut Inbox::default());
-    std::thread::sleep(ms(100));
-    say("dialled publisher", 0);
+    let _dial = mutes[1].accept().unwrap();
+    say("dialled publisher", 1);
     let _stranger = TcpStream::connect(bound.to_string().replace("tcp://", "")).unwrap();
     wait_until("accepted", || {
         let _ = engine.turn(&mut Inbox::default());

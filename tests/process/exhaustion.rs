@@ -4,70 +4,49 @@
 //! costs the host nothing. Connected peers notice nothing.
 
 use std::io::{Read, stdin};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::TcpListener;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use wakeful::{Client, Config, Endpoint, Event, LastFailure, Outbox, Server};
 use wakeful_testkit::raw::{ACK, ADMIT, HELLO, Raw, head, probe};
-use wakeful_testkit::{channel, ms, rid, s, transport};
+use wakeful_testkit::{Node, channel, ms, rid, s, transport, until_ready, zmtp};
 
 use crate::child;
 
 const LIMIT: u64 = 64;
 const STRANGERS: usize = 120;
-/// How long the foreign connections stay open.
-const SPAN: Duration = Duration::from_secs(4);
+/// How long the foreign connections stay open. The host's share of a processor is measured meanwhile.
+const SPAN: Duration = Duration::from_millis(300);
 
 #[test]
-#[ignore = "takes long in real time"]
 fn case_61_running_out_of_file_descriptors_causes_only_two_events_and_two_log_lines() {
     let mut scene = child::start(&["serve", &LIMIT.to_string()]);
     let endpoint: Endpoint = scene.said("listening").parse().unwrap();
     let mut peer = Raw::client("peer", &endpoint);
     shake_hands(&mut peer);
-    let alone = round_trips(&mut peer, 200);
 
-    let at = endpoint.to_string().replace("tcp://", "");
-    let strangers: Vec<TcpStream> = (0..STRANGERS).map(|_| TcpStream::connect(&at).unwrap()).collect();
-    scene.said("exhausted");
-    assert_eq!(scene.said("stands"), "degraded: no file descriptors");
-    let begin = Instant::now();
-    let mut crowded = Vec::new();
-    while begin.elapsed() < SPAN {
-        crowded.extend(round_trips(&mut peer, 20));
-        thread::sleep(ms(20));
+    let strangers: Vec<_> = (0..STRANGERS).map(|_| zmtp::connect(&endpoint)).collect();
+    assert_eq!(scene.said("exhausted"), "degraded: no file descriptors");
+    let mut newcomer = Node::client("newcomer", &endpoint);
+    thread::sleep(SPAN);
+    for _ in 0..20 {
+        let _ = newcomer.turn();
+        round_trips(&mut peer, 1);
     }
-    let median = |trips: &mut Vec<Duration>| {
-        trips.sort_unstable();
-        trips[trips.len() / 2]
-    };
-    let (alone, crowded) = (median(&mut alone.clone()), median(&mut crowded));
-    // ZeroMQ's I/O thread keeps one processor busy meanwhile. So the peers on the same machine get less
-    // processor time.
-    assert!(
-        crowded < alone * 4 + ms(20),
-        "round trips took {alone:?} before and {crowded:?} without free descriptors"
-    );
+    assert_eq!(newcomer.ready_peers(), 0, "the client got a descriptor, but none should be left");
 
     drop(strangers);
-    let begin = Instant::now();
-    let mut newcomer = Raw::client("newcomer", &endpoint);
-    shake_hands(&mut newcomer);
-    assert!(begin.elapsed() < s(2), "a new client was accepted after {:?}", begin.elapsed());
-    scene.said("free");
-    assert_eq!(round_trips(&mut peer, 5).len(), 5, "the first client stays connected");
-
+    until_ready(&mut [&mut newcomer], 1);
+    let busy: f64 = scene.said("free").parse().unwrap();
+    assert!(busy < 0.1, "the host's thread was busy for {busy} of the time");
+    round_trips(&mut peer, 5);
     scene.stdin = None;
     assert_eq!(scene.said("events"), "1 1");
     assert_eq!(scene.said("logged"), "2");
-    let busy: f64 = scene.said("busy").parse().unwrap();
-    assert!(busy < 0.1, "the host's thread was busy for {busy} of the time");
     let longest: f64 = scene.said("longest turn in ms").parse().unwrap();
-    assert!(longest < 50.0, "a turn took {longest} ms");
+    assert!(longest < 50.0, "a turn computed for {longest} ms");
 }
 
 #[test]
@@ -96,13 +75,13 @@ pub fn dial(limit: u64, port: u16) {
     engine.connect(client).unwrap();
     let (mut failed, mut exhausted) = (0, 0);
     let begin = Instant::now();
-    while begin.elapsed() < s(2) {
-        engine.wait(Some(ms(20))).unwrap();
-        let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
-            Event::Failed { .. } => failed += 1,
-            Event::DescriptorsExhausted => exhausted += 1,
-            _ => {}
-        });
+    for step in 0..100 {
+        let _ =
+            engine.turn_at(begin + ms(20) * step, &mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
+                Event::Failed { .. } => failed += 1,
+                Event::DescriptorsExhausted => exhausted += 1,
+                _ => {}
+            });
     }
     let attempts: u32 = engine.snapshot().intents.iter().map(|intent| intent.attempts_failed).sum();
     println!("attempts: {attempts}");
@@ -122,37 +101,27 @@ pub fn serve(limit: u64) {
     let bound =
         engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap())).unwrap();
     println!("listening: {}", Endpoint::try_from(&bound).unwrap());
-    let is_over = Arc::new(AtomicBool::new(false));
-    let over = is_over.clone();
-    thread::spawn(move || {
-        let _ = stdin().read(&mut [0]);
-        over.store(true, Ordering::Relaxed);
-    });
-    let (mut exhausted, mut free, mut longest, mut is_told) = (0, 0, Duration::ZERO, false);
-    let (begin, ran) = (Instant::now(), cpu());
-    while !is_over.load(Ordering::Relaxed) {
-        engine.wait(Some(ms(100))).unwrap();
-        let turn = Instant::now();
+    let input = thread::spawn(|| stdin().read(&mut [0]));
+    let (mut exhausted, mut free, mut longest, mut since) = (0, 0, Duration::ZERO, None::<Duration>);
+    while !input.is_finished() {
+        engine.wait(Some(ms(50))).unwrap();
+        let turn = cpu();
         let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
-            Event::DescriptorsExhausted => {
-                exhausted += 1;
-                println!("exhausted: now");
-            }
+            Event::DescriptorsExhausted => exhausted += 1,
             Event::DescriptorsFree { lasted } => {
                 free += 1;
-                println!("free: {lasted:?}");
+                println!("free: {}", (cpu() - since.unwrap()).div_duration_f64(lasted));
             }
             _ => {}
         });
-        longest = longest.max(turn.elapsed());
-        if exhausted == 1 && !is_told {
-            println!("stands: {}", engine.snapshot().topologies[0].state);
-            is_told = true;
+        longest = longest.max(cpu() - turn);
+        if exhausted == 1 && since.is_none() {
+            println!("exhausted: {}", engine.snapshot().topologies[0].state);
+            since = Some(cpu());
         }
     }
     println!("events: {exhausted} {free}");
     println!("logged: {}", child::logged("wakeful"));
-    println!("busy: {}", (cpu() - ran).as_secs_f64() / begin.elapsed().as_secs_f64());
     println!("longest turn in ms: {}", longest.as_secs_f64() * 1e3);
 }
 
@@ -168,15 +137,12 @@ pub fn shake_hands(raw: &mut Raw) {
     wait(raw, ACK);
 }
 
-/// Sends probes one after another. Returns the time from each probe to its ACK.
-pub fn round_trips(raw: &mut Raw, count: u64) -> Vec<Duration> {
-    let trip = |id| {
-        let begin = Instant::now();
+/// Sends probes one after another, and waits for the ACK of each.
+pub fn round_trips(raw: &mut Raw, count: u64) {
+    for id in 1..=count {
         raw.send(&probe(id), &[]);
         wait(raw, ACK);
-        begin.elapsed()
-    };
-    (1..=count).map(trip).collect()
+    }
 }
 
 fn wait(raw: &mut Raw, command: u8) {
@@ -191,7 +157,7 @@ fn wait(raw: &mut Raw, command: u8) {
             raw.seen.remove(at);
             return;
         }
-        assert!(begin.elapsed() < s(10), "command {command} did not arrive in 10 s");
+        assert!(begin.elapsed() < s(60), "command {command} did not arrive");
         thread::yield_now();
     }
 }

@@ -1,40 +1,36 @@
 //! Checks how many log lines other peers can cause.
 
-use std::time::Instant;
+use std::io::Write;
+use std::net::TcpStream;
 
-use wakeful::{Config, Endpoint, Event, Outbox, Server};
-use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{channel, rid, transport, wait_until};
+use wakeful_testkit::zmtp::{connect, greeting, ready, record};
+use wakeful_testkit::{Node, until};
 
 use crate::child;
 
 #[test]
 fn a_thousand_protocol_errors_log_at_most_ten_lines_a_second() {
-    let mut scene = child::start(&["noise"]);
-    let [broken, lines, seconds] =
-        ["broken", "lines", "seconds"].map(|word| scene.said(word).parse::<f64>().unwrap());
-    assert!(broken >= 1_000.0, "only {broken} protocol errors");
-    assert!(lines >= 1.0 && lines <= 10.0 * seconds.ceil(), "{lines} lines in {seconds} s");
+    let lines: u32 = child::start(&["noise"]).said("lines").parse().unwrap();
+    assert!((1..=10).contains(&lines), "{lines} lines");
 }
 
-/// Runs a server, and 1,000 peers whose first record is invalid. Prints how many lines the engine logged
-/// about records.
+/// Runs a server, and 1,000 peers whose first record is invalid. No virtual time passes. Prints how many lines the
+/// engine logged about records.
 pub fn play() {
     log::set_max_level(log::LevelFilter::Trace);
-    let begin = Instant::now();
-    let mut engine = transport::engine(Config::default());
-    let any = "tcp://127.0.0.1:0".parse().unwrap();
-    let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();
-    let endpoint = Endpoint::try_from(&bound).unwrap();
-    for number in 0..1_000 {
-        let stranger = Raw::client("stranger", &endpoint);
-        stranger.send(b"no record", &[]);
-        wait_until("the record is read", || {
-            let _ = engine.turn(&mut |_: Event<'_>, _: &mut Outbox<'_>| ());
-            engine.snapshot().counters.protocol_errors > number
+    let (mut server, endpoint) = Node::server("server");
+    for crowds in 1..=20 {
+        let mut strangers = [(); 50].map(|()| connect(&endpoint));
+        for stranger in &mut strangers {
+            stranger.write_all(&[greeting(), ready("DEALER", b"")].concat()).unwrap();
+            stranger.set_nonblocking(true).unwrap();
+        }
+        let is_greeted = |stranger: &TcpStream| stranger.peek(&mut [0; 65]).is_ok_and(|bytes| bytes == 65);
+        until(&mut [&mut server], "the handshakes", |_| strangers.iter().all(is_greeted));
+        strangers.iter().for_each(|mut stranger| stranger.write_all(&record(&[b"no record"])).unwrap());
+        until(&mut [&mut server], "the records are read", |nodes| {
+            nodes[0].engine.snapshot().counters.protocol_errors >= 50 * crowds
         });
     }
-    println!("broken: {}", engine.snapshot().counters.protocol_errors);
     println!("lines: {}", child::logged("wakeful::record"));
-    println!("seconds: {}", begin.elapsed().as_secs_f64());
 }

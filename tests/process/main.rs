@@ -27,5 +27,4 @@ mod scarcity;
 mod secret;
 #[cfg(target_os = "linux")]
 mod starved;
-mod strangers;
 mod wall_clock;

@@ -14,7 +14,7 @@ pid_t getppid(void) {
     return fork();
 }
 
-/* Sets the wall clock ten seconds back while the file named by WAKEFUL_SET_BACK exists. */
+/* Sets the wall clock a minute back while the file named by WAKEFUL_SET_BACK exists. */
 int gettimeofday(struct timeval *restrict time, void *restrict zone) {
     static int (*real)(struct timeval *, void *);
     const char *file = getenv("WAKEFUL_SET_BACK");
@@ -22,7 +22,7 @@ int gettimeofday(struct timeval *restrict time, void *restrict zone) {
         *(void **)&real = dlsym(RTLD_NEXT, "gettimeofday");
     int result = real(time, zone);
     if (file && access(file, F_OK) == 0)
-        time->tv_sec -= 10;
+        time->tv_sec -= 60;
     return result;
 }
 

@@ -24,8 +24,6 @@ use crate::child;
 const CLIENTS: usize = 8;
 /// How long ZeroMQ's threads are starved. A peer whose answers do not arrive is judged within 15 s.
 const SPAN: Duration = Duration::from_secs(20);
-/// The results of the server, in milliseconds. One turn in a hundred takes as long as the slow turn.
-const RESULTS: [&str; 5] = ["ran", "waited", "worst round trip", "slow turn", "longest turn"];
 
 #[test]
 #[ignore = "takes long in real time"]
@@ -34,12 +32,11 @@ fn healthy_clients_stay_ready_while_zeromqs_threads_get_a_hundredth_of_a_process
     let endpoint = server.said("listening");
     let mut clients = child::start(&["healthy", &endpoint]);
 
-    let [ran, waited, trip, slow, longest] = RESULTS.map(|word| server.said(word).parse::<f64>().unwrap());
-    println!("ZeroMQ's threads ran for {ran} ms and waited {waited} ms for the processor");
-    println!("the worst round trip of a probe took {trip} ms, the longest turn {longest} ms");
+    let [ran, waited, blocked] =
+        ["ran", "waited", "blocked"].map(|word| server.said(word).parse::<f64>().unwrap());
     assert_eq!(server.said("lost"), "0");
-    assert!(ran <= waited, "ZeroMQ's threads were not starved: they ran {ran} ms and waited {waited} ms");
-    assert!(slow < 50.0, "one turn in a hundred took {slow} ms or more");
+    assert!(ran <= waited, "ZeroMQ's threads were not starved: they ran {ran} s and waited {waited} s");
+    assert!(blocked < 0.01, "{blocked} of the turns waited for another thread");
 
     clients.stdin = None;
     assert_eq!(clients.said("lost"), "0");
@@ -68,7 +65,7 @@ pub fn serve() {
     starve(&zeromqs, &allowed, begin);
     let mut turns = Vec::new();
     while begin.elapsed() < SPAN {
-        turns.push(turn(&mut server));
+        turns.push(f64::from(turn(&mut server)));
     }
     let [ran, waited] = on_processor(&zeromqs);
     // The threads keep their low priority, because only root may raise it.
@@ -76,17 +73,9 @@ pub fn serve() {
         sched_setaffinity(Some(thread), &allowed).unwrap();
     }
 
-    let snapshot = server.engine.snapshot();
-    let trips = snapshot.connections.iter().filter_map(|each| each.round_trip);
-    let worst = trips.map(|trip| trip.worst).max().unwrap_or_default();
-    turns.sort_unstable();
-    // A starved thread may hold a lock of the memory allocator. So single turns may take longer.
-    let slow = turns[turns.len() * 99 / 100];
-    let longest = turns[turns.len() - 1];
-    let results = [ran, waited, worst, slow, longest].map(|span| span.as_secs_f64() * 1e3);
-    for (word, millis) in RESULTS.iter().zip(results) {
-        println!("{word}: {millis:.1}");
-    }
+    println!("ran: {}\nwaited: {}", ran.as_secs_f64(), waited.as_secs_f64());
+    // A starved thread may hold a lock of the memory allocator. So single turns may wait.
+    println!("blocked: {}", turns.iter().sum::<f64>() / f64::from(turns.len() as u32));
     println!("lost: {}", reasons(&server.inbox.events).len());
     while !input.is_finished() {
         turn(&mut server);
@@ -139,12 +128,10 @@ fn starve(threads: &[Pid], allowed: &CpuSet, begin: Instant) {
     }
 }
 
-/// Waits for input for a short time, then turns once in real time. Returns how long the turn took.
-fn turn(node: &mut Node) -> Duration {
+/// Waits for input for a short time, then turns once in real time. Returns whether the turn blocked.
+fn turn(node: &mut Node) -> bool {
     node.engine.wait(Some(ms(5))).unwrap();
-    let begin = Instant::now();
-    node.engine.turn(&mut node.inbox).polled().unwrap();
-    begin.elapsed()
+    child::blocks(|| _ = node.engine.turn(&mut node.inbox).polled().unwrap())
 }
 
 fn replies(node: &Node) -> usize {

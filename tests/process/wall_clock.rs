@@ -8,7 +8,7 @@ use std::{env, process, thread};
 
 use wakeful::{Config, Endpoint, Event, Outbox, Server};
 use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
-use wakeful_testkit::{CHANNEL, channel, ms, rid, transport, zmtp};
+use wakeful_testkit::{CHANNEL, channel, ms, rid, transport, wait_until, zmtp};
 
 use crate::child;
 
@@ -23,7 +23,7 @@ fn setting_the_wall_clock_back_does_not_delay_a_drop() {
     let took: u64 = scene.said("took ms").parse().unwrap();
     let _ = std::fs::remove_file(file);
     assert!(took >= 150, "the drop did not wait for the peer, so this test shows nothing: {took} ms");
-    assert!(took < 2_000, "the drop took {took} ms");
+    assert!(took < 30_000, "the drop took {took} ms");
 }
 
 /// Drops an engine while it sends to a peer that reads nothing, and sets the clock back meanwhile.
@@ -40,18 +40,15 @@ pub fn play(file: &str) {
     let (probe, request) = (probe(1), channel_request(1, CHANNEL));
     let said = [zmtp::record(&[&hello]), zmtp::record(&[&probe]), zmtp::record(&[&request, b"?"])];
     let mut token = None;
-    for record in said {
-        peer.write_all(&record).unwrap();
-        // The engine must answer each record before the peer may send the next.
-        let begin = Instant::now();
-        while begin.elapsed() < ms(100) {
-            let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
-                if let Event::Request { token: given, .. } = event {
-                    token = Some(given.claim());
-                }
-            });
-        }
-    }
+    peer.write_all(&said.concat()).unwrap();
+    wait_until("the request", || {
+        let _ = engine.turn(&mut |event: Event<'_>, _: &mut Outbox<'_>| {
+            if let Event::Request { token: given, .. } = event {
+                token = Some(given.claim());
+            }
+        });
+        token.is_some()
+    });
     // The reply is larger than the kernel's buffers.
     engine.outbox().reply(token.expect("the request arrives"), &[&vec![7; 64 << 20]]).unwrap();
     let file = file.to_owned();

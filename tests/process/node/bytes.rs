@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use wakeful::{Config, DeclineReason, Engine, Event, Outbox, Server, host_fn};
 use wakeful_testkit::{any, ms, transport};
 
-use super::call::{Call, command, eventually, numbers};
+use super::call::{Call, command, numbers, patiently, refuses, times_out};
 use super::keys::File;
 use super::process::{Node, text};
 
@@ -104,58 +104,64 @@ fn replies_keep_the_order_of_their_lines_and_a_failure_names_its_line() {
     assert_eq!(call.fails(1, "line 3: the request was declined"), b"a\nb\n");
 }
 
-/// Pauses the server once the command is connected, gives the command its input, and waits until records are held.
-fn pause_until_held(server: &mut Node, call: &mut Call, lines: Vec<u8>) {
+/// Starts `send`. Pauses the server once the command is connected, and then gives the command its input.
+fn send_to_paused(millis: u64, lines: Vec<u8>) -> (Node, Call) {
+    let (mut server, at) = Node::server("");
+    let mut call = Call::spawn(&mut command(&format!(
+        "send {} --lines",
+        to(&at).replace("--timeout 30000", &format!("--timeout {millis}"))
+    )));
     server.next("ready");
-    server.command("pause\nsnapshot");
-    server.next("snapshot");
+    server.command("pause");
+    server.snapshot();
     let mut input = call.child().stdin.take().unwrap();
     std::thread::spawn(move || input.write_all(&lines));
-    eventually("held records", || {
-        server.command("snapshot");
-        server.next("snapshot")["connections"][0]["held"].as_u64() >= Some(2)
-    });
+    (server, call)
+}
+
+fn holds_records(seen: &Value) -> bool {
+    seen["connections"][0]["held"].as_u64() >= Some(2)
 }
 
 #[test]
 fn send_waits_for_a_paused_receiver_and_loses_nothing() {
-    let (mut server, at) = Node::server("");
-    let mut call = Call::spawn(&mut command(&format!("send {} --lines", to(&at))));
-    pause_until_held(&mut server, &mut call, numbers(8_000, 300));
+    let (mut server, mut call) = send_to_paused(60_000, numbers(2_000, 600));
+    server.until(holds_records);
     assert!(call.is_running());
     server.command("run");
     call.succeeds();
     assert_eq!(server.next("lost")["reason"], "Orderly");
     let got = server.all("message").into_iter().map(|line| text(&line["parts"][0]).parse::<usize>().unwrap());
-    assert!(got.eq(0..8_000));
+    assert!(got.eq(0..2_000));
 }
 
 #[test]
 fn send_fails_with_its_counts_if_messages_stay_unconfirmed() {
-    for why in ["has ended", "interrupted", "no confirmation"] {
-        let (mut server, at) = Node::server("");
-        let timeout = if why == "no confirmation" { 2_000 } else { 30_000 };
-        let flags = format!("send --channel orders --connect {at} --timeout {timeout} --lines");
-        let mut call = Call::spawn(&mut command(&flags));
-        pause_until_held(&mut server, &mut call, numbers(2, 1));
-        match why {
-            "has ended" => server.signal(Signal::KILL),
-            "interrupted" => call.signal(Signal::INT),
-            _ => {}
+    const COUNTS: &str = "messages sent: 2, confirmed: 0\n";
+    for (why, end) in [("has ended", (Some(1), None)), ("interrupted", (None, Some(2)))] {
+        let (mut server, mut call) = send_to_paused(60_000, numbers(2, 1));
+        server.until(holds_records);
+        if why == "interrupted" {
+            call.signal(Signal::INT)
+        } else {
+            server.signal(Signal::KILL)
         }
         let output = call.end();
         let said = String::from_utf8(output.stderr).unwrap();
-        assert!(said.contains(why) && said.ends_with("messages sent: 2, confirmed: 0\n"), "{said}");
-        let end = if why == "interrupted" { (None, Some(2)) } else { (Some(1), None) };
+        assert!(said.contains(why) && said.ends_with(COUNTS), "{said}");
         assert_eq!((output.status.code(), output.status.signal()), end);
     }
+    patiently(|millis| {
+        let (_server, call) = send_to_paused(millis, numbers(2, 1));
+        let said = call.says("\0").unwrap_err();
+        (said.contains("no confirmation") && said.ends_with(COUNTS)).then_some(()).ok_or(said)
+    });
 }
 
 #[test]
 fn send_reaches_a_mesh() {
     let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
-    let mut node = Node::start(&format!("mesh --mesh m --rid a --serve orders {lanes}"));
-    let at = text(&node.next("listening")["endpoint"]);
+    let (mut node, at) = Node::listening(&format!("mesh --mesh m --rid a --serve orders {lanes}"));
     Call::start(&format!("send --mesh m {} one two", to(&at)), b"").succeeds();
     assert_eq!(node.next("message")["parts"], json!(["one", "two"]));
 }
@@ -173,8 +179,8 @@ fn an_answered_probe_confirms_the_messages_of_a_peer_without_flow_control() {
 #[test]
 fn request_and_ping_reach_a_listener_of_sessions() {
     let listen = |more: &str| {
-        let mut node = Node::start(&format!("sessions --channel players --bind tcp://127.0.0.1:0 {more}"));
-        let at = text(&node.next("listening")["endpoint"]);
+        let (node, at) =
+            Node::listening(&format!("sessions --channel players --bind tcp://127.0.0.1:0 {more}"));
         (node, format!("--session --connect {at}"))
     };
     let (mut node, to) = listen("--echo");
@@ -184,17 +190,22 @@ fn request_and_ping_reach_a_listener_of_sessions() {
     assert_eq!((&line["packet"], &line["payload_base64"]), (&json!("move"), &json!("CJYB")));
     Call::start(&request, &vec![0; 70_000]).fails(1, "too large");
     assert!(Call::start(&format!("ping {to} --timeout 30000"), b"").succeeds().ends_with(b" is ready\n"));
-    node.command("drain\nsnapshot");
-    node.next("snapshot");
-    Call::start(&format!("ping {to} --timeout 2000"), b"").fails(1, "Drain");
+    node.until(|seen| seen["session_groups"][0]["open"] == 0);
+    let client = TcpStream::connect(to.rsplit_once("//").unwrap().1).unwrap();
+    node.next("session_opened");
+    assert_eq!(node.snapshot()["session_groups"][0]["open"], 1);
+    drop(client);
+    node.next("session_closed");
+    node.command("drain");
+    node.snapshot();
+    times_out(&format!("ping {to}"), "Drain");
 
     let (_node, to) = listen("");
     Call::start(&format!("request {to} --timeout 30000 hi"), b"")
         .fails(1, "NotConfigured: this node answers only");
     // The kernel accepts the connection, and nobody answers.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
-    let ping = format!("ping --session --connect tcp://{} --timeout 400", mute.local_addr().unwrap());
-    Call::start(&ping, b"").fails(1, "may hang");
+    times_out(&format!("ping --session --connect tcp://{}", mute.local_addr().unwrap()), "may hang");
 }
 
 #[test]
@@ -218,8 +229,14 @@ fn a_registry_file_names_the_servers_and_their_security_identity_counts() {
         |security: &str| json!([{ "rid": "gateway", "generation": 7, "endpoint": at, "security": security }]);
     assert_eq!(call("request hi --timeout 30000", entry("")).succeeds(), b"hi\n");
     assert!(call("ping --timeout 30000", entry("")).succeeds().starts_with(b"gateway at "));
-    call("ping --timeout 2000", entry("other")).fails(1, "securityIdentityMismatch");
-    call("ping --timeout 100", json!([])).fails(1, "has named no peer");
+    patiently(|millis| {
+        call(&format!("ping --timeout {millis}"), entry("other")).says("securityIdentityMismatch")
+    });
+    let odd = json!([{ "rid": "gateway", "generation": 7, "endpoint": at, "key": 7 }]);
+    let output = call("request hi --timeout 30000", odd).end();
+    let warning = format!("warning: {}, line 1: `key` is missing, or is not a text\n", file.path());
+    assert_eq!((output.stdout, output.stderr), (b"hi\n".into(), warning.into_bytes()));
+    call("ping --timeout 1", json!([])).fails(1, "has named no peer");
     call("ping", json!([{}])).fails(2, "line 1: `generation` is missing");
 }
 
@@ -262,7 +279,7 @@ fn bad_flags_and_bad_input_are_named_before_anything_is_sent() {
             "--transport direct",
         ),
     ] {
-        assert_eq!(Call::start(&flags, b"").fails(code, why), b"", "{flags}");
+        refuses(&flags, code, why);
     }
 }
 

@@ -65,13 +65,13 @@ impl Drop for Cable {
 
 /// Waits until this node has lost its peer by a verdict.
 fn await_verdict(node: &mut Node) {
-    let lost = node.next_within(25.0, "lost", |_| true);
+    let lost = node.next("lost");
     assert_eq!(lost["reason"], "NoAnswer", "{lost}");
 }
 
 fn await_return(nodes: &mut [Node; 2]) {
     for node in nodes.iter_mut() {
-        node.next_within(30.0, "ready", |_| true);
+        node.next("ready");
     }
 }
 
@@ -95,7 +95,7 @@ fn when_one_direction_fails_both_nodes_lose_their_peer() {
     let mut nodes = cable.nodes();
     assert!(ip(&format!("-n {} route add blackhole {CLIENT}/32", cable.server)));
     await_verdict(&mut nodes[1]);
-    nodes[0].next_within(10.0, "lost", |_| true);
+    nodes[0].next("lost");
     assert!(ip(&format!("-n {} route delete blackhole {CLIENT}/32", cable.server)));
     await_return(&mut nodes);
 }

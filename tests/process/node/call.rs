@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::{Node, ms};
 
-use super::process::binary;
+use super::process::{WATCHDOG, binary};
 
 /// A running command. Dropping it kills the process.
 pub struct Call(pub Option<Child>);
@@ -78,6 +78,16 @@ impl Call {
         assert_eq!(output.status.code(), Some(code), "{said}");
         output.stdout
     }
+
+    /// Checks that the command prints only an error, and exits with 1. Returns the error if it lacks `why`.
+    #[track_caller]
+    pub fn says(self, why: &str) -> Result<(), String> {
+        let Output { status, stdout, stderr } = self.end();
+        let said = String::from_utf8(stderr).unwrap();
+        assert!(status.code() == Some(1) && stdout.is_empty(), "{status}: {said}");
+        assert!(said.starts_with("error: ") && said.lines().count() == 1, "{said}");
+        said.contains(why).then_some(()).ok_or(said)
+    }
 }
 
 impl Drop for Call {
@@ -90,14 +100,57 @@ impl Drop for Call {
 
 #[track_caller]
 pub fn eventually(what: &str, mut has_come: impl FnMut() -> bool) {
-    let end = Instant::now() + s(15);
+    let end = Instant::now() + WATCHDOG;
     while !has_come() {
         assert!(Instant::now() < end, "no sign of {what}");
-        thread::sleep(ms(5));
+        thread::sleep(ms(1));
     }
+}
+
+/// Turns an engine of this process in real time, until `done`.
+#[track_caller]
+pub fn turn_until(node: &mut Node, mut done: impl FnMut(&Node) -> bool) {
+    let end = Instant::now() + WATCHDOG;
+    while !done(node) {
+        assert!(Instant::now() < end, "{}", node.engine.snapshot());
+        node.engine.wait(Some(ms(1))).unwrap();
+        node.now = Instant::now();
+        let _ = node.turn();
+    }
+}
+
+/// Plays a scene that needs a time in milliseconds, with longer times until it shows what it should. So only a slow
+/// machine waits long.
+#[track_caller]
+pub fn patiently(mut scene: impl FnMut(u64) -> Result<(), String>) {
+    [200, 1_000, 5_000]
+        .into_iter()
+        .find_map(|millis| scene(millis).ok())
+        .unwrap_or_else(|| scene(25_000).unwrap());
+}
+
+/// Checks why a command fails when its `--timeout` is over.
+#[track_caller]
+pub fn times_out(flags: &str, why: &str) {
+    patiently(|millis| Call::start(&format!("{flags} --timeout {millis}"), b"").says(why));
+}
+
+/// Plays cases that mostly wait, all at once.
+pub fn side_by_side<T: Send>(cases: impl IntoIterator<Item = T>, play: impl Fn(T) + Sync) {
+    thread::scope(|scope| cases.into_iter().for_each(|case| drop(scope.spawn(|| play(case)))));
+}
+
+/// Checks that flags are refused with this exit code and one line.
+#[track_caller]
+pub fn refuses(flags: &str, code: i32, why: &str) {
+    let Output { status, stdout, stderr } = command(flags).output().unwrap();
+    let said = String::from_utf8(stderr).unwrap();
+    assert_eq!((status.code(), stdout.len(), said.lines().count()), (Some(code), 0, 1), "{flags}: {said}");
+    assert!(said.starts_with("error: ") && said.contains(why), "{flags}: {said}");
 }
 
 /// Returns lines of this width with the numbers from 0.
 pub fn numbers(count: usize, width: usize) -> Vec<u8> {
-    (0..count).flat_map(|number| format!("{number:0width$}\n").into_bytes()).collect()
+    let line = |number: String| "0".repeat(width.saturating_sub(number.len())) + &number + "\n";
+    (0..count).map(|number| line(number.to_string())).collect::<String>().into()
 }

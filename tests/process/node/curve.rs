@@ -31,7 +31,7 @@ fn clients_with_allowed_keys_are_served_and_other_clients_report_why_they_are_re
     ));
     let at = endpoint(&server.next("listening"));
     let client = |rid: &str, file: &File| {
-        Node::client(rid, &at, &format!("--request hello --every 100 --keys {}", file.path()))
+        Node::client(rid, &at, &format!("--request hello --every 20 --keys {}", file.path()))
     };
     let mut trader = client("trader", &known);
     assert_eq!(trader.next("completed")["outcome"], "Reply");
@@ -52,8 +52,7 @@ fn clients_with_allowed_keys_are_served_and_other_clients_report_why_they_are_re
     // `trader` changes to the key of `stranger`, which is allowed.
     trader.command(&format!("keys {}", other.path()));
     trader.next("ready");
-    server.command("snapshot");
-    let snapshot = server.next("snapshot");
+    let snapshot = server.snapshot();
     assert!(snapshot["counters"]["keys_refused"].as_u64() > Some(0), "{snapshot}");
     let connections = snapshot["connections"].as_array().unwrap();
     assert!(connections.iter().all(|each| each["key"] == other_public.as_str()), "{snapshot}");
@@ -72,14 +71,14 @@ fn a_mesh_and_a_fanout_channel_work_with_keys() {
     ));
     let at = endpoint(&first.next("listening"));
     let mut second = Node::start(&format!(
-        "mesh --mesh lobby --rid b --connect {at} --request matches=hello --every 100 --keys {}",
+        "mesh --mesh lobby --rid b --connect {at} --request matches=hello --every 20 --keys {}",
         b.path()
     ));
     assert_eq!(second.next("completed")["parts"], serde_json::json!(["hello"]));
 
     let allowed = File::new(&b_public);
     let (_publisher, plain) = Node::publisher(&format!(
-        "--publish EUR=1.1 --every 50 --keys {} --allow {}",
+        "--publish EUR=1.1 --every 20 --keys {} --allow {}",
         a.path(),
         allowed.path()
     ));

@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use super::call::refuses;
 use super::process::{Node, binary};
 
 /// A pair of keys that belong together.
@@ -61,9 +62,6 @@ fn bad_keys_give_one_error_line_and_exit_code_2() {
         (format!("client --channel c --connect tcp://127.0.0.1:1#~{}", &key[1..]), "character 1"),
     ];
     for (flags, why) in cases {
-        let output = Command::new(binary()).args(flags.split_whitespace()).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{flags}: {said}");
-        assert!(said.lines().count() == 1 && said.contains(why), "{flags}: {said}");
+        refuses(&flags, 2, why);
     }
 }

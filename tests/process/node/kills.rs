@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use wakeful::{OwnedEvent, ReplyToken, SendError, Target, Unanswered};
 use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
-use wakeful_testkit::{self, channel, ms, s};
+use wakeful_testkit::{self, channel, ms, s, settle};
 
+use super::call::turn_until;
 use super::mesh::listens;
 use super::process::Node;
 
@@ -22,8 +23,9 @@ enum Link {
 
 // ---- The answering process is killed ----
 
-/// The time from the request to the kill. The handler takes 100 ms. The last kill waits for the reply.
-const STEPS: [Duration; 8] = [ms(0), ms(1), ms(10), ms(60), ms(99), ms(101), ms(104), s(10)];
+/// The time from the request to the kill. The handler takes 20 ms. The first kill finds the process stopped, and the
+/// last waits for the reply.
+const STEPS: [Duration; 7] = [ms(0), ms(1), ms(10), ms(19), ms(21), ms(24), Duration::MAX];
 
 #[test]
 fn a_request_ends_exactly_once_whenever_its_server_is_killed() {
@@ -40,27 +42,31 @@ fn kill_answering(link: Link) {
     let outcomes = STEPS.map(|step| {
         let (answering, mut asking, target) = match link {
             Link::ClientServer => {
-                let (server, endpoint) = Node::server("--echo --slow 100");
+                let (server, endpoint) = Node::server("--echo --slow 20");
                 let client = wakeful_testkit::Node::client("asking", &endpoint.parse().unwrap());
                 (server, client, Target::from(&orders))
             }
             Link::Mesh => {
-                let (node, endpoint) = listens("answering", "--serve orders --echo --slow 100");
+                let (node, endpoint) = listens("answering", "--serve orders --echo --slow 20");
                 let dialler = plain("asking").peer(endpoint.parse().unwrap());
                 (node, wakeful_testkit::Node::join(dialler).0, Target::from((&lobby, &orders)))
             }
         };
-        turn_until(&mut asking, s(10), |asking| asking.ready_peers() == 1);
+        turn_until(&mut asking, |asking| asking.ready_peers() == 1);
         asking.events();
-        asking.engine.request(target, &[b"?"], s(5)).unwrap();
-        let is_over = |asking: &wakeful_testkit::Node| {
-            asking.inbox.events.iter().any(|event| was_answered(event).is_some())
-        };
-        turn_until(&mut asking, step, is_over);
+        if step.is_zero() {
+            answering.signal(Signal::STOP);
+        }
+        asking.engine.request(target, &[b"?"], s(60)).unwrap();
+        let begin = Instant::now();
+        turn_until(&mut asking, |asking| {
+            begin.elapsed() >= step || asking.inbox.events.iter().any(|event| was_answered(event).is_some())
+        });
         answering.signal(Signal::KILL);
-        turn_until(&mut asking, s(10), |asking| asking.ready_peers() == 0);
-        // If the request ended twice, the second end would come now.
-        turn_until(&mut asking, ms(100), |_| false);
+        turn_until(&mut asking, has_lost);
+        // If the request ended twice, the second end would come at its deadline or at the stop.
+        let _ = asking.pass(s(120));
+        asking.engine.stop(&mut asking.inbox);
         let ends: Vec<bool> = asking.events().iter().filter_map(was_answered).collect();
         assert_eq!(ends.len(), 1, "the request ended {} times after a kill at {step:?}", ends.len());
         ends[0]
@@ -115,12 +121,12 @@ fn kill_asking(link: Link) {
         }
     };
     for step in [Step::Unread, Step::Read, Step::Answered] {
-        let mut asking = Node::start(&format!("{flags} --every 20 --report 20"));
-        turn_until(&mut answering, s(10), |answering| answering.engine.snapshot().replies > 0);
+        let mut asking = Node::start(&format!("{flags} --every 10"));
+        turn_until(&mut answering, |answering| answering.engine.snapshot().replies > 0);
         // No turn happens meanwhile, so these requests lie unread.
-        asking.next_within(10.0, "snapshot", |asking| asking["requests"].as_u64() >= Some(5));
+        asking.until(|asking| asking["requests"].as_u64() >= Some(5));
         if step != Step::Unread {
-            turn_until(&mut answering, s(10), |answering| answering.engine.snapshot().replies >= 5);
+            turn_until(&mut answering, |answering| answering.engine.snapshot().replies >= 5);
         }
         if step == Step::Answered {
             for token in tokens(answering.events()) {
@@ -128,9 +134,9 @@ fn kill_asking(link: Link) {
             }
         }
         asking.signal(Signal::KILL);
-        turn_until(&mut answering, s(10), |answering| answering.ready_peers() == 0);
+        turn_until(&mut answering, has_lost);
         // A second loss or a late request would come now.
-        turn_until(&mut answering, ms(100), |_| false);
+        settle(&mut [&mut answering]);
 
         let mut events = answering.events();
         let last = events.pop();
@@ -158,16 +164,6 @@ fn tokens(events: Vec<OwnedEvent>) -> Vec<ReplyToken> {
     events.into_iter().filter_map(token).collect()
 }
 
-/// Turns an engine in real time until `done` returns true or the time is over.
-fn turn_until(
-    node: &mut wakeful_testkit::Node,
-    span: Duration,
-    done: impl Fn(&wakeful_testkit::Node) -> bool,
-) {
-    let begin = Instant::now();
-    while !done(node) && begin.elapsed() < span {
-        node.now = Instant::now();
-        let _ = node.turn();
-        node.engine.wait(Some(ms(1))).unwrap();
-    }
+fn has_lost(node: &wakeful_testkit::Node) -> bool {
+    node.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
 }

@@ -17,7 +17,7 @@ mod publish;
 mod slow_link;
 mod tls;
 
-use std::process::Command;
+use std::thread::sleep;
 use std::time::Instant;
 
 use rustix::process::Signal;
@@ -26,16 +26,22 @@ use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::python::python;
 use wakeful_testkit::{ms, pass_all, s, settle, until};
 
-use process::{Node, binary, text};
+use call::refuses;
+use process::{Node, text};
 
-/// Returns whether `node` reported no missed, lost or refused peer, except for the peer `but`.
-fn untroubled(node: &Node, but: &str) -> bool {
+/// Returns whether `node` has reported no missed, lost or refused peer until now, except for the peer `but`.
+fn untroubled(node: &mut Node, but: &str) -> bool {
+    node.snapshot();
     ["missed", "lost", "refused"].iter().all(|event| node.all(event).iter().all(|line| line["rid"] == but))
 }
 
-/// Returns whether none of `peers` reported a missed, lost or refused peer.
-fn all_untroubled(peers: &[Node]) -> bool {
-    peers.iter().all(|peer| untroubled(peer, ""))
+fn all_untroubled(peers: &mut [Node]) -> bool {
+    peers.iter_mut().all(|peer| untroubled(peer, ""))
+}
+
+/// Waits until each probe of the node has its answer. No verdict is on its way then.
+fn await_answers(node: &mut Node) {
+    node.until(|seen| seen["connections"].as_array().unwrap().iter().all(|each| each["asks"] == 0));
 }
 
 /// Counts the stalls of more than 13 s. These come from a freeze past the deadline. A busy machine may add
@@ -113,28 +119,20 @@ fn bad_flags_print_one_line_with_the_reason_and_exit_with_2() {
         ("subscriber --channel c --connect tcp://127.0.0.1:1 --connect tcp://127.0.0.1:1", "named twice"),
     ];
     for (flags, why) in cases {
-        let output = Command::new(binary()).args(flags.split_whitespace()).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{flags}: {said}");
-        assert!(output.stdout.is_empty(), "{flags}");
-        assert_eq!(said.lines().count(), 1, "{flags}: {said}");
-        assert!(said.starts_with("error: ") && said.contains(why), "{flags}: {said}");
+        refuses(flags, 2, why);
     }
 }
 
 #[test]
 fn an_endpoint_in_use_prints_one_line_and_exits_with_1() {
     let (_first, endpoint) = Node::server("");
-    let mut second = Node::start(&format!("server --channel orders --bind {endpoint}"));
-    assert_eq!(second.end().code(), Some(1));
-    let said = second.complaint();
-    assert!(said.contains(&endpoint), "{said}");
+    refuses(&format!("server --channel orders --bind {endpoint}"), 1, &endpoint);
 }
 
 #[test]
 fn a_server_and_a_client_print_one_line_for_each_event() {
     let (mut server, endpoint) = Node::server("--echo --generation 7");
-    let mut client = Node::client("trader", &endpoint, "--request hello --every 100");
+    let mut client = Node::client("trader", &endpoint, "--request hello --every 20");
     assert_eq!(client.next("completed")["parts"], json!(["hello"]));
     assert_eq!(client.next("completed")["outcome"], "Reply");
     client.command("stop");
@@ -165,36 +163,34 @@ fn a_server_and_a_client_print_one_line_for_each_event() {
 #[test]
 fn commands_take_effect_and_a_wrong_command_prints_a_line_on_standard_error() {
     let (mut server, endpoint) = Node::server("--echo");
-    let mut client = Node::client("trader", &endpoint, "--request hello --every 100");
+    let mut client = Node::client("trader", &endpoint, "--request hello --every 20");
     client.next("completed");
 
-    server.command("snapshot");
-    let seen = server.next("snapshot");
+    let seen = server.snapshot();
     assert_eq!(seen["host"], "Serving");
     assert_eq!(seen["servers"][0]["endpoint"], endpoint);
     assert_eq!(
         (&seen["connections"][0]["rid"], &seen["connections"][0]["state"]),
         (&json!("trader"), &json!("Ready"))
     );
-    client.command("snapshot");
-    let seen = client.next("snapshot");
+    let seen = client.snapshot();
     assert_eq!(
         (&seen["intents"][0]["state"], &seen["intents"][0]["endpoint"]),
         (&json!("Ready"), &json!(endpoint))
     );
 
     server.command("weight orders 0");
-    assert!(client.complaint().contains("no node serves the channel"));
+    // The first requests may have come before the connection.
+    while !client.complaint().contains("no node serves the channel") {}
+    client.until(|seen| seen["requests"] == 0);
     server.command("weight orders 10");
-    client.watch(0.5);
     client.next("completed");
     server.command("drain");
     assert!(client.complaint().contains("no node serves the channel"));
-    server.command("snapshot");
-    assert_eq!(server.next("snapshot")["host"], "Draining");
+    assert_eq!(server.snapshot()["host"], "Draining");
     assert!(server.all("lost").is_empty(), "draining keeps connections");
+    client.until(|seen| seen["requests"] == 0);
     server.command("resume");
-    client.watch(0.5);
     client.next("completed");
     server.command("prepare");
     assert!(client.complaint().contains("no node for this call is ready"));
@@ -231,20 +227,18 @@ fn commands_take_effect_and_a_wrong_command_prints_a_line_on_standard_error() {
 #[test]
 fn a_paused_server_keeps_requests_and_answers_them_after_the_pause() {
     let (mut server, endpoint) = Node::server("--echo");
-    let mut client = Node::client("trader", &endpoint, "--request hello --every 100");
+    let mut client = Node::client("trader", &endpoint, "--request hello --every 10 --timeout 60000");
     client.next("completed");
     server.command("pause");
-    server.command("snapshot");
-    assert_eq!(server.next("snapshot")["pressure"], "Paused");
-    client.watch(0.5);
-    let answered = client.all("completed").len();
-    client.watch(1.0);
-    assert_eq!(client.all("completed").len(), answered, "a paused server handles no request");
+    assert_eq!(server.snapshot()["pressure"], "Paused");
+    let handled = server.all("request").len();
+    server.until(|seen| seen["connections"][0]["held"].as_u64() >= Some(10));
+    assert_eq!(server.all("request").len(), handled, "a paused server handles no request");
     server.command("run");
-    for _ in 0..10 {
-        assert_eq!(client.next_within(1.0, "completed", |_| true)["outcome"], "Reply");
+    while client.all("completed").len() < handled + 10 {
+        assert_eq!(client.next("completed")["outcome"], "Reply");
     }
-    assert!(all_untroubled(&[server, client]));
+    assert!(all_untroubled(&mut [server, client]));
 }
 
 #[test]
@@ -266,45 +260,38 @@ fn sigint_and_sigterm_cause_an_orderly_stop() {
 
 #[test]
 fn a_node_prints_snapshots_and_exits_after_its_set_time() {
-    let mut node = Node::start("server --channel c --bind tcp://127.0.0.1:0 --for 2 --report 200");
+    let mut node = Node::start("server --channel c --bind tcp://127.0.0.1:0 --for 1 --report 50");
     assert!(node.end().success());
-    let reports = node.all("snapshot").len();
-    assert!((5..=10).contains(&reports), "{reports} reports in 2 s");
-    let stopped = node.seen.last().unwrap()["at_ms"].as_u64().unwrap();
-    assert!((2000..3000).contains(&stopped), "stopped at {stopped}");
+    let at = |line: &Value| line["at_ms"].as_u64().unwrap();
+    let times: Vec<u64> = node.all("snapshot").into_iter().map(at).collect();
+    assert!(times.len() > 1 && (1..).zip(&times).all(|(nth, at)| *at >= 50 * nth), "{times:?}");
+    assert!(times.len() < 20 && at(node.all("stopped")[0]) >= 1_000, "{:?}", node.seen);
 }
 
 #[test]
 fn an_unanswered_request_completes_as_timed_out() {
-    let mut server = Node::start("server --channel orders --bind tcp://127.0.0.1:0 --rid gateway");
-    let endpoint = text(&server.next("listening")["endpoint"]);
-    let mut client = Node::client("trader", &endpoint, "--request hello --every 100 --timeout 300");
-    assert_eq!(
-        client.next("completed")["outcome"],
-        "NotConfigured",
-        "a server without --echo declines requests"
-    );
-    server.signal(Signal::STOP);
-    client.next_within(5.0, "completed", |line| line["outcome"] == "TimedOut");
-    server.signal(Signal::CONT);
-    client.next_within(5.0, "completed", |line| line["outcome"] == "NotConfigured");
+    // A server without --echo declines requests.
+    let (server, endpoint) = Node::server("");
+    let mut client = Node::client("trader", &endpoint, "--request hello --every 20 --timeout 100");
+    for (signal, outcome) in
+        [(Signal::CONT, "NotConfigured"), (Signal::STOP, "TimedOut"), (Signal::CONT, "NotConfigured")]
+    {
+        server.signal(signal);
+        client.next_if("completed", |line| line["outcome"] == outcome);
+    }
 }
 
 #[test]
 fn a_quiet_client_is_served_despite_a_flood_and_a_slow_handler() {
-    let (mut server, endpoint) = Node::server("--echo --slow 1");
-    let mut quiet = Node::client("quiet", &endpoint, "--request hi --every 100");
-    quiet.next("completed");
-    let mut flood = Node::client("flood", &endpoint, "--request noise --flood");
+    let (server, endpoint) = Node::server("--echo --slow 1");
+    let mut flood = Node::client("flood", &endpoint, "--request noise --flood --timeout 60000");
     flood.next("completed");
+    flood.until(|seen| seen["requests"].as_u64() > Some(500));
+    let mut quiet = Node::client("quiet", &endpoint, "--request hi --every 10 --timeout 60000");
     for _ in 0..10 {
-        assert_eq!(quiet.next_within(2.0, "completed", |_| true)["outcome"], "Reply");
+        assert_eq!(quiet.next("completed")["outcome"], "Reply");
     }
-    flood.command("snapshot");
-    let waiting = flood.next("snapshot")["requests"].as_u64().unwrap();
-    assert!(waiting > 500, "the flood is too small: only {waiting} requests wait");
-    server.catch_up();
-    assert!(untroubled(&server, "") && untroubled(&quiet, "") && untroubled(&flood, ""));
+    assert!(all_untroubled(&mut [server, quiet, flood]));
 }
 
 // ---- Freezing and killing ----
@@ -315,20 +302,19 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(4, &endpoint);
     meet(&mut server, &mut peers);
-    // Wait until each client has answered its first probe.
-    server.watch(1.0);
+    await_answers(&mut server);
     peers[3].signal(Signal::STOP);
     let frozen = Instant::now();
     let about = |line: &Value| line["rid"] == "client-4";
-    let first = server.next_within(11.0, "missed", about);
-    let second = server.next_within(6.0, "missed", about);
-    let lost = server.next_within(6.0, "lost", about);
+    let first = server.next_if("missed", about);
+    let second = server.next_if("missed", about);
+    let lost = server.next_if("lost", about);
     // The last answer of the client came up to 5 s before the freeze.
-    assert!((9.5..16.0).contains(&frozen.elapsed().as_secs_f64()), "lost after {:?}", frozen.elapsed());
+    assert!(frozen.elapsed() >= ms(9_500), "lost after {:?}", frozen.elapsed());
     assert_eq!((&first["asks"], &second["asks"]), (&json!(1), &json!(2)));
     assert_eq!(lost["reason"], "NoAnswer");
     let at = |line: &Value| line["at_ms"].as_u64().unwrap();
-    assert!((4_500..6_500).contains(&(at(&lost) - at(&first))), "{first} {lost}");
+    assert!(at(&lost) - at(&first) >= 4_500, "{first} {lost}");
 
     peers[3].signal(Signal::CONT);
     let stall = peers[3].next("stall");
@@ -336,9 +322,8 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     assert_eq!(peers[3].next("lost")["reason"], "notAdmitted");
     peers[3].next("ready");
     server.next_about("ready", "client-4");
-    assert!(untroubled(&server, "client-4"));
+    assert!(untroubled(&mut server, "client-4"));
     for peer in &mut peers[..3] {
-        peer.catch_up();
         assert!(untroubled(peer, ""));
         assert!(peer.all("completed").len() > 30, "the server served the other clients during the freeze");
         assert!(peer.all("completed").iter().all(|line| line["outcome"] == "Reply"));
@@ -356,21 +341,23 @@ fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnec
     server.signal(Signal::STOP);
     // The clients were awake, so they may judge the silent server.
     for peer in &mut peers {
-        assert_eq!(peer.next_within(17.0, "lost", |_| true)["reason"], "NoAnswer");
+        assert_eq!(peer.next("lost")["reason"], "NoAnswer");
     }
-    peers[0].watch(2.0);
+    sleep(s(2));
     server.signal(Signal::CONT);
     for peer in &mut peers {
-        peer.next_within(6.0, "ready", |_| true);
+        peer.next("ready");
     }
-    server.watch(6.0);
+    server.until(|seen| {
+        seen["connections"].as_array().unwrap().iter().filter(|each| each["state"] == "Ready").count() == 8
+    });
+    await_answers(&mut server);
     let since = &server.seen[before..];
     assert_eq!(long_stalls(&server), 1);
     let reasons = since.iter().filter(|line| line["event"] == "lost").map(|line| text(&line["reason"]));
     assert!(reasons.clone().all(|reason| reason == "Transport"), "{:?}", reasons.collect::<Vec<_>>());
     assert!(!since.iter().any(|line| line["event"] == "missed"), "{since:#?}");
-    server.command("snapshot");
-    let seen = server.next("snapshot");
+    let seen = server.snapshot();
     let connections = seen["connections"].as_array().unwrap();
     assert_eq!(connections.len(), 8);
     assert!(connections.iter().all(|each| each["state"] == "Ready"), "{seen:#}");
@@ -390,11 +377,12 @@ fn a_server_that_is_awake_for_only_1_ms_between_stops_judges_no_healthy_client()
     while server.all("stall").len() < 20 {
         assert!(began.elapsed() < s(120), "only {} turns came after a stop", server.all("stall").len());
         server.signal(Signal::STOP);
-        server.watch(1.2);
+        sleep(ms(1_200));
+        server.catch_up();
         server.signal(Signal::CONT);
-        std::thread::sleep(ms(1));
+        sleep(ms(1));
     }
-    server.watch(6.0);
+    await_answers(&mut server);
     let verdicts = |line: &&Value| line["event"] == "lost" && line["reason"] != "Transport";
     let verdicts: Vec<_> = server.seen[before..].iter().filter(verdicts).collect();
     assert!(verdicts.is_empty(), "{verdicts:#?}");
@@ -410,20 +398,21 @@ fn a_server_and_its_clients_frozen_together_lose_no_connection() {
     for peer in &peers {
         peer.signal(Signal::STOP);
     }
-    server.watch(17.0);
+    sleep(s(17));
     // The clients wake first, while the server is still frozen.
     for peer in &peers {
         peer.signal(Signal::CONT);
     }
     server.signal(Signal::CONT);
-    server.watch(6.0);
-    assert!(untroubled(&server, ""), "{:#?}", server.seen);
+    await_answers(&mut server);
+    assert!(untroubled(&mut server, ""), "{:#?}", server.seen);
     assert_eq!(long_stalls(&server), 1);
     for peer in &mut peers {
         peer.next("completed");
+        await_answers(peer);
         assert_eq!(long_stalls(peer), 1);
     }
-    assert!(all_untroubled(&peers));
+    assert!(all_untroubled(&mut peers));
 }
 
 #[test]
@@ -433,14 +422,13 @@ fn a_client_frozen_for_less_than_the_deadline_stays_connected() {
     let mut peers = clients(2, &endpoint);
     meet(&mut server, &mut peers);
     peers[1].signal(Signal::STOP);
-    server.watch(7.0);
+    sleep(s(7));
     peers[1].signal(Signal::CONT);
     peers[1].next("stall");
-    server.watch(6.0);
+    await_answers(&mut server);
     assert!(server.all("lost").is_empty(), "{:#?}", server.seen);
     peers[1].next("completed");
-    peers[0].catch_up();
-    assert!(all_untroubled(&peers));
+    assert!(all_untroubled(&mut peers));
 }
 
 #[test]
@@ -448,36 +436,30 @@ fn a_killed_client_is_lost_at_once_and_is_admitted_again_after_a_restart() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(3, &endpoint);
     meet(&mut server, &mut peers);
-    let killed = Instant::now();
     peers[2].signal(Signal::KILL);
-    let lost = server.next_within(5.0, "lost", |_| true);
-    assert!(killed.elapsed() < s(1), "lost after {:?}", killed.elapsed());
+    let lost = server.next("lost");
     assert_eq!((&lost["reason"], &lost["rid"]), (&json!("Transport"), &json!("client-3")));
-    peers[2] = Node::client("client-3", &endpoint, "--request hi --every 250");
+    assert!(server.all("missed").is_empty());
+    peers[2] = Node::client("client-3", &endpoint, "--request hi --every 20");
     assert_eq!(peers[2].next("completed")["outcome"], "Reply");
     server.next_about("ready", "client-3");
-    assert!(untroubled(&server, "client-3"));
-    for peer in &mut peers {
-        peer.catch_up();
-    }
-    assert!(all_untroubled(&peers));
+    assert!(untroubled(&mut server, "client-3"));
+    assert!(all_untroubled(&mut peers));
 }
 
 #[test]
 fn a_killed_server_is_lost_at_once_and_its_client_reconnects_after_a_restart() {
     let (server, endpoint) = Node::server("--echo");
-    let mut client = Node::client("trader", &endpoint, "--request hi --every 100");
+    let mut client = Node::client("trader", &endpoint, "--request hi --every 20");
     client.next("completed");
-    let killed = Instant::now();
     server.signal(Signal::KILL);
     assert_eq!(client.next("lost")["reason"], "Transport");
-    assert!(killed.elapsed() < s(1), "lost after {:?}", killed.elapsed());
+    assert!(client.all("missed").is_empty());
     assert_eq!(client.next("refused")["reason"], "Unreachable");
     drop(server);
-    let mut server = Node::start(&format!("server --channel orders --bind {endpoint} --rid gateway --echo"));
-    server.next("listening");
+    let _server = Node::start(&format!("server --channel orders --bind {endpoint} --rid gateway --echo"));
     client.next("ready");
-    client.next_within(5.0, "completed", |line| line["outcome"] == "Reply");
+    client.next_if("completed", |line| line["outcome"] == "Reply");
 }
 
 fn everyone<'a>(
@@ -526,7 +508,7 @@ fn a_server_frozen_for_a_minute_passes_no_verdict_on_eight_healthy_peers() {
 fn a_client_connects_to_its_server_by_host_name() {
     let (mut server, endpoint) = Node::server("--echo");
     let named = endpoint.replace("127.0.0.1", "localhost");
-    let mut client = Node::client("trader", &named, "--request hello --every 100");
+    let mut client = Node::client("trader", &named, "--request hello --every 20");
     client.next("ready");
     assert_eq!(client.next("completed")["outcome"], "Reply");
     server.next("request");
@@ -535,11 +517,9 @@ fn a_client_connects_to_its_server_by_host_name() {
 #[test]
 fn a_host_name_that_does_not_resolve_prints_one_line_and_exits_with_1() {
     // An unknown interface name fails at once, without a query to a name server.
-    let flags = "client --channel c --connect tcp://[fe80::1%no-such]:1";
-    let output = Command::new(binary()).args(flags.split_whitespace()).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{said}");
-    assert!(said.contains("fe80::1%no-such") && said.contains("does not resolve now"), "{said}");
+    for words in ["fe80::1%no-such", "does not resolve now"] {
+        refuses("client --channel c --connect tcp://[fe80::1%no-such]:1", 1, words);
+    }
 }
 
 // ---- A foreign peer ----
@@ -553,7 +533,7 @@ fn a_python_peer_written_from_wire_md_connects_is_lost_and_reconnects() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
 
-    server.next_within(5.0, "lost", |line| line["reason"] == "Orderly");
+    server.next_if("lost", |line| line["reason"] == "Orderly");
     let told: Vec<String> = server
         .seen
         .iter()

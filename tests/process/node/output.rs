@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::call::{Call, command, eventually, numbers};
+use super::call::{Call, command, eventually, numbers, side_by_side};
 use super::process::{Node, text};
 
 const SERVER: &str = "server --channel orders --bind tcp://127.0.0.1:0";
@@ -66,7 +66,7 @@ fn a_node_that_cannot_print_confirms_no_further_message() {
 
 #[test]
 fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
-    for (signal, shares_errors) in [(Signal::TERM, false), (Signal::INT, true)] {
+    side_by_side([(Signal::TERM, false), (Signal::INT, true)], |(signal, shares_errors)| {
         let (mut server, at) = Node::server("--echo --quiet");
         let (_unread, pipe) = UnixStream::pair().unwrap();
         let own = || OwnedFd::from(pipe.try_clone().unwrap());
@@ -83,7 +83,7 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
         assert_eq!(output.status.code(), Some(1));
         assert_eq!(String::from_utf8(output.stderr).unwrap().contains("takes nothing"), !shares_errors);
         assert_eq!(server.next("lost")["reason"], "Orderly");
-    }
+    });
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn the_metrics_of_two_nodes_share_no_series_and_show_a_stop() {
 }
 
 #[test]
-fn watch_ends_in_time_although_its_source_is_faster_than_it() {
+fn watch_ends_although_its_source_is_faster_than_it() {
     let picture = super::keys::File::new("");
     let mut call = Call::spawn(&mut command(&format!("watch - --for 1 --picture {}", picture.path())));
     let mut input = call.child().stdin.take().unwrap();

@@ -13,6 +13,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use wakeful_testkit::{example, transport};
 
+use super::call::eventually;
+
+/// The longest wait for anything. Only a test that fails comes near it.
+pub const WATCHDOG: Duration = Duration::from_secs(60);
+
 /// Returns the path of the node example. The first call builds it.
 pub fn binary() -> &'static PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
@@ -55,13 +60,16 @@ impl Node {
         Self { input: child.stdin.take().unwrap(), child, lines, errors, seen: Vec::new() }
     }
 
-    /// Starts a server of channel `orders` with RID `gateway`. Returns its endpoint, too.
+    /// Starts a node that listens. Returns its endpoint, too.
+    pub fn listening(flags: &str) -> (Self, String) {
+        let mut node = Self::start(flags);
+        let endpoint = text(&node.next("listening")["endpoint"]);
+        (node, endpoint)
+    }
+
+    /// Starts a server of channel `orders` with RID `gateway`.
     pub fn server(more: &str) -> (Self, String) {
-        let mut server =
-            Self::start(&format!("server --channel orders --bind tcp://127.0.0.1:0 --rid gateway {more}"));
-        let listening = server.next("listening");
-        let endpoint = text(&listening["endpoint"]);
-        (server, endpoint)
+        Self::listening(&format!("server --channel orders --bind tcp://127.0.0.1:0 --rid gateway {more}"))
     }
 
     /// Starts a client of channel `orders`.
@@ -69,13 +77,9 @@ impl Node {
         Self::start(&format!("client --channel orders --connect {endpoint} --rid {rid} {more}"))
     }
 
-    /// Starts a publisher of channel `ticks`. Returns its endpoint, too.
+    /// Starts a publisher of channel `ticks`.
     pub fn publisher(more: &str) -> (Self, String) {
-        let mut publisher =
-            Self::start(&format!("publisher --channel ticks --bind tcp://127.0.0.1:0 {more}"));
-        let listening = publisher.next("listening");
-        let endpoint = text(&listening["endpoint"]);
-        (publisher, endpoint)
+        Self::listening(&format!("publisher --channel ticks --bind tcp://127.0.0.1:0 {more}"))
     }
 
     /// Starts a subscriber of channel `ticks`.
@@ -84,38 +88,35 @@ impl Node {
         Self::start(&format!("subscriber --channel ticks --connect {connects} {more}"))
     }
 
-    /// Waits up to 10 s for the next line of `event`.
     pub fn next(&mut self, event: &str) -> Value {
-        self.next_within(10.0, event, |_| true)
+        self.next_if(event, |_| true)
     }
 
-    /// Waits up to 10 s for the next line of `event` about the peer `rid`.
     pub fn next_about(&mut self, event: &str, rid: &str) -> Value {
-        self.next_within(10.0, event, |line| line["rid"] == rid)
+        self.next_if(event, |line| line["rid"] == rid)
     }
 
-    /// Waits up to `seconds` for the next line of `event` for which `wanted` returns true.
-    pub fn next_within(&mut self, seconds: f64, event: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let end = Instant::now() + Duration::from_secs_f64(seconds);
+    /// Waits for the next line of `event` for which `wanted` returns true.
+    pub fn next_if(&mut self, event: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        let end = Instant::now() + WATCHDOG;
         while let Ok(line) = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
             self.seen.push(line.clone());
             if line["event"] == event && wanted(&line) {
                 return line;
             }
         }
-        panic!(
-            "no {event} line within {seconds} s; lines: {:#?}; standard error: {:?}",
-            self.seen,
-            self.complaints()
-        );
+        let (last, errors) = (&self.seen[self.seen.len().saturating_sub(30)..], self.errors.try_iter());
+        panic!("no {event} line; last lines: {last:#?}; standard error: {:?}", errors.collect::<Vec<_>>());
     }
 
-    /// Reads lines for `seconds`.
-    pub fn watch(&mut self, seconds: f64) {
-        let end = Instant::now() + Duration::from_secs_f64(seconds);
-        while let Ok(line) = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
-            self.seen.push(line);
-        }
+    /// Asks for a snapshot. It follows all earlier commands and lines, so it serves as a marker.
+    pub fn snapshot(&mut self) -> Value {
+        self.command("snapshot");
+        self.next("snapshot")
+    }
+
+    pub fn until(&mut self, wanted: impl Fn(&Value) -> bool) {
+        eventually("such a snapshot", || wanted(&self.snapshot()));
     }
 
     /// Reads the lines that have already arrived.
@@ -128,15 +129,9 @@ impl Node {
         self.seen.iter().filter(|line| line["event"] == event).collect()
     }
 
-    /// Waits up to 10 s for the next line on standard error.
+    /// Waits for the next line on standard error.
     pub fn complaint(&mut self) -> String {
-        self.errors
-            .recv_timeout(Duration::from_secs(10))
-            .expect("the node wrote no line to standard error within 10 s")
-    }
-
-    fn complaints(&self) -> Vec<String> {
-        self.errors.try_iter().collect()
+        self.errors.recv_timeout(WATCHDOG).expect("a line on standard error")
     }
 
     /// Writes a command to the node's standard input.
@@ -153,15 +148,15 @@ impl Node {
         kill_process(pid, signal).unwrap();
     }
 
-    /// Waits up to 10 s until the process exits, and reads its last lines.
+    /// Waits until the process exits, and reads its last lines.
     pub fn end(&mut self) -> ExitStatus {
-        let end = Instant::now() + Duration::from_secs(10);
+        let end = Instant::now() + WATCHDOG;
         // The channel disconnects when the process closes its standard output.
         loop {
             match self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
                 Ok(line) => self.seen.push(line),
                 Err(mpsc::RecvTimeoutError::Disconnected) => return self.child.wait().unwrap(),
-                Err(mpsc::RecvTimeoutError::Timeout) => panic!("no exit in 10 s: {:#?}", self.seen),
+                Err(mpsc::RecvTimeoutError::Timeout) => panic!("no exit: {:#?}", self.seen),
             }
         }
     }

@@ -3,15 +3,15 @@
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::json;
+use wakeful::{OwnedEvent, Publisher, Subscriber};
+use wakeful_testkit::{Node as Engine, any, ms, s};
 
-use super::call::{Call, command, numbers};
-use super::process::{Node, text};
-
-/// Gives a subscriber time to refuse, even on a busy machine.
-const SETTLE: &str = "--settle 3000";
+use super::call::{Call, command, eventually, numbers, patiently, side_by_side, times_out, turn_until};
+use super::process::Node;
 
 /// Returns an endpoint that subscribers can dial before it is bound. No other test uses its address.
 fn vacant() -> String {
@@ -21,90 +21,128 @@ fn vacant() -> String {
     format!("tcp://{}", TcpListener::bind((address, 0)).unwrap().local_addr().unwrap())
 }
 
-/// Starts to publish lines, and returns when the subscriber has got the first.
-fn begin(at: &str, more: &str, subscriber: &mut Node) -> Call {
-    let flags = format!("publish --channel ticks --bind {at} --topic t --lines --timeout 30000 {more}");
-    let mut call = Call::spawn(&mut command(&flags));
-    writeln!(call.child().stdin.as_ref().unwrap(), "first").unwrap();
-    subscriber.next_within(30.0, "published", |_| true);
-    call
+/// Starts to publish lines to two subscribers. `N` are in this process, and stand still unless the test turns them.
+/// Returns when these have got a record.
+fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Engine; N]) {
+    let numbered = if is_numbered { "--numbered" } else { "" };
+    let flags =
+        format!("--bind {at} --topic t --lines --timeout 60000 --settle 1 --subscribers 2 {numbered} {more}");
+    let mut call = Call::spawn(&mut command(&format!("publish --channel ticks {flags}")));
+    let subscriber = Subscriber::new("ticks".parse().unwrap()).publisher(at.parse().unwrap()).filter(b"t");
+    let subscriber = if is_numbered { subscriber.numbered() } else { subscriber };
+    let mut nodes = [(); N].map(|()| Engine::new());
+    nodes.iter_mut().for_each(|node| node.engine.subscribe(subscriber.clone()).unwrap());
+    eventually("the first records", || {
+        writeln!(call.child().stdin.as_ref().unwrap(), "first").unwrap();
+        nodes.iter_mut().for_each(turn);
+        nodes
+            .iter()
+            .all(|node| node.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Published { .. })))
+    });
+    (call, nodes)
+}
+
+fn feed(call: &mut Call, count: usize) {
+    let mut input = call.child().stdin.take().unwrap();
+    std::thread::spawn(move || input.write_all(&numbers(count, 1_000)));
+}
+
+fn turn(node: &mut Engine) {
+    node.now = Instant::now();
+    let _ = node.turn();
+}
+
+/// Returns the numbers that a subscriber has got.
+fn got(node: &Engine) -> impl Iterator<Item = usize> {
+    node.inbox.events.iter().filter_map(|event| match event {
+        OwnedEvent::Published { parts, .. } => std::str::from_utf8(parts[0].get(990..)?).ok()?.parse().ok(),
+        _ => None,
+    })
+}
+
+fn has_lost(node: &Engine) -> bool {
+    node.inbox.events.iter().rev().take(3).any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
 }
 
 #[test]
 fn publish_loses_nothing_to_a_subscriber_that_stands_still() {
     // Far more than a default queue and the buffers of both sockets hold.
     const COUNT: usize = 12_000;
-    for (numbered, transport) in [("", "direct"), ("--numbered", "direct"), ("", "libzmq")] {
-        let at = vacant();
-        let mut frozen = Node::subscriber(&[&at], &format!("--subscribe t {numbered}"));
-        let mut other = Node::subscriber(&[&at], &format!("--subscribe t {numbered} --quiet"));
-        let mut call =
-            begin(&at, &format!("--subscribers 2 {numbered} --transport {transport}"), &mut frozen);
-        frozen.signal(Signal::STOP);
-        let mut input = call.child().stdin.take().unwrap();
-        std::thread::spawn(move || input.write_all(&numbers(COUNT, 1_000)));
+    side_by_side([(false, "direct"), (true, "direct"), (false, "libzmq")], |(is_numbered, transport)| {
+        let (mut call, [mut frozen, mut other]) =
+            begin(&vacant(), is_numbered, &format!("--transport {transport}"));
+        feed(&mut call, COUNT);
         // The other subscriber gets records until the frozen one holds the publisher up.
-        let mut received = || {
-            other.watch(0.1);
-            other.command("snapshot");
-            other.next("snapshot")["sources"][0]["received"]["bytes"].as_u64()
-        };
-        let mut before = received();
-        while std::mem::replace(&mut before, received()) != before {}
+        let (mut events, mut since) = (0, Instant::now());
+        turn_until(&mut other, |other| {
+            if std::mem::replace(&mut events, other.inbox.events.len()) != events {
+                since = Instant::now();
+            }
+            since.elapsed() > ms(100)
+        });
         assert!(call.is_running() || transport == "libzmq");
-        frozen.signal(Signal::CONT);
+        turn_until(&mut frozen, |frozen| (turn(&mut other), has_lost(frozen) && !call.is_running()).1);
         call.succeeds();
-        frozen.next_within(60.0, "publisher_lost", |_| true);
-        let got = frozen.all("published").into_iter().skip(1);
-        assert!(got.map(|line| text(&line["parts"][0]).parse::<usize>().unwrap()).eq(0..COUNT));
-    }
+        assert!(got(&frozen).eq(0..COUNT));
+    });
 }
 
 #[test]
 fn publish_fails_if_a_subscriber_dies_with_unread_records() {
     // The few records fit the sockets, and the many do not.
-    for count in [1, 20_000] {
+    side_by_side([1, 20_000], |count| {
         let at = vacant();
         let mut dying = Node::subscriber(&[&at], "--subscribe t --transport direct");
-        let mut witness = Node::subscriber(&[&at], "--subscribe t");
-        let mut call = begin(&at, "--subscribers 2", &mut dying);
+        let (mut call, [mut witness]) = begin(&at, false, "");
+        dying.next("published");
         dying.signal(Signal::STOP);
-        let mut input = call.child().stdin.take().unwrap();
-        std::thread::spawn(move || input.write_all(&numbers(count, 1_000)));
-        if count == 1 {
-            witness.next("publisher_lost");
-        } else {
-            witness.next_within(10.0, "published", |line| line["parts"][0] != "first");
-        }
+        feed(&mut call, count);
+        turn_until(
+            &mut witness,
+            |witness| if count == 1 { has_lost(witness) } else { got(witness).next().is_some() },
+        );
         assert!(call.is_running());
-        dying.signal(Signal::KILL);
+        drop(dying);
+        turn_until(&mut witness, |_| !call.is_running());
         call.fails(1, "a subscriber left before");
-    }
+    });
 }
 
 #[test]
 fn publish_counts_only_subscribers_of_its_topic() {
     let at = vacant();
     let mut subscriber = Node::subscriber(&[&at], "--subscribe EUR");
-    let publish = |more: &str| Call::start(&format!("publish --channel ticks --bind {at} {more}"), b"\xff");
-    publish("--topic EUR/USD --timeout 30000 head --file -").succeeds();
+    let publish = format!("publish --channel ticks --bind {at} --settle 1");
+    Call::start(&format!("{publish} --topic EUR/USD --timeout 30000 head --file -"), b"\xff").succeeds();
     assert_eq!(subscriber.next("published")["parts_base64"], json!(["aGVhZA==", "/w=="]));
-    publish("--topic USD --timeout 1500 x").fails(1, "nothing was published: 0 of 1 subscribers");
+    let why = format!(
+        "nothing was published: 0 of 1 subscribers came to {at}; subscribers that want other topics: 1"
+    );
+    times_out(&format!("{publish} --topic USD x"), &why);
 }
 
 #[test]
 fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
     let (_publisher, at) = Node::publisher("--numbered");
-    let (_classic, classic) = Node::publisher("");
-    let ping = |flags: String| Call::start(&format!("ping --fanout {flags}"), b"");
-    let (wrong, old) =
-        (ping(format!("nosuch --connect {at} --timeout 1")), ping(format!("ticks --connect {classic}")));
-    assert_eq!(
-        ping(format!("ticks --connect {at}")).succeeds(),
-        format!("the publisher at {at} is ready\n").as_bytes()
-    );
-    assert_eq!(wrong.fails(1, "another channel"), b"");
-    assert!(old.succeeds().ends_with(b"is ready; it is not numbered, so it names no channel\n"));
+    let ready = Call::start(&format!("ping --fanout ticks --connect {at}"), b"").succeeds();
+    assert_eq!(ready, format!("the publisher at {at} is ready\n").as_bytes());
+    times_out(&format!("ping --fanout nosuch --connect {at}"), "another channel");
+}
+
+#[test]
+fn ping_finds_a_classic_publisher_by_its_beacon_and_waits_no_longer_than_its_timeout() {
+    let mut publisher = Engine::new();
+    let at = publisher.engine.broadcast(Publisher::new("other".parse().unwrap(), any())).unwrap();
+    // Each turn sends a beacon.
+    let mut ping = |more: &str| {
+        let mut call = Call::start(&format!("ping --fanout ticks --connect {at} {more}"), b"");
+        eventually("the end of ping", || (publisher.pass(s(5)), !call.is_running()).1);
+        call
+    };
+    assert!(ping("").succeeds().ends_with(b"is ready; it is not numbered, so it names no channel\n"));
+    // These beacons are 5 s apart, and the first left before ping began.
+    let (_publisher, at) = Node::publisher("");
+    Call::start(&format!("ping --fanout ticks --connect {at} --timeout 1"), b"").fails(1, "can take 5 s");
 }
 
 #[test]
@@ -131,26 +169,55 @@ fn a_subscriber_says_which_flag_it_lacks() {
 
 #[test]
 fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
-    for transport in ["direct", "libzmq"] {
-        let at = vacant();
-        let flags = format!("--bind {at} --topic t --numbered --transport {transport} --timeout 60000");
-        let call = Call::start(&format!("publish --channel ticks {flags} {SETTLE} x"), b"");
-        let mut stray =
-            Node::start(&format!("subscriber --channel other --connect {at} --subscribe t --numbered"));
-        stray.next_within(30.0, "refused", |line| line["reason"] == "channelMismatch");
-        let mut right = Node::subscriber(&[&at], "--subscribe t --numbered");
-        assert_eq!(right.next_within(30.0, "published", |_| true)["parts"], json!(["x"]));
-        call.succeeds();
-    }
+    side_by_side(["direct", "libzmq"], |transport| {
+        patiently(|millis| {
+            let at = vacant();
+            let flags = format!("--bind {at} --topic t --numbered --transport {transport} --timeout 60000");
+            let mut call = Call::start(&format!("publish --channel ticks {flags} --settle {millis} x"), b"");
+            let mut stray =
+                Node::start(&format!("subscriber --channel other --connect {at} --subscribe t --numbered"));
+            stray.next_if("refused", |line| line["reason"] == "channelMismatch");
+            drop(stray);
+            let mut right = Node::subscriber(&[&at], "--subscribe t --numbered");
+            eventually("the end of publish", || !call.is_running());
+            if right.snapshot()["sources"] == json!([]) && right.all("published").is_empty() {
+                return Err("the record went to the stray subscriber".to_owned());
+            }
+            call.succeeds();
+            right.until(|seen| seen["sources"] == json!([]));
+            assert_eq!(right.all("published")[0]["parts"], json!(["x"]));
+            Ok(())
+        });
+    });
 }
 
 #[test]
-fn publish_says_that_a_subscriber_has_hung_up_at_its_records() {
-    let at = vacant();
-    let flags = format!("publish --channel ticks --bind {at} --topic t --timeout 60000 {SETTLE} x");
-    let call = Call::start(&flags, b"");
-    let mut numbered = Node::subscriber(&[&at], "--subscribe t --numbered");
-    numbered.next_within(30.0, "refused", |line| line["reason"] == "NotNumbered");
-    let said = String::from_utf8(call.end().stderr).unwrap();
-    assert!(said.contains("hung up") && said.contains("--numbered"), "{said}");
+fn a_numbered_subscriber_does_not_count_for_a_classic_publish() {
+    side_by_side(["direct", "libzmq"], |transport| {
+        patiently(|millis| {
+            let at = vacant();
+            let flags = format!(
+                "--bind {at} --topic t --transport {transport} --settle 60000 --timeout {}",
+                2 * millis
+            );
+            let call = Call::start(&format!("publish --channel ticks {flags} x"), b"");
+            let _numbered = Node::subscriber(&[&at], "--subscribe t --numbered");
+            call.says(&format!("nothing was published: 0 of 1 subscribers came to {at}; one hung up at once, so it may want --numbered"))
+        });
+    });
+}
+
+#[test]
+fn publish_only_hints_if_a_subscriber_hangs_up_after_the_last_record() {
+    patiently(|millis| {
+        let at = vacant();
+        let flags = format!("--bind {at} --topic t --timeout 60000 --settle {millis}");
+        let call = Call::start(&format!("publish --channel ticks {flags} x"), b"");
+        Node::subscriber(&[&at], "--subscribe t").next("published");
+        let output = call.end();
+        let said = String::from_utf8(output.stderr).unwrap();
+        (output.status.success() && said.contains("hung up") && said.contains("--numbered"))
+            .then_some(())
+            .ok_or(said)
+    });
 }

@@ -8,7 +8,8 @@ use tempfile::TempDir;
 use wakeful_testkit::python::python;
 use wakeful_testkit::tls::Authority;
 
-use super::process::{Node, binary, text};
+use super::call::times_out;
+use super::process::{Node, binary};
 
 /// A folder of certificates and keys.
 struct Folder(TempDir);
@@ -71,9 +72,7 @@ impl Folder {
             "sessions --channel players --bind {scheme}://127.0.0.1:0 --echo {}",
             self.flags("orders")
         );
-        let mut node = Node::start(&flags);
-        let endpoint = text(&node.next("listening")["endpoint"]);
-        (node, endpoint)
+        Node::listening(&flags)
     }
 }
 
@@ -86,8 +85,11 @@ fn a_node_reloads_its_files_and_keeps_its_peers_until_it_closes_the_untrusted() 
     let ours = Authority::new("ours");
     let (here, there) = (Folder::of(&ours), Folder::of(&ours));
     let (mut server, at) = here.server("--tls-require-rid");
-    let mut client =
-        Node::client("trader", &at, &format!("--transport direct --request hi {}", there.flags("trader")));
+    let mut client = Node::client(
+        "trader",
+        &at,
+        &format!("--transport direct --request hi --every 20 {}", there.flags("trader")),
+    );
     assert_eq!(server.next("ready")["tls_names"], json!(["trader", "127.0.0.1"]));
 
     here.write("orders.key", &ours.issue(&["other"]).key);
@@ -115,8 +117,8 @@ fn a_request_takes_the_direct_transport_by_itself_and_says_what_it_lacks() {
     let (_server, at) = folder.server("");
     let request = |flags: &str| folder.run(&format!("request --channel orders --connect {at} {flags} hello"));
     assert_eq!(request(&folder.flags("trader")), (0, "hello\n".into()));
-    let (code, said) = request("--tls-ca ca.pem --timeout 1500");
-    assert!(code == 1 && said.contains("give --tls-cert"), "{said}");
+    let flags = format!("request --channel orders --connect {at} --tls-ca {}/ca.pem hello", folder.path());
+    times_out(&flags, "give --tls-cert");
 }
 
 #[test]
