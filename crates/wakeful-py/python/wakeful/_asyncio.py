@@ -1,0 +1,209 @@
+"""The asyncio form. The event loop turns the engine when its descriptor is readable, and when a turn is due."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from time import monotonic
+from typing import TYPE_CHECKING, Any, overload
+
+from ._native import BaseEngine, Packet, Reply, RequestId, Session, Wait
+from .errors import ClosedError, ConcurrentUseError
+
+if TYPE_CHECKING:
+    from typing_extensions import Buffer, Self, Unpack
+
+    from ._native import _EngineOptions, _To
+    from .events import Event
+
+# A task that never has to wait lets the other tasks run after these seconds.
+_SLICE = 0.002
+
+
+def _release(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+class _Line(OrderedDict[object, "asyncio.Future[None]"]):
+    """Tasks that wait for the same thing. Only the first is woken, and it wakes the next when it leaves."""
+
+    def advance(self) -> None:
+        if self:
+            _release(next(iter(self.values())))
+
+    def leave(self, place: object) -> None:
+        self.pop(place, None)
+        self.advance()
+
+
+class AsyncEngine(BaseEngine):
+    """An engine of the running event loop. With `thread=True` it also runs while that loop is blocked."""
+
+    def __init__(self, **options: Unpack[_EngineOptions]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._requests: dict[RequestId, asyncio.Future[Any]] = {}
+        self._readers = _Line()
+        self._senders: dict[tuple[object, bool], _Line] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._yield_at = 0.0
+        self._descriptor, self._bell = self._descriptors()
+        self._is_watching = False
+        self._watch(True)
+        self._loop.add_reader(self._bell, self._turn)
+
+    @overload
+    async def send(self, to: _To, /, *parts: Buffer, timeout: float | None = None) -> None: ...
+    @overload
+    async def send(self, to: Session, packet: Packet, /, *, timeout: float | None = None) -> None: ...
+    async def send(self, to: Any, /, *parts: Any, timeout: float | None = None) -> None:
+        """Sends a message. Waits for a ready peer and for room. If it raises or is cancelled, nothing was sent."""
+        if monotonic() > self._yield_at:
+            await self._yield()
+        result = self._attempt(to, parts, timeout, False, None)
+        if isinstance(result, Wait):
+            await self._insist(to, parts, False, result)
+
+    @overload
+    async def request(self, to: _To, /, *parts: Buffer, timeout: float = 10.0) -> Reply: ...
+    @overload
+    async def request(self, to: Session, packet: Packet, /, *, timeout: float = 10.0) -> Packet: ...
+    async def request(self, to: Any, /, *parts: Any, timeout: float = 10.0) -> Any:
+        """Sends a request, and returns its reply. Cancelling the task cancels the request."""
+        self._check_loop()
+        result = self._attempt(to, parts, timeout, True, None)
+        if isinstance(result, Wait):
+            result = await self._insist(to, parts, True, result)
+        assert result is not None
+        self._watch(True)
+        answer = self._requests[result] = self._loop.create_future()
+        try:
+            return await answer
+        finally:
+            if self._requests.pop(result, None) is not None:
+                self._give_up(result)
+            # An exception of the future would otherwise keep this frame, and so the caller's requests, in a cycle.
+            del answer
+
+    def __aiter__(self) -> Self:
+        """Waits for each event, until the engine has stopped. Tasks that iterate side by side share the events."""
+        self._check_open()
+        return self
+
+    async def __anext__(self) -> Event:
+        if monotonic() > self._yield_at:
+            await self._yield()
+        place = None
+        try:
+            while (event := self._take()) is None:
+                if self._is_stopped:
+                    raise StopAsyncIteration
+                place = place or object()
+                await self._wait(self._readers, place, None)
+            return event
+        except ClosedError:
+            if self._is_forked:
+                raise
+            raise StopAsyncIteration from None
+        finally:
+            if place:
+                self._readers.leave(place)
+
+    async def close(self) -> None:
+        """Stops the engine, and frees its sockets. Waits about 200 ms for the last records."""
+        if self._is_forked or self._bell < 0:
+            return
+        self._check_loop()
+        self._watch(False)
+        self._loop.remove_reader(self._bell)
+        self._descriptor = self._bell = -1
+        if self._timer:
+            self._timer.cancel()
+        self._begin_close()
+        for answer in self._requests.values():
+            if not answer.done():
+                answer.set_exception(ClosedError("the engine is closed"))
+        for line in (self._readers, *self._senders.values()):
+            line.advance()
+        await asyncio.shield(self._loop.run_in_executor(None, self._close))
+
+    async def __aenter__(self) -> Self:
+        self._check_open()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    def _check_loop(self) -> None:
+        if asyncio.get_running_loop() is not self._loop:
+            self._check_open()
+            raise ConcurrentUseError("the engine belongs to another event loop")
+
+    async def _yield(self) -> None:
+        self._check_loop()
+        await asyncio.sleep(0)
+        self._yield_at = monotonic() + _SLICE
+
+    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> RequestId | None:
+        """Repeats a refused call until it succeeds, or raises."""
+        line, place = self._senders.setdefault((to, is_request), _Line()), object()
+        try:
+            while True:
+                await self._wait(line, place, wait.seconds)
+                result = self._attempt(to, parts, None, is_request, wait)
+                if not isinstance(result, Wait):
+                    return result
+                wait = result
+        finally:
+            line.leave(place)
+            if not line:
+                self._senders.pop((to, is_request), None)
+
+    async def _wait(self, line: _Line, place: object, seconds: float | None) -> None:
+        self._check_loop()
+        self._watch(True)
+        future = line[place] = self._loop.create_future()
+        timer = None if seconds is None else self._loop.call_later(seconds, _release, future)
+        try:
+            await future
+        finally:
+            if timer:
+                timer.cancel()
+        self._yield_at = monotonic() + _SLICE
+
+    def _watch(self, is_wanted: bool) -> None:
+        if is_wanted != self._is_watching and self._descriptor >= 0:
+            self._is_watching = is_wanted
+            if is_wanted:
+                self._loop.add_reader(self._descriptor, self._turn)
+            else:
+                self._loop.remove_reader(self._descriptor)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._turn()
+
+    def _turn(self) -> None:
+        answers, has_events, has_changed, is_resting, seconds = self._pump(not self._senders)
+        for request, result in answers:
+            answer = self._requests.pop(request, None)
+            if answer is None or answer.done():
+                continue
+            if isinstance(result, Exception):
+                answer.set_exception(result)
+            else:
+                answer.set_result(result)
+        if has_events:
+            self._readers.advance()
+        if has_changed:
+            for line in self._senders.values():
+                line.advance()
+        self._watch(not is_resting)
+        # A timer that comes too early does no harm, so most turns leave it alone.
+        if seconds is not None:
+            when = self._loop.time() + seconds
+            if self._timer is None or when < self._timer.when() - 0.001:
+                if self._timer:
+                    self._timer.cancel()
+                self._timer = self._loop.call_at(when, self._on_timer)
+        self._log()

@@ -1,0 +1,17 @@
+"""Hands the engine's lines to `logging`."""
+
+import logging
+
+_ROOT = logging.getLogger("wakeful")
+_CHILDREN = [
+    _ROOT.getChild(name) for name in ["connection", "host", "intent", "names", "record", "session", "topology"]
+]
+
+
+def least_level() -> int:
+    return max(min(logger.getEffectiveLevel() for logger in _CHILDREN), _ROOT.manager.disable + 1)
+
+
+def emit(lines: list[tuple[str, int, str]]) -> None:
+    for name, level, text in lines:
+        logging.getLogger(name).log(level, text)

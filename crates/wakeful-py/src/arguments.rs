@@ -1,0 +1,191 @@
+//! Reads Python's arguments. All of it happens before the engine is locked, because it can run Python code.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use pyo3::exceptions::{PyOverflowError, PyTypeError};
+use pyo3::intern;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyDict, PyMemoryView, PyString, PyTuple};
+use smallvec::SmallVec;
+use wakeful as w;
+
+use crate::errors;
+use crate::values::Tls;
+
+/// A year. Longer times are mistakes, and could overflow a clock.
+const SECONDS_MAX: f64 = 365.0 * 86_400.0;
+
+pub(crate) fn seconds(name: &str, seconds: f64) -> PyResult<Duration> {
+    if (0.0..=SECONDS_MAX).contains(&seconds) {
+        Ok(Duration::from_secs_f64(seconds))
+    } else {
+        Err(errors::argument(name, format_args!("{seconds:?} is no time of 0 to {SECONDS_MAX} seconds")))
+    }
+}
+
+pub(crate) fn time_out(timeout: Option<f64>) -> PyResult<Option<Duration>> {
+    timeout.map(|timeout| seconds("timeout", timeout)).transpose()
+}
+
+pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> PyResult<T> {
+    text.parse().map_err(|error| errors::argument(name, format_args!("{text:?}: {error}")))
+}
+
+/// Looks a word up in a table.
+pub(crate) fn choose<T: Copy>(name: &str, word: &str, table: &[(&str, T)]) -> PyResult<T> {
+    table.iter().find(|(known, _)| *known == word).map(|(_, value)| *value).ok_or_else(|| {
+        let known: Vec<_> = table.iter().map(|(known, _)| *known).collect();
+        errors::argument(name, format_args!("{word:?} is none of {}", known.join(", ")))
+    })
+}
+
+/// Reads a bytes-like object. All but `bytes` are copied, because another thread may change them.
+#[inline]
+pub(crate) fn bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+    if let Ok(bytes) = value.cast_exact::<PyBytes>() {
+        return Ok(bytes.clone());
+    }
+    if value.is_instance_of::<PyString>() {
+        return Err(PyTypeError::new_err("a bytes-like object is required, not 'str': encode it"));
+    }
+    Ok(PyMemoryView::from(value)?.call_method0(intern!(value.py(), "tobytes"))?.cast_into()?)
+}
+
+pub(crate) struct Parts<'py>(SmallVec<[Bound<'py, PyBytes>; 4]>);
+
+impl<'py> Parts<'py> {
+    #[inline]
+    pub(crate) fn read(parts: &Bound<'py, PyTuple>) -> PyResult<Self> {
+        let mut read = SmallVec::new();
+        for part in parts.iter_borrowed() {
+            read.push(bytes(&part)?);
+        }
+        Ok(Self(read))
+    }
+
+    #[inline]
+    pub(crate) fn slices(&self) -> SmallVec<[&[u8]; 4]> {
+        self.0.iter().map(PyBytesMethods::as_bytes).collect()
+    }
+}
+
+/// What a keyword argument can be.
+pub(crate) trait Argument: Sized {
+    fn read(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self>;
+}
+
+macro_rules! arguments {
+    ($($($kind:ty),+ => |$name:pat_param, $value:ident| $read:expr;)*) => {$($(
+        impl Argument for $kind {
+            fn read($name: &str, $value: &Bound<'_, PyAny>) -> PyResult<Self> {
+                $read
+            }
+        }
+    )+)*};
+}
+
+arguments! {
+    bool, u16, u32, u64, usize, String => |_, value| value.extract();
+    Duration => |name, value| seconds(name, value.extract()?);
+    Box<[u8]> => |_, value| Ok(bytes(value)?.as_bytes().into());
+    w::Tls => |_, value| Ok(value.cast::<Tls>()?.get().0.clone());
+    w::ChannelName, w::BindEndpoint, w::Endpoint, wakeful_dns::Name => |name, value| parse(name, value.extract()?);
+    w::Weight => |name, value| Self::new(value.extract()?).map_err(|error| errors::argument(name, error));
+    w::Rid => |name, value| match value.extract::<&str>() {
+        Ok(text) => Self::new(text),
+        Err(_) => Self::new(bytes(value)?.as_bytes()),
+    }.map_err(|error| errors::argument(name, error));
+    w::Transport => |name, value| {
+        choose(name, value.extract()?, &[("direct", Self::Direct), ("libzmq", Self::Libzmq)])
+    };
+    w::Balancing => |name, value| {
+        choose(name, value.extract()?, &[("roundRobin", Self::RoundRobin), ("fewestPending", Self::FewestPending)])
+    };
+    w::Secret => |name, value| {
+        let secret = |text: &str| Self::new(text).map_err(|error| errors::argument(name, error));
+        match &Vec::<String>::read(name, value)?[..] {
+            [own] => secret(own),
+            [own, other] => Ok(secret(own)?.also_accepting(&secret(other)?)),
+            _ => Err(errors::argument(name, "give one secret, or two during a rotation")),
+        }
+    };
+}
+
+/// One value stands for a list of one.
+impl<T: Argument> Argument for Vec<T> {
+    fn read(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        if value.is_instance_of::<PyString>() || PyMemoryView::from(value).is_ok() {
+            return Ok(vec![T::read(name, value)?]);
+        }
+        value.try_iter()?.map(|each| T::read(name, &each?)).collect()
+    }
+}
+
+impl<T: Argument, U: Argument> Argument for (T, U) {
+    fn read(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let (first, second): (Bound<'_, PyAny>, Bound<'_, PyAny>) = value.extract()?;
+        Ok((T::read(name, &first)?, U::read(name, &second)?))
+    }
+}
+
+impl<T: Argument> Argument for w::Lanes<T> {
+    fn read(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let Ok([application, completion]) = <[T; 2]>::try_from(Vec::read(name, value)?) else {
+            return Err(errors::argument(name, "a mesh node has two endpoints"));
+        };
+        Ok(Self { application, completion })
+    }
+}
+
+/// Reads an argument, and names it in any error.
+pub(crate) fn read<T: Argument>(name: &str, value: &Bound<'_, PyAny>) -> PyResult<T> {
+    let py = value.py();
+    T::read(name, value).map_err(|error| {
+        if error.is_instance_of::<PyOverflowError>(py) {
+            errors::argument(name, format_args!("{value} is out of range"))
+        } else if error.is_instance_of::<PyTypeError>(py) {
+            PyTypeError::new_err(format!("{name}: {}", error.value(py)))
+        } else {
+            error
+        }
+    })
+}
+
+/// Keyword arguments. `None` leaves the default.
+pub(crate) struct Options<'py>(Option<Bound<'py, PyDict>>);
+
+impl<'py> Options<'py> {
+    pub(crate) fn new(given: Option<&Bound<'py, PyDict>>) -> PyResult<Self> {
+        Ok(Self(given.map(PyDictMethods::copy).transpose()?))
+    }
+
+    pub(crate) fn take<T: Argument>(&self, name: &str) -> PyResult<Option<T>> {
+        let Some(given) = &self.0 else { return Ok(None) };
+        let Some(value) = given.get_item(name)? else { return Ok(None) };
+        given.del_item(name)?;
+        (!value.is_none()).then(|| read(name, &value)).transpose()
+    }
+
+    /// Refuses what nobody has taken.
+    pub(crate) fn finish(self) -> PyResult<()> {
+        match self.0.and_then(|given| given.iter().next()) {
+            Some((name, _)) => Err(PyTypeError::new_err(format!("unexpected keyword argument '{name}'"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Passes keyword arguments to the methods of a builder that have the same names. Those after `;` take no value.
+macro_rules! apply {
+    ($options:ident, $builder:ident: $($setting:ident),* $(; $($flag:ident),*)?) => {
+        $(if let Some(value) = $options.take(stringify!($setting))? {
+            $builder = $builder.$setting(value);
+        })*
+        $($(if $options.take(stringify!($flag))? == Some(true) {
+            $builder = $builder.$flag();
+        })*)?
+    };
+}
+pub(crate) use apply;

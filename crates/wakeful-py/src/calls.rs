@@ -1,0 +1,176 @@
+//! One attempt to send a message or a request, and how long a refused call may wait. All forms use both.
+
+use std::time::{Duration, Instant};
+
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+use pyo3::types::{PyString, PyTuple};
+use wakeful::{self as w, SendError};
+
+use crate::arguments::{Parts, parse};
+use crate::errors;
+use crate::inbox::Receiver;
+use crate::state::{State, now};
+use crate::values::{Packet, Peer, Session, Target};
+
+/// A call without a time-out waits so long for a peer to become ready.
+const ROUTE_WAIT: Duration = Duration::from_secs(5);
+
+enum Destination<'a> {
+    Channel(&'a str),
+    Target(w::Target<'a>),
+}
+
+enum Form<'a, 'py> {
+    Record(Destination<'a>, Parts<'py>),
+    Packet(w::SessionId, Bound<'py, Packet>),
+}
+
+pub(crate) struct Call<'a, 'py>(Form<'a, 'py>);
+
+/// Returns the channel of this name, and remembers it.
+#[inline]
+pub(crate) fn channel<'a>(last: &'a mut Option<w::ChannelName>, name: &str) -> PyResult<&'a w::ChannelName> {
+    let known = last.take().filter(|last| last.as_str() == name);
+    Ok(last.insert(known.map_or_else(|| parse("channel", name), Ok)?))
+}
+
+impl Destination<'_> {
+    #[inline]
+    fn target<'a>(&'a self, last: &'a mut Option<w::ChannelName>) -> PyResult<w::Target<'a>> {
+        Ok(match self {
+            Self::Channel(name) => w::Target::Channel(channel(last, name)?),
+            Self::Target(target) => *target,
+        })
+    }
+}
+
+impl<'a, 'py> Call<'a, 'py> {
+    #[inline]
+    pub(crate) fn read(to: &'a Bound<'py, PyAny>, parts: &Bound<'py, PyTuple>) -> PyResult<Self> {
+        let destination = if let Ok(name) = to.cast_exact::<PyString>() {
+            Destination::Channel(name.to_str()?)
+        } else if let Ok(target) = to.cast::<Target>() {
+            Destination::Target(target.get().lend())
+        } else if let Ok(peer) = to.cast::<Peer>() {
+            Destination::Target(peer.get().0.connection().into())
+        } else if let Ok(session) = to.cast::<Session>() {
+            let (packet,) =
+                parts.extract().map_err(|_| PyTypeError::new_err("a session takes one Packet"))?;
+            return Ok(Self(Form::Packet(session.get().0.id(), packet)));
+        } else if let Ok(name) = to.cast::<PyString>() {
+            Destination::Channel(name.to_str()?)
+        } else {
+            return Err(PyTypeError::new_err(
+                "a call goes to a channel's name, a Target, a Peer or a Session",
+            ));
+        };
+        Ok(Self(Form::Record(destination, Parts::read(parts)?)))
+    }
+
+    #[inline]
+    pub(crate) fn send(&self, state: &mut State) -> PyResult<Result<(), SendError>> {
+        let may_wait = state.begin_call();
+        let mut last = state.channel.take();
+        let sent = match &self.0 {
+            // Only this call of the engine lets a message join a frame without a system call.
+            Form::Record(to, parts) if may_wait => state.engine.send(to.target(&mut last)?, &parts.slices()),
+            Form::Record(to, parts) => {
+                let to = to.target(&mut last)?;
+                state.call(may_wait, |outbox, _| outbox.send(to, &parts.slices()))
+            }
+            Form::Packet(to, packet) => {
+                state.call(may_wait, |outbox, _| packet.get().lend(|packet| outbox.push(*to, packet)))
+            }
+        };
+        state.channel = last;
+        Ok(sent)
+    }
+
+    pub(crate) fn request(
+        &self,
+        state: &mut State,
+        timeout: Duration,
+        receiver: Receiver,
+    ) -> PyResult<Result<w::RequestId, SendError>> {
+        let may_wait = state.begin_call();
+        let mut last = state.channel.take();
+        let sent = match &self.0 {
+            Form::Record(to, parts) => {
+                let to = to.target(&mut last)?;
+                state.call(may_wait, |outbox, _| outbox.request(to, &parts.slices(), timeout))
+            }
+            Form::Packet(to, packet) => state.call(may_wait, |outbox, _| {
+                packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
+            }),
+        };
+        state.channel = last;
+        state.inbox.wants_place |= sent == Err(SendError::TooManyRequests);
+        if let Ok(request) = sent {
+            state.inbox.pending.insert(request, receiver);
+            state.regulate();
+        }
+        Ok(sent)
+    }
+
+    /// Returns how much longer a refused call may wait, or its exception. `None` is no limit.
+    pub(crate) fn patience(
+        &self,
+        state: &mut State,
+        error: SendError,
+        wait: &mut Wait,
+    ) -> PyResult<Option<Duration>> {
+        let is_fixed =
+            matches!(self.0, Form::Packet(..) | Form::Record(Destination::Target(w::Target::Peer(_)), _));
+        let (unrouted, left) = (wait.unrouted.take(), wait.left());
+        wait.begun.get_or_insert_with(now);
+        let left = match error {
+            SendError::WouldBlock | SendError::TooManyRequests => left,
+            SendError::RouteNotConnected(_) if !is_fixed => {
+                let since = *wait.unrouted.insert(unrouted.unwrap_or_else(now));
+                left.or(Some(ROUTE_WAIT.saturating_sub(now() - since)))
+            }
+            _ => Some(Duration::ZERO),
+        };
+        if left == Some(Duration::ZERO) {
+            state.inbox.wants_writable |= error == SendError::WouldBlock;
+            return Err(errors::send(error));
+        }
+        Ok(left)
+    }
+}
+
+/// The time that a call has spent on refusals.
+#[pyclass(module = "wakeful._native")]
+pub(crate) struct Wait {
+    timeout: Option<Duration>,
+    begun: Option<Instant>,
+    /// Since when the call has had no route.
+    unrouted: Option<Instant>,
+    /// The seconds after which the call must be tried again at the latest.
+    #[pyo3(get)]
+    pub(crate) seconds: Option<f64>,
+}
+
+impl Wait {
+    #[inline]
+    pub(crate) fn new(timeout: Option<Duration>) -> Self {
+        Self { timeout, begun: None, unrouted: None, seconds: None }
+    }
+
+    pub(crate) fn left(&self) -> Option<Duration> {
+        Some(self.timeout?.saturating_sub(self.begun.map_or(Duration::ZERO, |begun| now() - begun)))
+    }
+}
+
+/// Ends a request whose caller has stopped waiting.
+pub(crate) fn give_up(state: &mut State, request: w::RequestId) {
+    state.inbox.answers.retain(|(answered, _)| *answered != request);
+    if let Some(receiver) = state.inbox.pending.get_mut(&request) {
+        *receiver = Receiver::Nobody;
+        state.engine.cancel(request);
+        // Only a turn tells the server.
+        let _ = state.turn(None);
+        state.ring();
+    }
+}

@@ -1,0 +1,513 @@
+//! What all forms have in common: registrations, states, metrics, and the calls that never wait. The methods that begin
+//! with `_` are the parts from which `wakeful.AsyncEngine` is built.
+
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, OnceLock, mpsc};
+use std::time::Instant;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyTuple};
+use wakeful::{self as w, Registration};
+
+use crate::arguments::{self, Options, Parts, choose, parse, read, time_out};
+use crate::calls::{self, Call, Wait};
+use crate::inbox::Receiver;
+use crate::register::{self, adopt, named, not_for};
+use crate::shared::Shared;
+use crate::state::{BUDGET, REST, State, now};
+use crate::values::{Packet, RequestId, Session, Tls};
+use crate::{errors, logs};
+
+/// The ends of awaited requests, whether events wait, whether refused calls should try again, whether the loop should
+/// stop watching the descriptor, and the seconds until the next turn.
+type Pumped<'py> = (Vec<(RequestId, Bound<'py, PyAny>)>, bool, bool, bool, Option<f64>);
+
+const CLOSE_REASONS: [(&str, w::CloseReason); 6] = [
+    ("clientClose", w::CloseReason::ClientClose),
+    ("idle", w::CloseReason::Idle),
+    ("heartbeat", w::CloseReason::Heartbeat),
+    ("drain", w::CloseReason::Drain),
+    ("protocolError", w::CloseReason::ProtocolError),
+    ("transportError", w::CloseReason::TransportError),
+];
+
+/// The calls that `Engine` and `AsyncEngine` share. None of them waits for a peer.
+#[pyclass(frozen, subclass, weakref, module = "wakeful")]
+pub(crate) struct BaseEngine(pub(crate) Arc<Shared>, OnceLock<UnixStream>);
+
+impl Drop for BaseEngine {
+    fn drop(&mut self) {
+        // Nobody is left to hear of a failed handler of `logging`.
+        let _ = Python::try_attach(|py| self.0.close(py));
+    }
+}
+
+/// Takes the oldest event out of the inbox.
+#[inline]
+pub(crate) fn take<'py>(py: Python<'py>, shared: &Arc<Shared>) -> PyResult<Option<Bound<'py, PyAny>>> {
+    let pop = |state: &mut State| {
+        let item = state.inbox.pop();
+        state.regulate();
+        item
+    };
+    let popped = shared.with(|state| {
+        if state.inbox.len() > 0 {
+            state.keep_alive(now());
+        }
+        (!state.may_have_logged).then(|| pop(state))
+    })?;
+    // A handler of `logging` can raise, so it runs while the event is still safe in the inbox.
+    let item = popped.map_or_else(|| shared.log(py).and_then(|()| shared.with(pop)), Ok)?;
+    item.map(|item| item.into_python(py, shared)).transpose()
+}
+
+fn deadline(timeout: Option<f64>) -> PyResult<Option<Instant>> {
+    Ok(time_out(timeout)?.map(|timeout| now() + timeout))
+}
+
+impl BaseEngine {
+    fn register<T>(
+        &self,
+        py: Python<'_>,
+        change: impl FnOnce(&mut w::Engine) -> Result<T, w::RegisterError>,
+    ) -> PyResult<T> {
+        self.0.manage(py, |state| change(&mut state.engine).map_err(errors::register))
+    }
+
+    fn enter(
+        &self,
+        py: Python<'_>,
+        change: impl FnOnce(&mut w::Engine) -> Result<(), w::StateError>,
+    ) -> PyResult<()> {
+        self.0.manage(py, |state| {
+            change(&mut state.engine).map_err(errors::state)?;
+            state.engine.flush();
+            Ok(())
+        })
+    }
+}
+
+#[pymethods]
+impl BaseEngine {
+    #[new]
+    #[pyo3(signature = (**options))]
+    pub(crate) fn new(py: Python<'_>, options: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
+        logs::follow_level(py)?;
+        let ((engine, inbox, has_thread), (abandon, abandoned)) =
+            (register::engine(Options::new(options)?)?, mpsc::channel());
+        Ok(Self(Shared::new(State::new(engine, inbox, abandoned), abandon, has_thread)?, OnceLock::new()))
+    }
+
+    /// Serves a channel. Returns the endpoint, with the actual port.
+    #[pyo3(signature = (channel, bind, **options))]
+    fn serve(
+        &self,
+        py: Python<'_>,
+        channel: &str,
+        bind: &str,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<String> {
+        let channel: w::ChannelName = parse("channel", channel)?;
+        let server = register::server(channel.clone(), bind, Options::new(options)?)?;
+        self.0.manage(py, |state| {
+            let bound = state.engine.serve(server).map_err(errors::register)?;
+            adopt(state, Registration::Server(channel), None).map(|()| bound.to_string())
+        })
+    }
+
+    /// Becomes a client of a channel, with one or more servers.
+    #[pyo3(signature = (channel, servers, **options))]
+    fn connect(
+        &self,
+        channel: &str,
+        servers: &Bound<'_, PyAny>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<()> {
+        let (channel, remotes): (w::ChannelName, _) = (parse("channel", channel)?, read("servers", servers)?);
+        let client = register::client(channel.clone(), Options::new(options)?)?;
+        self.0.manage(servers.py(), |state| {
+            state.engine.connect(client).map_err(errors::register)?;
+            adopt(state, Registration::Client(channel), Some(remotes))
+        })
+    }
+
+    /// Joins a RouteMesh. Returns the two endpoints if the node listens. Other nodes dial the first.
+    #[pyo3(signature = (mesh, **options))]
+    fn join(
+        &self,
+        py: Python<'_>,
+        mesh: &str,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<Option<(String, String)>> {
+        let (mesh, options): (w::MeshName, _) = (parse("mesh", mesh)?, Options::new(options)?);
+        let (peers, node) = (options.take("peers")?, register::node(mesh.clone(), options)?);
+        self.0.manage(py, |state| {
+            let bound = state.engine.join(node).map_err(errors::register)?;
+            adopt(state, Registration::MeshNode(mesh), peers)?;
+            Ok(bound.map(|lanes| (lanes.application.to_string(), lanes.completion.to_string())))
+        })
+    }
+
+    /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
+    #[pyo3(signature = (channel, bind, **options))]
+    fn broadcast(
+        &self,
+        py: Python<'_>,
+        channel: &str,
+        bind: &str,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<String> {
+        let publisher = register::publisher(channel, bind, Options::new(options)?)?;
+        Ok(self.register(py, |engine| engine.broadcast(publisher))?.to_string())
+    }
+
+    /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.
+    #[pyo3(signature = (channel, publishers, **options))]
+    fn subscribe(
+        &self,
+        channel: &str,
+        publishers: &Bound<'_, PyAny>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<()> {
+        let (channel, remotes): (w::ChannelName, _) =
+            (parse("channel", channel)?, read("publishers", publishers)?);
+        let subscriber = register::subscriber(channel.clone(), Options::new(options)?)?;
+        self.0.manage(publishers.py(), |state| {
+            state.engine.subscribe(subscriber).map_err(errors::register)?;
+            adopt(state, Registration::Subscriber(channel), Some(remotes))
+        })
+    }
+
+    /// Accepts sessions. Returns the endpoint, with the actual port.
+    #[pyo3(signature = (channel, bind, **options))]
+    fn listen_sessions(
+        &self,
+        py: Python<'_>,
+        channel: &str,
+        bind: &str,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<String> {
+        let listener = register::listener(channel, bind, Options::new(options)?)?;
+        Ok(self.register(py, |engine| engine.listen_sessions(listener))?.to_string())
+    }
+
+    /// Keeps one session to a listener. A host name is looked up once, in this call.
+    #[pyo3(signature = (channel, endpoint, **options))]
+    fn dial_session(
+        &self,
+        py: Python<'_>,
+        channel: &str,
+        endpoint: &str,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<()> {
+        w::check_name(endpoint).map_err(|error| errors::argument("endpoint", error))?;
+        let found = py.detach(|| w::resolve(endpoint)).map_err(errors::io)?;
+        let first = found.into_iter().min_by_key(w::Endpoint::is_ipv6);
+        let first = first.ok_or_else(|| errors::io("the name has no address"))?;
+        let dialler = register::dialler(channel, first, Options::new(options)?)?;
+        self.register(py, |engine| engine.dial_session(dialler))
+    }
+
+    /// Ends one registration. A listener and a dialler of the same name end together.
+    fn unregister(&self, py: Python<'_>, role: &str, name: &str) -> PyResult<()> {
+        let Some(end) = named(role, name)? else {
+            let channel = parse("name", name)?;
+            return self.register(py, |engine| engine.unregister_sessions(&channel));
+        };
+        self.0.manage(py, |state| {
+            state.engine.unregister(&end).map_err(errors::register)?;
+            state.followers.remove(&end);
+            state.inbox.pausable.retain(|other| *other != end);
+            Ok(())
+        })
+    }
+
+    /// Replaces what a client, a node or a subscriber dials. Endpoints in both lists stay connected.
+    fn set_endpoints(&self, role: &str, name: &str, endpoints: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (end, remotes) =
+            (named(role, name)?.ok_or_else(|| not_for(role))?, read("endpoints", endpoints)?);
+        self.0.manage(endpoints.py(), |state| register::dial(state, &end, remotes))
+    }
+
+    /// Replaces the secret of a registration, for later connections.
+    fn set_secret(&self, role: &str, name: &str, secret: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (end, new) = (named(role, name)?.ok_or_else(|| not_for(role))?, read("secret", secret)?);
+        self.register(secret.py(), |engine| engine.set_secret(&end, new))
+    }
+
+    /// Replaces the TLS settings of a registration, for later connections.
+    fn set_tls(&self, py: Python<'_>, role: &str, name: &str, tls: &Tls) -> PyResult<()> {
+        let (end, channel) = (named(role, name)?, parse("name", name)?);
+        self.register(py, |engine| match end {
+            Some(end) => engine.set_registration_tls(&end, tls.0.clone()),
+            None => engine.set_session_tls(&channel, tls.0.clone()),
+        })
+    }
+
+    /// Sets the weight of a channel. Returns whether it is served here.
+    fn set_weight(&self, channel: &str, weight: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let (channel, new) = (parse("channel", channel)?, read("weight", weight)?);
+        self.register(weight.py(), |engine| Ok(engine.set_weight(&channel, new)))
+    }
+
+    /// Adds a filter to a subscriber. Returns whether it is new.
+    fn add_filter(&self, channel: &str, prefix: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let (channel, bytes) = (parse("channel", channel)?, arguments::bytes(prefix)?);
+        self.register(prefix.py(), |engine| engine.add_filter(&channel, bytes.as_bytes()))
+    }
+
+    /// Removes a filter. Returns whether it existed.
+    fn remove_filter(&self, channel: &str, prefix: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let (channel, bytes) = (parse("channel", channel)?, arguments::bytes(prefix)?);
+        self.register(prefix.py(), |engine| engine.remove_filter(&channel, bytes.as_bytes()))
+    }
+
+    /// Publishes a record. A subscriber whose queue is full misses it.
+    #[pyo3(signature = (channel, topic, /, *parts))]
+    fn publish(&self, channel: &str, topic: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>) -> PyResult<()> {
+        let (topic, parts) = (arguments::bytes(topic)?, Parts::read(parts)?);
+        self.0.with(|state| {
+            let (may_wait, channel) =
+                (state.begin_call(), calls::channel(&mut state.channel, channel)?.clone());
+            let publish = |outbox: &mut w::Outbox<'_>, _: &mut _| {
+                outbox.publish(&channel, topic.as_bytes(), &parts.slices())
+            };
+            state.call(may_wait, publish).map_err(errors::send)
+        })?
+    }
+
+    /// Pushes a packet to sessions, and returns how many had room. With `latest`, it replaces a waiting one of its name.
+    #[pyo3(signature = (sessions, packet, *, latest = false))]
+    fn push(&self, sessions: &Bound<'_, PyAny>, packet: &Packet, latest: bool) -> PyResult<usize> {
+        let id = |each: PyResult<Bound<'_, PyAny>>| Ok(each?.cast::<Session>()?.get().0.id());
+        let ids: Vec<_> = sessions.try_iter()?.map(id).collect::<PyResult<_>>()?;
+        let pushed = self.0.with(|state| {
+            let may_wait = state.begin_call();
+            state.call(may_wait, |outbox, _| {
+                packet.lend(
+                    |it| if latest { outbox.push_latest_many(ids, it) } else { outbox.push_many(ids, it) },
+                )
+            })
+        });
+        pushed?.map_err(errors::send)
+    }
+
+    /// Lifts `login_time_max` from a session. Returns whether it is open.
+    fn mark_logged_in(&self, session: &Session) -> PyResult<bool> {
+        self.0.with(|state| state.engine.outbox().mark_logged_in(session.0.id()))
+    }
+
+    /// Closes a session. Returns whether it was open.
+    #[pyo3(signature = (session, text = "", *, reason = "clientClose"))]
+    fn close_session(&self, session: &Session, text: &str, reason: &str) -> PyResult<bool> {
+        let reason = choose("reason", reason, &CLOSE_REASONS)?;
+        self.0.with(|state| state.call(false, |outbox, _| outbox.close_session(session.0.id(), reason, text)))
+    }
+
+    /// Closes the connection to a peer. Returns whether it stood.
+    fn disconnect(&self, peer: &crate::values::Peer) -> PyResult<bool> {
+        self.0.with(|state| state.call(false, |outbox, _| outbox.close(peer.0.connection())))
+    }
+
+    /// Sends the rest of a burst now.
+    fn flush(&self) -> PyResult<()> {
+        self.0.with(|state| state.engine.flush())
+    }
+
+    /// Takes no calls until `resume`.
+    fn prepare(&self, py: Python<'_>) -> PyResult<()> {
+        self.enter(py, w::Engine::prepare)
+    }
+
+    /// Serves again, after `prepare` or `drain`.
+    fn resume(&self, py: Python<'_>) -> PyResult<()> {
+        self.enter(py, w::Engine::resume)
+    }
+
+    /// Finishes accepted work, and takes no new. With a time-out, the engine then stops.
+    #[pyo3(signature = (timeout = 5.0))]
+    #[pyo3(text_signature = "($self, timeout=5.0)")]
+    fn drain(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+        let deadline = deadline(timeout)?;
+        self.enter(py, |engine| engine.drain(deadline))
+    }
+
+    /// Drains one server, node or listener, while the engine may still make calls. `Drained` follows.
+    #[pyo3(signature = (role, name, timeout = 5.0))]
+    #[pyo3(text_signature = "($self, role, name, timeout=5.0)")]
+    fn drain_registration(
+        &self,
+        py: Python<'_>,
+        role: &str,
+        name: &str,
+        timeout: Option<f64>,
+    ) -> PyResult<()> {
+        let (end, channel, deadline) = (named(role, name)?, parse("name", name)?, deadline(timeout)?);
+        self.register(py, |engine| match end {
+            Some(end) => engine.drain_registration(&end, deadline),
+            None => engine.drain_sessions(&channel, deadline),
+        })
+    }
+
+    /// Stops now. The ends of all requests and connections follow as events, and last `Stopped`.
+    fn stop(&self, py: Python<'_>) -> PyResult<()> {
+        self.0.check()?;
+        py.detach(|| {
+            self.0.with(|state| {
+                state.settle();
+                state.engine.stop(&mut state.inbox);
+                logs::collect(&mut state.lines);
+                state.ring();
+            })
+        })?;
+        self.0.log(py)
+    }
+
+    /// The number of sent messages that their receivers have not confirmed yet.
+    #[getter]
+    fn unconfirmed(&self) -> PyResult<u64> {
+        self.0.with(|state| {
+            state.keep_alive(now());
+            state.engine.delivery().unconfirmed()
+        })
+    }
+
+    /// Returns all metrics as text in the format of OpenMetrics, or in the older one of Prometheus.
+    #[pyo3(signature = (*, prometheus = false))]
+    fn metrics(&self, prometheus: bool) -> PyResult<String> {
+        let metrics = self.0.with(|state| state.engine.metrics())?;
+        Ok(if prometheus { metrics.prometheus().to_string() } else { metrics.to_string() })
+    }
+
+    /// Returns a report for people on all registrations and connections.
+    fn snapshot(&self) -> PyResult<String> {
+        self.0.with(|state| state.engine.snapshot().to_string())
+    }
+
+    #[getter]
+    fn closed(&self) -> bool {
+        self.0.check().is_err()
+    }
+
+    #[pyo3(name = "_check_open")]
+    fn check_open(&self) -> PyResult<()> {
+        self.0.check()
+    }
+
+    #[pyo3(name = "_begin_close")]
+    fn begin_close(&self) {
+        self.0.begin_close();
+    }
+
+    #[pyo3(name = "_close")]
+    fn close_now(&self, py: Python<'_>) -> PyResult<()> {
+        self.0.close(py)
+    }
+
+    /// Returns the descriptors that an event loop must watch: the engine's, and its bell.
+    #[pyo3(name = "_descriptors")]
+    fn descriptors(&self) -> PyResult<(RawFd, RawFd)> {
+        let (ringing, heard) = UnixStream::pair().map_err(errors::io)?;
+        heard.set_nonblocking(true).map_err(errors::io)?;
+        let bell = self.1.get_or_init(|| heard).as_raw_fd();
+        self.0.with(|state| {
+            state.bell.get_or_insert(ringing);
+            (state.engine.as_raw_fd(), bell)
+        })
+    }
+
+    /// Turns for an event loop. If `may_rest`, no call waits for room.
+    #[pyo3(name = "_pump")]
+    fn pump<'py>(&self, py: Python<'py>, may_rest: bool) -> PyResult<Pumped<'py>> {
+        let pumped = self.0.with(|state| {
+            if std::mem::take(&mut state.has_rung) {
+                let _ = self.1.get().map(|mut bell| std::io::Read::read(&mut bell, &mut [0]));
+            }
+            let is_resting = |state: &State| may_rest && state.inbox.wants_rest();
+            let is_due = !is_resting(state) || now().saturating_duration_since(state.turned_at) >= REST;
+            if is_due {
+                state.turn(state.inbox.len().eq(&0).then_some(BUDGET))?;
+            }
+            let due = if is_resting(state) {
+                Some(state.turned_at + REST)
+            } else {
+                state.engine.next_due().map(|due| due.at)
+            };
+            let (inbox, left) =
+                (&mut state.inbox, due.map(|due| due.saturating_duration_since(now()).as_secs_f64()));
+            let (answers, has_changed) =
+                (std::mem::take(&mut inbox.answers), std::mem::take(&mut inbox.has_changed));
+            Ok::<_, w::IoError>((answers, inbox.len() > 0, has_changed, is_resting(state), left))
+        });
+        let (answers, has_events, has_changed, is_resting, left) = pumped?.map_err(errors::io)?;
+        let answers = answers.into_iter().map(|(request, outcome)| {
+            let result = outcome
+                .into_python(py, request)
+                .unwrap_or_else(|error| error.into_value(py).into_bound(py).into_any());
+            (RequestId(request), result)
+        });
+        Ok((answers.collect(), has_events, has_changed, is_resting, left))
+    }
+
+    #[pyo3(name = "_log")]
+    fn log(&self, py: Python<'_>) -> PyResult<()> {
+        self.0.log(py)
+    }
+
+    #[pyo3(name = "_take")]
+    fn take_event<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        take(py, &self.0)
+    }
+
+    #[getter(_is_stopped)]
+    fn is_stopped(&self) -> PyResult<bool> {
+        self.0.with(|state| state.inbox.is_stopped)
+    }
+
+    #[getter(_is_forked)]
+    fn is_forked(&self) -> bool {
+        self.0.is_forked()
+    }
+
+    /// Tries a call once. Returns `None` for a message, the id of a request, or the `Wait` to pass to the next attempt.
+    #[pyo3(name = "_attempt")]
+    fn attempt<'py>(
+        &self,
+        to: &Bound<'py, PyAny>,
+        parts: &Bound<'py, PyTuple>,
+        timeout: Option<f64>,
+        is_request: bool,
+        earlier: Option<PyRefMut<'py, Wait>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let (py, call) = (to.py(), Call::read(to, parts)?);
+        let mut wait = Wait::new(time_out(timeout)?);
+        if let Some(mut earlier) = earlier {
+            std::mem::swap(&mut wait, &mut earlier);
+        }
+        let sent = self.0.with(|state| {
+            let sent = if is_request {
+                let timeout =
+                    wait.left().ok_or_else(|| errors::argument("timeout", "a request needs one"))?;
+                call.request(state, timeout, Receiver::Caller)?.map(|request| Some(RequestId(request)))
+            } else {
+                call.send(state)?.map(|()| None)
+            };
+            if let Err(error) = sent {
+                wait.seconds = call.patience(state, error, &mut wait)?.map(|left| left.as_secs_f64());
+            }
+            PyResult::Ok(sent)
+        });
+        match sent?? {
+            Ok(request) => request.into_bound_py_any(py),
+            Err(_) => wait.into_bound_py_any(py),
+        }
+    }
+
+    #[pyo3(name = "_give_up")]
+    fn give_up(&self, request: &RequestId) {
+        // A closed engine has no requests.
+        let _ = self.0.with(|state| calls::give_up(state, request.0));
+    }
+}

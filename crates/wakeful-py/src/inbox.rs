@@ -1,0 +1,401 @@
+//! The events that wait for the program, and their bounds. Nothing here needs the GIL before an event is taken out.
+//!
+//! Each kind of event has a load of its own, so one kind never takes the room of another. When a load is full, its
+//! senders are slowed. What cannot be slowed may grow to a ceiling, and is then refused or counted.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use smallvec::SmallVec;
+use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
+
+use crate::answers::{Duty, Request, SessionRequest};
+use crate::errors;
+use crate::events::{Copied, Message, Origin, Published, Reply};
+use crate::notices::{Field, Notice};
+use crate::shared::Shared;
+use crate::values::{Packet, RequestId, Session};
+
+/// The ceiling of a load, as a multiple of its bound.
+const CEILING: usize = 64;
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Load {
+    pub(crate) records: usize,
+    pub(crate) bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Requests and messages for servers and mesh nodes.
+    Served,
+    /// Messages for clients. Their replies share the connection, so a pause holds those too.
+    Pushed,
+    Published,
+    Session,
+    Notice,
+    /// What only the program's own calls cause.
+    Own,
+}
+
+pub(crate) enum Item {
+    Message(Arc<Origin>, Copied),
+    Request(Arc<Origin>, Copied, w::ReplyToken),
+    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Copied),
+    SessionPacket(&'static str, Arc<w::Session>, Packet),
+    SessionRequest(Arc<w::Session>, Packet, w::ReplyToken),
+    Ended(w::RequestId, Outcome),
+    Notice(Notice),
+    Dropped { published: u64, other: u64 },
+}
+
+/// How a request of this engine has ended.
+pub(crate) enum Outcome {
+    Reply(Copied),
+    Packet(Packet),
+    Declined(w::DeclineReason),
+    Failed(Vec<u8>),
+    Unanswered(w::Unanswered),
+}
+
+/// Who gets the end of a request.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Receiver {
+    Inbox,
+    Caller,
+    Nobody,
+}
+
+#[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
+pub(crate) struct Inbox {
+    bound: Load,
+    items: VecDeque<(Item, Kind, usize)>,
+    loads: [Load; 6],
+    /// What the latest `Item::Dropped` will report, while it waits.
+    dropped: Option<(u64, u64)>,
+    /// Whether the servers and nodes, and whether the clients, are paused.
+    paused: [bool; 2],
+    pub(crate) pausable: Vec<Registration>,
+    origins: HashMap<w::ConnectionId, Arc<Origin>>,
+    last_origin: Option<Arc<Origin>>,
+    last_publisher: Option<Arc<w::PublisherInfo>>,
+    /// Each session that has events here, and how many.
+    sessions: HashMap<w::SessionId, (Arc<w::Session>, usize)>,
+    pub(crate) pending: HashMap<w::RequestId, Receiver>,
+    /// The ends of requests that a caller waits for.
+    pub(crate) answers: Vec<(w::RequestId, Outcome)>,
+    /// Whether a refused call could have another result now.
+    pub(crate) has_changed: bool,
+    pub(crate) wants_place: bool,
+    /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
+    pub(crate) wants_writable: bool,
+    pub(crate) is_stopped: bool,
+}
+
+impl Inbox {
+    pub(crate) fn new(bound: Load) -> Self {
+        Self { bound, ..Self::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    pub(crate) fn ceiling_bytes(&self) -> usize {
+        self.bound.bytes.saturating_mul(CEILING)
+    }
+
+    #[inline]
+    fn reaches(&self, kind: Kind, times: usize) -> bool {
+        let load = self.loads[kind as usize];
+        load.records >= self.bound.records.saturating_mul(times)
+            || load.bytes >= self.bound.bytes.saturating_mul(times)
+    }
+
+    /// Returns whether turns should be rare. That is the only way to slow sessions, and it delays replies.
+    pub(crate) fn wants_rest(&self) -> bool {
+        self.reaches(Kind::Session, 1) && self.pending.is_empty()
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused != [false; 2]
+    }
+
+    /// Returns which ends should be paused. A pause lasts until half of the load is gone.
+    #[inline]
+    fn due_pauses(&self) -> [bool; 2] {
+        let holds = |kind: Kind, times| {
+            let load = self.loads[kind as usize];
+            let is_half_full = load.records > self.bound.records / 2 || load.bytes > self.bound.bytes / 2;
+            self.reaches(kind, times) || times == 1 && self.paused[kind as usize] && is_half_full
+        };
+        [holds(Kind::Served, 1), holds(Kind::Pushed, if self.pending.is_empty() { 1 } else { CEILING })]
+    }
+
+    #[inline]
+    pub(crate) fn needs_regulation(&self) -> bool {
+        self.due_pauses() != self.paused
+    }
+
+    /// Pauses and resumes the registrations as the loads demand.
+    pub(crate) fn regulate(&mut self, outbox: &mut Outbox<'_>) {
+        self.paused = self.due_pauses();
+        for end in &self.pausable {
+            let is_paused = self.paused[usize::from(matches!(end, Registration::Client(_)))];
+            let pressure = if is_paused { w::Pressure::Paused } else { w::Pressure::Running };
+            // This fails only after a stop.
+            let _ = outbox.set_registration_pressure(end, pressure);
+        }
+    }
+
+    #[inline]
+    fn push(&mut self, item: Item, kind: Kind, bytes: usize) {
+        let load = &mut self.loads[kind as usize];
+        (load.records, load.bytes) = (load.records + 1, load.bytes + bytes);
+        self.items.push_back((item, kind, bytes));
+    }
+
+    #[inline]
+    pub(crate) fn pop(&mut self) -> Option<Item> {
+        let (mut item, kind, bytes) = self.items.pop_front()?;
+        let load = &mut self.loads[kind as usize];
+        (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
+        match &mut item {
+            Item::Dropped { published, other } => {
+                (*published, *other) = self.dropped.take().unwrap_or_default();
+            }
+            Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => {
+                if let Some((_, count)) = self.sessions.get_mut(&session.id()) {
+                    *count -= 1;
+                    if *count == 0 {
+                        self.sessions.remove(&session.id());
+                    }
+                }
+            }
+            _ => {}
+        }
+        Some(item)
+    }
+
+    fn count_dropped(&mut self, published: u64, other: u64) {
+        if self.dropped.is_none() {
+            self.push(Item::Dropped { published: 0, other: 0 }, Kind::Own, 0);
+        }
+        let counts = self.dropped.get_or_insert_default();
+        *counts = (counts.0 + published, counts.1 + other);
+    }
+
+    #[inline]
+    fn origin(&mut self, peer: &w::Peer, channel: Option<&str>) -> (Arc<Origin>, Kind) {
+        let fits =
+            |it: &Origin| it.peer.connection() == peer.connection() && it.channel.as_deref() == channel;
+        let origin = match &self.last_origin {
+            Some(last) if fits(last) => last,
+            _ => {
+                let new =
+                    || Arc::new(Origin { peer: Arc::new(peer.clone()), channel: channel.map(Into::into) });
+                let known = self.origins.entry(peer.connection()).or_insert_with(new);
+                if !fits(known) {
+                    *known = new();
+                }
+                self.last_origin.insert(Arc::clone(known))
+            }
+        };
+        let is_server =
+            matches!(peer.topology(), w::TopologyName::ClientServer(_)) && peer.endpoint().is_some();
+        (Arc::clone(origin), if is_server { Kind::Pushed } else { Kind::Served })
+    }
+
+    fn published(&mut self, publisher: &w::PublisherInfo, topic: &[u8], parts: w::Parts<'_>) {
+        if self.reaches(Kind::Published, CEILING) {
+            return self.count_dropped(1, 0);
+        }
+        let known = self.last_publisher.take().filter(|last| **last == *publisher);
+        let publisher =
+            Arc::clone(self.last_publisher.insert(known.unwrap_or_else(|| Arc::new(publisher.clone()))));
+        let copied = Copied::of(parts);
+        let bytes = topic.len() + copied.bytes();
+        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied), Kind::Published, bytes);
+    }
+
+    /// Counts a packet of a session. At the ceiling, a session with at least the mean number of packets gets no place.
+    fn admit(&mut self, session: &w::Session) -> Option<Arc<w::Session>> {
+        let own = self.sessions.get(&session.id()).map_or(0, |(_, count)| *count);
+        let is_greedy = own > 0 && own * self.sessions.len() >= self.loads[Kind::Session as usize].records;
+        if self.reaches(Kind::Session, if is_greedy { CEILING } else { 2 * CEILING }) {
+            return None;
+        }
+        let (session, count) =
+            self.sessions.entry(session.id()).or_insert_with(|| (Arc::new(session.clone()), 0));
+        *count += 1;
+        Some(Arc::clone(session))
+    }
+
+    fn session_packet(
+        &mut self,
+        class: &'static str,
+        from: &w::Session,
+        packet: w::Packet<'_>,
+        outbox: &mut Outbox<'_>,
+    ) {
+        let Some(session) = self.admit(from) else {
+            outbox.close_session(
+                from.id(),
+                w::CloseReason::Drain,
+                "the host cannot keep up with this session",
+            );
+            return self.count_dropped(0, 1);
+        };
+        let packet = Packet::of(packet);
+        let bytes = packet.bytes();
+        self.push(Item::SessionPacket(class, session, packet), Kind::Session, bytes);
+    }
+
+    fn ended(&mut self, request: w::RequestId, outcome: Outcome) {
+        self.has_changed |= std::mem::take(&mut self.wants_place);
+        match self.pending.remove(&request) {
+            Some(Receiver::Inbox) => self.push(Item::Ended(request, outcome), Kind::Own, 0),
+            Some(Receiver::Caller) => self.answers.push((request, outcome)),
+            Some(Receiver::Nobody) | None => {}
+        }
+    }
+
+    fn notice(&mut self, event: &Event<'_>) {
+        self.has_changed = true;
+        match event {
+            Event::Writable { .. } if !self.wants_writable => return,
+            Event::Lost { peer, .. } => drop(self.origins.remove(&peer.connection())),
+            Event::Stopped { .. } => self.is_stopped = true,
+            _ => {}
+        }
+        let Some(notice) = Notice::of(event) else { return };
+        // A small bound on records must not cost the news of peers.
+        let is_full =
+            self.loads[Kind::Notice as usize].records >= self.bound.records.max(1024).saturating_mul(CEILING);
+        if is_full && !matches!(event, Event::Stopped { .. }) {
+            self.count_dropped(0, 1);
+        } else {
+            self.push(Item::Notice(notice), Kind::Notice, 0);
+        }
+    }
+
+    fn on_session_event(&mut self, event: SessionEvent<'_>, outbox: &mut Outbox<'_>) {
+        match event {
+            SessionEvent::Message { session, packet, .. } => {
+                self.session_packet("SessionMessage", session, packet, outbox);
+            }
+            SessionEvent::Error { session, packet, .. } => {
+                self.session_packet("SessionAlert", session, packet, outbox);
+            }
+            SessionEvent::Request { session, packet, token, .. } => match self.admit(session) {
+                Some(session) => {
+                    let packet = Packet::of(packet);
+                    let bytes = packet.bytes();
+                    self.push(Item::SessionRequest(session, packet, token.claim()), Kind::Session, bytes);
+                }
+                None => drop(outbox.decline(token, w::DeclineReason::CapacityExceeded)),
+            },
+            SessionEvent::Completed { request, outcome, .. } => match outcome {
+                SessionOutcome::Response(packet) => self.ended(request, Outcome::Packet(Packet::of(packet))),
+                SessionOutcome::Error(packet) => {
+                    self.ended(request, Outcome::Failed(packet.payload().to_vec()));
+                }
+                SessionOutcome::Unanswered(why) => self.ended(request, Outcome::Unanswered(why)),
+                _ => self.ended(request, Outcome::Declined(w::DeclineReason::ProtocolError)),
+            },
+            event => self.notice(&Event::Session(event)),
+        }
+    }
+}
+
+impl w::Host for Inbox {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        match event {
+            Event::Message { peer, channel, parts } => {
+                let ((origin, kind), copied) = (self.origin(peer, channel), Copied::of(parts));
+                let bytes = copied.bytes();
+                self.push(Item::Message(origin, copied), kind, bytes);
+            }
+            Event::Request { peer, channel, parts, token } => {
+                let ((origin, _), copied) = (self.origin(peer, channel), Copied::of(parts));
+                let bytes = copied.bytes();
+                self.push(Item::Request(origin, copied, token.claim()), Kind::Served, bytes);
+            }
+            Event::Completed { request, outcome } => self.ended(
+                request,
+                match outcome {
+                    Completion::Reply(parts) => Outcome::Reply(Copied::of(parts)),
+                    Completion::Declined(reason) => Outcome::Declined(reason),
+                    Completion::Unanswered(why) => Outcome::Unanswered(why),
+                    _ => Outcome::Declined(w::DeclineReason::ProtocolError),
+                },
+            ),
+            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts),
+            Event::Session(event) => self.on_session_event(event, outbox),
+            event => self.notice(&event),
+        }
+        if self.needs_regulation() {
+            self.regulate(outbox);
+        }
+    }
+}
+
+impl Outcome {
+    /// Returns the reply, or the exception of the request.
+    pub(crate) fn into_python(self, py: Python<'_>, request: w::RequestId) -> PyResult<Bound<'_, PyAny>> {
+        match self {
+            Self::Reply(copied) => Reply { request, content: copied.to_python(py)? }.into_bound_py_any(py),
+            Self::Packet(packet) => packet.into_bound_py_any(py),
+            Self::Declined(reason) => Err(errors::DeclinedError::new_err(reason.to_string())),
+            Self::Failed(payload) => Err(errors::SessionFailedError::new_err(payload)),
+            Self::Unanswered(why) => Err(errors::unanswered(why)),
+        }
+    }
+}
+
+impl Item {
+    #[inline]
+    pub(crate) fn into_python<'py>(
+        self,
+        py: Python<'py>,
+        shared: &Arc<Shared>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let notice = match self {
+            Self::Message(origin, copied) => {
+                return Message { origin, content: copied.to_python(py)? }.into_bound_py_any(py);
+            }
+            Self::Request(origin, copied, token) => {
+                let duty = Duty::new(shared, token);
+                return Request { origin, content: copied.to_python(py)?, duty }.into_bound_py_any(py);
+            }
+            Self::Published(publisher, topic, copied) => {
+                return Published { publisher, topic, content: copied.to_python(py)? }.into_bound_py_any(py);
+            }
+            Self::SessionRequest(session, packet, token) => {
+                let duty = Duty::new(shared, token);
+                return SessionRequest { session, packet: Py::new(py, packet)?, duty }.into_bound_py_any(py);
+            }
+            Self::Ended(request, outcome) => {
+                let id = Field::Request(RequestId(request));
+                match outcome.into_python(py, request) {
+                    Ok(reply) if reply.is_instance_of::<Reply>() => return Ok(reply),
+                    Ok(packet) => Notice("SessionReply", vec![id, Field::Object(packet.unbind())]),
+                    Err(error) => {
+                        Notice("RequestFailed", vec![id, Field::Object(error.into_value(py).into_any())])
+                    }
+                }
+            }
+            Self::SessionPacket(class, session, packet) => {
+                Notice(class, vec![Field::Session(Session(session)), Field::Packet(packet)])
+            }
+            Self::Dropped { published, other } => {
+                Notice("Dropped", vec![Field::Count(published), Field::Count(other)])
+            }
+            Self::Notice(notice) => notice,
+        };
+        notice.into_python(py)
+    }
+}

@@ -1,0 +1,46 @@
+//! The native module of the Python package `wakeful`.
+//!
+//! All forms share one mechanism. A turn copies its events into a bounded inbox and calls no Python code, so any thread
+//! can run it, with or without the GIL. The program takes the events out between turns.
+#![allow(clippy::needless_pass_by_value, reason = "PyO3 hands arguments over by value")]
+
+mod answers;
+mod arguments;
+mod blocking;
+mod calls;
+mod engine;
+mod errors;
+mod events;
+mod inbox;
+mod logs;
+mod notices;
+mod register;
+mod shared;
+mod state;
+mod values;
+
+#[pyo3::pymodule(gil_used = true)]
+mod _native {
+    use pyo3::prelude::*;
+
+    #[pymodule_export]
+    use crate::answers::{Request, SessionRequest};
+    #[pymodule_export]
+    use crate::blocking::{Engine, Events};
+    #[pymodule_export]
+    use crate::calls::Wait;
+    #[pymodule_export]
+    use crate::engine::BaseEngine;
+    #[pymodule_export]
+    use crate::events::{Message, Published, Reply};
+    #[pymodule_export]
+    use crate::shared::{close_all, note_fork};
+    #[pymodule_export]
+    use crate::values::{Packet, Peer, RequestId, Session, Target, Tls};
+
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::logs::install();
+        module.setattr("VERSION", env!("CARGO_PKG_VERSION"))
+    }
+}

@@ -1,0 +1,71 @@
+//! Carries the engine's log to `logging`. A line waits on the thread that wrote it, because a turn may run without the
+//! GIL, and a handler of `logging` may use the engine.
+
+use std::cell::RefCell;
+
+use log::{Level, LevelFilter, Log, Metadata, Record};
+use pyo3::prelude::*;
+
+/// The most lines that wait for Python. Later ones are left out.
+const LINES_MAX: usize = 1024;
+
+/// The name of the logger, Python's level, and the text.
+pub(crate) type Line = (String, u8, String);
+
+thread_local! {
+    static LINES: RefCell<Vec<Line>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Collector;
+
+impl Log for Collector {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().starts_with("wakeful")
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if self.enabled(record.metadata()) {
+            let line =
+                (record.target().replace("::", "."), number(record.level()), record.args().to_string());
+            // The thread may be ending.
+            let _ = LINES.try_with(|lines| keep(&mut lines.borrow_mut(), [line]));
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+fn number(level: Level) -> u8 {
+    match level {
+        Level::Error => 40,
+        Level::Warn => 30,
+        Level::Info => 20,
+        Level::Debug | Level::Trace => 10,
+    }
+}
+
+fn keep(kept: &mut Vec<Line>, lines: impl IntoIterator<Item = Line>) {
+    kept.extend(lines.into_iter().take(LINES_MAX - kept.len()));
+}
+
+pub(crate) fn install() {
+    // A second import finds the collector of the first.
+    let _ = log::set_logger(&Collector);
+}
+
+/// Moves the lines of this thread to `kept`.
+pub(crate) fn collect(kept: &mut Vec<Line>) {
+    let _ = LINES.try_with(|lines| keep(kept, lines.take()));
+}
+
+/// Makes the engine write only what `logging` wants. Other lines would use up its allowance of lines a second.
+pub(crate) fn follow_level(py: Python<'_>) -> PyResult<()> {
+    let least: i64 = py.import("wakeful._logs")?.call_method0("least_level")?.extract()?;
+    let wanted = Level::iter().take(4).filter(|level| i64::from(number(*level)) >= least).last();
+    log::set_max_level(wanted.map_or(LevelFilter::Off, |level| level.to_level_filter()));
+    Ok(())
+}
+
+pub(crate) fn emit(py: Python<'_>, lines: Vec<Line>) -> PyResult<()> {
+    py.import("wakeful._logs")?.call_method1("emit", (lines,)).map(drop)
+}

@@ -1,0 +1,200 @@
+//! Builds an engine and its registrations from keyword arguments.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use pyo3::prelude::*;
+use wakeful::{self as w, Registration};
+use wakeful_dns::{Follower, Name, Names};
+
+use crate::arguments::{Options, apply, parse};
+use crate::errors;
+use crate::inbox::{Inbox, Load};
+use crate::state::State;
+
+/// The weight of a node's channels, as that of a server.
+const WEIGHT: w::Weight = match w::Weight::new(100) {
+    Ok(weight) => weight,
+    Err(_) => unreachable!(),
+};
+
+/// Returns the engine, its inbox, and whether it gets a thread.
+pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool)> {
+    let mut config = w::Config::default();
+    macro_rules! configure {
+        ($($field:ident),*) => {$(config.$field = options.take(stringify!($field))?.unwrap_or(config.$field);)*};
+    }
+    configure!(
+        queue_frames_max,
+        published_records_max,
+        connections_max,
+        requests_max,
+        replies_max,
+        retry_wait_max
+    );
+    config.seed = options.take("seed")?;
+    let transport = options.take("transport")?.unwrap_or(w::Transport::Direct);
+    let mut builder = w::Engine::builder(config).transport(transport).deferred_flush(true);
+    apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max);
+    let bound = |name, default| match options.take(name)? {
+        Some(0) => Err(errors::argument(name, "it must be at least 1")),
+        given => Ok(given.unwrap_or(default)),
+    };
+    let load = Load { records: bound("inbox_records_max", 1024)?, bytes: bound("inbox_bytes_max", 4 << 20)? };
+    let has_thread = options.take("thread")?.unwrap_or(false);
+    options.finish()?;
+    Ok((builder.build().map_err(errors::start)?, Inbox::new(load), has_thread))
+}
+
+/// Returns the given RID, or a random one.
+fn rid(options: &Options<'_>) -> PyResult<w::Rid> {
+    let random =
+        || format!("py-{:016x}", RandomState::new().hash_one((std::process::id(), crate::state::now())));
+    options.take("rid")?.map_or_else(|| parse("rid", &random()), Ok)
+}
+
+pub(crate) fn server(channel: w::ChannelName, bind: &str, options: Options<'_>) -> PyResult<w::Server> {
+    let mut end = w::Server::new(channel, rid(&options)?, parse("bind", bind)?);
+    apply!(options, end: secret, tls, advertised, weight, message_bytes_max, window_bytes_max, queue_bytes_max,
+        request_wait_max; require_flow_control, skip_expired_requests);
+    options.finish().map(|()| end)
+}
+
+pub(crate) fn client(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Client> {
+    let mut end = w::Client::new(channel, rid(&options)?).servers_later();
+    apply!(options, end: secret, tls, balancing, message_bytes_max, window_bytes_max, queue_bytes_max; keep_key_order);
+    options.finish().map(|()| end)
+}
+
+pub(crate) fn node(mesh: w::MeshName, options: Options<'_>) -> PyResult<w::MeshNode> {
+    let mut end = w::MeshNode::new(mesh, rid(&options)?);
+    let weight = options.take("weight")?.unwrap_or(WEIGHT);
+    for channel in options.take::<Vec<w::ChannelName>>("serves")?.unwrap_or_default() {
+        end = end.serve(channel, weight);
+    }
+    apply!(options, end: listen, advertised, secret, tls, balancing, message_bytes_max, window_bytes_max,
+        queue_bytes_max, request_wait_max; keep_key_order, require_flow_control, skip_expired_requests);
+    options.finish().map(|()| end)
+}
+
+macro_rules! apply_to_fanout {
+    ($options:ident, $end:ident) => {
+        apply!($options, $end: secret, tls, queue_records_max; numbered);
+        if let Some((bytes, record_bytes)) = $options.take("queue_bytes_max")? {
+            $end = $end.queue_bytes_max(bytes, record_bytes);
+        }
+    };
+}
+
+pub(crate) fn publisher(channel: &str, bind: &str, options: Options<'_>) -> PyResult<w::Publisher> {
+    let mut end = w::Publisher::new(parse("channel", channel)?, parse("bind", bind)?);
+    apply_to_fanout!(options, end);
+    apply!(options, end: filters_max; report_subscribers);
+    options.finish().map(|()| end)
+}
+
+pub(crate) fn subscriber(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Subscriber> {
+    let mut end = w::Subscriber::new(channel);
+    for prefix in options.take("filters")?.unwrap_or_else(|| vec![Box::<[u8]>::default()]) {
+        end = end.filter(&prefix);
+    }
+    apply_to_fanout!(options, end);
+    apply!(options, end: message_bytes_max);
+    options.finish().map(|()| end)
+}
+
+macro_rules! apply_to_sessions {
+    ($options:ident, $end:ident) => {
+        apply!($options, $end: tls, payload_bytes_max, queue_bytes_max, unsent_bytes_max, bytes_per_second_min,
+            handshake_time_max, frame_time_max, write_time_max);
+        if let Some((ping, silence)) = $options.take::<(Duration, Duration)>("heartbeat")? {
+            $end = $end.heartbeat(ping, silence);
+        }
+    };
+}
+
+pub(crate) fn listener(channel: &str, bind: &str, options: Options<'_>) -> PyResult<w::SessionListener> {
+    let mut end = w::SessionListener::new(parse("channel", channel)?, parse("bind", bind)?);
+    apply_to_sessions!(options, end);
+    apply!(options, end: sessions_max, sessions_per_address_max, queue_budget_bytes, login_time_max, idle_time_max,
+        proxy_protocol, tcp_health_checks);
+    options.finish().map(|()| end)
+}
+
+pub(crate) fn dialler(
+    channel: &str,
+    endpoint: w::Endpoint,
+    options: Options<'_>,
+) -> PyResult<w::SessionDialler> {
+    let mut end = w::SessionDialler::new(parse("channel", channel)?, endpoint);
+    apply_to_sessions!(options, end);
+    if let Some(path) = options.take::<String>("path")? {
+        end = end.path(&path);
+    }
+    options.finish().map(|()| end)
+}
+
+/// Returns the registration of a role, or `None` for the two roles of sessions.
+pub(crate) fn named(role: &str, name: &str) -> PyResult<Option<Registration>> {
+    Ok(Some(match role {
+        "server" => Registration::Server(parse("name", name)?),
+        "client" => Registration::Client(parse("name", name)?),
+        "node" => Registration::MeshNode(parse("name", name)?),
+        "publisher" => Registration::Publisher(parse("name", name)?),
+        "subscriber" => Registration::Subscriber(parse("name", name)?),
+        "listener" | "dialler" => return Ok(None),
+        _ => {
+            let roles = "server, client, node, publisher, subscriber, listener, dialler";
+            return Err(errors::argument("role", format_args!("{role:?} is none of {roles}")));
+        }
+    }))
+}
+
+pub(crate) fn not_for(role: &str) -> PyErr {
+    errors::argument("role", format_args!("a {role} has no such setting"))
+}
+
+/// Completes a new registration: it obeys the inbox, and dials. If that fails, it is taken back.
+pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Name>>) -> PyResult<()> {
+    if let Err(error) = remotes.map_or(Ok(()), |remotes| dial(state, &end, remotes)) {
+        let _ = state.engine.unregister(&end);
+        return Err(error);
+    }
+    if !matches!(end, Registration::Subscriber(_)) {
+        state.inbox.pausable.push(end);
+        state.inbox.regulate(&mut state.engine.outbox());
+    }
+    Ok(())
+}
+
+/// Replaces what a registration dials. Host names are followed by threads of their own.
+pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) -> PyResult<()> {
+    let State { engine, followers, .. } = state;
+    let addresses: Result<Vec<w::Endpoint>, _> = remotes.iter().map(|name| name.as_str().parse()).collect();
+    if let Ok(addresses) = addresses {
+        match end {
+            Registration::Client(name) => engine.set_servers(name, &addresses),
+            Registration::Subscriber(name) => engine.set_publisher_endpoints(name, &addresses),
+            Registration::MeshNode(name) => {
+                let nodes = addresses.into_iter().map(|endpoint| w::NodeEndpoint { endpoint, rid: None });
+                engine.set_endpoints(name, 0, &nodes.collect::<Vec<_>>())
+            }
+            _ => return Err(not_for("listening end")),
+        }
+        .map_err(errors::register)?;
+        followers.remove(end);
+        return Ok(());
+    }
+    let names = Names::new(remotes);
+    if let Some(follower) = followers.get_mut(end) {
+        return follower.set_names(names).map_err(errors::io);
+    }
+    let follower = match end.clone() {
+        Registration::Client(name) => Follower::client(engine, name, names),
+        Registration::Subscriber(name) => Follower::subscriber(engine, name, names),
+        Registration::MeshNode(name) => Follower::mesh(engine, name, names),
+        _ => return Err(not_for("listening end")),
+    };
+    followers.insert(end.clone(), follower.map_err(errors::io)?);
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! An engine with its inbox: when it turns, and when its calls leave. It needs no GIL, and knows no threads.
+
+use std::collections::HashMap;
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use wakeful as w;
+use wakeful_dns::{Follower, Notice};
+
+use crate::answers::{Answer, Unsent};
+use crate::inbox::Inbox;
+use crate::logs;
+
+/// Calls that follow each other within this time are a burst.
+const BURST_GAP: Duration = Duration::from_micros(20);
+/// So many calls of a burst leave at once. The others share frames.
+const BURST_CALLS: u32 = 4;
+/// A call turns the engine if nothing else has for so long.
+const TURN_GAP: Duration = Duration::from_millis(5);
+/// The same, while events wait.
+pub(crate) const REST: Duration = Duration::from_millis(100);
+/// The time for receiving what has piled up.
+pub(crate) const BUDGET: Duration = Duration::from_millis(1);
+
+#[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
+#[inline]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+pub(crate) struct State {
+    pub(crate) engine: w::Engine,
+    pub(crate) inbox: Inbox,
+    pub(crate) unsent: Unsent,
+    /// The tokens of requests that Python has dropped without an answer.
+    abandoned: Receiver<w::ReplyToken>,
+    pub(crate) followers: HashMap<w::Registration, Follower>,
+    pub(crate) lines: Vec<logs::Line>,
+    /// When the levels of `logging` were last read.
+    pub(crate) levelled_at: Instant,
+    /// Whether there can be lines, or a reason to read the levels.
+    pub(crate) may_have_logged: bool,
+    /// Tells an event loop of turns that were not its own.
+    pub(crate) bell: Option<UnixStream>,
+    pub(crate) has_rung: bool,
+    /// The channel of the last call by name. It saves an allocation for each call.
+    pub(crate) channel: Option<w::ChannelName>,
+    pub(crate) turned_at: Instant,
+    called_at: Instant,
+    burst: u32,
+}
+
+impl State {
+    pub(crate) fn new(engine: w::Engine, inbox: Inbox, abandoned: Receiver<w::ReplyToken>) -> Self {
+        let now = now();
+        Self {
+            engine,
+            inbox,
+            unsent: Unsent::default(),
+            abandoned,
+            followers: HashMap::new(),
+            lines: Vec::new(),
+            levelled_at: now,
+            may_have_logged: false,
+            bell: None,
+            has_rung: false,
+            channel: None,
+            turned_at: now,
+            called_at: now,
+            burst: 0,
+        }
+    }
+
+    /// Waits for work, and does it.
+    pub(crate) fn step(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
+        self.engine.wait(timeout)?;
+        self.turn(None)
+    }
+
+    /// Runs one turn, or as many as the budget allows.
+    pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
+        let had_changed = std::mem::take(&mut self.inbox.has_changed);
+        let report = match budget {
+            Some(budget) => self.engine.turn_for(budget, &mut self.inbox),
+            None => self.engine.turn(&mut self.inbox),
+        };
+        // These follow the poll, which may have used up the wake-up that announced them.
+        self.follow_names();
+        self.settle();
+        self.inbox.has_changed |= had_changed;
+        (self.turned_at, self.burst, self.may_have_logged) = (now(), 0, true);
+        logs::collect(&mut self.lines);
+        report.polled()
+    }
+
+    /// Sends the answers that are owed.
+    pub(crate) fn settle(&mut self) {
+        if self.inbox.has_changed {
+            self.unsent.retry(&mut self.engine);
+        }
+        for token in self.abandoned.try_iter() {
+            let answer = Answer::Decline(w::DeclineReason::InternalFailure);
+            let mut outbox = self.engine.outbox();
+            if let Err(refused) = self.unsent.send(&mut outbox, token, answer, usize::MAX) {
+                outbox.forget(refused.token);
+            }
+            outbox.flush();
+        }
+    }
+
+    fn follow_names(&mut self) {
+        for notice in self.followers.values_mut().flat_map(|follower| follower.apply(&mut self.engine)) {
+            let level =
+                if matches!(notice, Notice::Resolved { .. }) { log::Level::Info } else { log::Level::Warn };
+            log::log!(target: "wakeful::names", level, "{notice}");
+        }
+    }
+
+    /// Tells the event loop, if there is one, of a turn that was not its own. That turn may have brought events, or
+    /// have made the next one due earlier than the loop knows.
+    pub(crate) fn ring(&mut self) {
+        if let Some(bell) = self.bell.as_mut().filter(|_| !self.has_rung) {
+            self.has_rung = bell.write(&[0]).is_ok();
+        }
+    }
+
+    pub(crate) fn has_news(&self) -> bool {
+        self.inbox.len() + self.inbox.answers.len() + self.lines.len() > 0 || self.inbox.has_changed
+    }
+
+    /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.
+    #[inline]
+    pub(crate) fn keep_alive(&mut self, now: Instant) {
+        let gap = if self.inbox.len() == 0 { TURN_GAP } else { REST };
+        if now.saturating_duration_since(self.turned_at) >= gap {
+            // The next wait reports a failed poller.
+            let _ = self.turn(None);
+            self.ring();
+        }
+    }
+
+    /// Returns whether the call that begins now may wait for the next flush.
+    #[inline]
+    pub(crate) fn begin_call(&mut self) -> bool {
+        let now = now();
+        self.keep_alive(now);
+        let is_near = now.saturating_duration_since(self.called_at) < BURST_GAP;
+        self.burst = if is_near { self.burst.saturating_add(1) } else { 1 };
+        self.called_at = now;
+        self.burst > BURST_CALLS
+    }
+
+    /// Makes a call, and sends its record now unless it belongs to a burst.
+    #[inline]
+    pub(crate) fn call<T>(
+        &mut self,
+        may_wait: bool,
+        call: impl FnOnce(&mut w::Outbox<'_>, &mut Unsent) -> T,
+    ) -> T {
+        let mut outbox = self.engine.outbox();
+        let result = call(&mut outbox, &mut self.unsent);
+        if !may_wait {
+            outbox.flush();
+            // The time of the system call is no gap between calls.
+            self.called_at = now();
+        }
+        result
+    }
+
+    #[inline]
+    pub(crate) fn regulate(&mut self) {
+        if self.inbox.is_paused() && self.inbox.needs_regulation() {
+            self.inbox.regulate(&mut self.engine.outbox());
+        }
+    }
+}

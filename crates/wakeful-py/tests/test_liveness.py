@@ -1,0 +1,40 @@
+"""The one test that waits for a verdict. Its cases run side by side."""
+
+from contextlib import ExitStack
+
+from kit import ANY, Make, line, program, until
+
+import wakeful as w
+
+SERVER = """
+    import ctypes, logging, time
+    logging.basicConfig(level=logging.DEBUG, filename=os.devnull)
+    case = sys.argv[1]
+    engine = w.Engine(thread=case == "thread")
+    print(engine.serve("orders", "%s", rid=case))
+    next(event for event in engine if isinstance(event, w.Ready))
+    end = time.monotonic() + 20
+    if case != "slow":
+        ctypes.PyDLL(None).sleep(20)  # Unlike CDLL, this keeps the GIL.
+    for event in engine:
+        if isinstance(event, w.Request):
+            event.reply(b"alive")
+        elif time.monotonic() < end:
+            time.sleep(0.02)
+"""
+
+
+def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> None:
+    clients = {case: make(thread=True) for case in ("plain", "thread", "slow")}
+    with ExitStack() as stack:
+        servers = {case: stack.enter_context(program(SERVER % ANY, case)) for case in clients}
+        for case, client in clients.items():
+            client.connect("orders", line(servers[case]))
+        for client in clients.values():
+            # This is more than the inbox takes, so the server pauses its sender.
+            for _ in range(3000):
+                client.send("orders", b"work", timeout=30)
+        assert until(clients.pop("plain"), w.Lost).reason == "noAnswer"
+        for client in clients.values():
+            assert client.request("orders", b"", timeout=60).data == b"alive"
+            assert not any(isinstance(event, w.Lost) for event in client.turn())

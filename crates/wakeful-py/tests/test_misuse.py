@@ -1,0 +1,269 @@
+"""Bad arguments, exceptions, signals, threads, forks and exits."""
+
+import logging
+import math
+import signal
+import textwrap
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
+
+import wakeful as w
+
+
+@pytest.mark.parametrize("timeout", [math.nan, -1, math.inf, 1e300, 1e10])
+def test_a_bad_time_is_refused_everywhere(make: Make, timeout: float) -> None:
+    engine = make()
+    calls: list[Callable[[], object]] = [
+        lambda: engine.wait(timeout),
+        lambda: engine.send("orders", b"", timeout=timeout),
+        lambda: engine.request("orders", b"", timeout=timeout),
+        lambda: engine.drain(timeout),
+        lambda: engine.serve("orders", ANY, request_wait_max=timeout),
+        lambda: w.Engine(retry_wait_max=timeout),
+    ]
+    for call in calls:
+        with pytest.raises(w.ArgumentError, match="is no time of 0 to"):
+            call()
+
+
+BAD: list[tuple[Callable[[Any], object], type[Exception], str]] = [
+    (lambda it: it.send("orders", "text"), TypeError, "encode it"),
+    (lambda it: it.send("orders", 5), TypeError, "bytes-like"),
+    (lambda it: it.send(b"orders", b""), TypeError, "channel's name"),
+    (lambda it: it.send("", b""), w.ArgumentError, "channel"),
+    (lambda it: it.send("unknown", b""), w.SendError, "channel"),
+    (lambda it: it.publish("prices", "topic"), TypeError, "encode it"),
+    (lambda it: it.serve("orders", "nowhere"), w.ArgumentError, "bind"),
+    (lambda it: it.serve("orders", ANY, wieght=1), TypeError, "wieght"),
+    (lambda it: it.serve("orders", ANY, weight=-1), w.ArgumentError, "weight: -1 is out of range"),
+    (lambda it: it.serve("orders", ANY, weight="1"), TypeError, "weight"),
+    (lambda it: it.serve("orders", ANY, secret=""), w.ArgumentError, "secret"),
+    (lambda it: it.serve("two", it.serve("one", ANY)), w.IoError, "in use"),
+    (lambda it: it.connect("orders", []), w.RegisterError, "orders"),
+    (lambda it: it.connect("orders", "tcp://127.0.0.1"), w.ArgumentError, "servers"),
+    (lambda it: it.join("lobby", listen=ANY), w.ArgumentError, "two endpoints"),
+    (lambda it: it.subscribe("prices", [], filters="EUR"), TypeError, "filters"),
+    (lambda it: it.unregister("cook", "orders"), w.ArgumentError, "role"),
+    (lambda it: it.resume(), w.StateError, "already"),
+    (lambda it: type(it)(transport="pigeon"), w.ArgumentError, "direct, libzmq"),
+    (lambda it: type(it)(requests_max=0), w.ArgumentError, "requests_max"),
+    (lambda it: type(it)(inbox_records_max=0), w.ArgumentError, "inbox_records_max"),
+    (lambda _: w.Target(node="one"), w.ArgumentError, "mesh"),
+    (lambda _: w.Tls(certificate=b"no", key=b"pem"), w.ArgumentError, "Tls"),
+]
+
+
+@pytest.mark.parametrize(("call", "error", "text"), BAD)
+def test_a_bad_argument_gets_a_clear_error_and_changes_nothing(
+    make: Make, call: Callable[[Any], object], error: type[Exception], text: str
+) -> None:
+    engine = make()
+    with pytest.raises(error, match=text):
+        call(engine)
+    engine.connect("orders", engine.serve("orders", ANY))
+
+
+def test_an_exception_in_a_handler_loses_no_other_event(make: Make) -> None:
+    server, client = pair(make)
+    for number in range(20):
+        client.send("orders", b"%d" % number)
+    seen: list[int] = []
+    while len(seen) < 20:
+        assert server.wait(PATIENCE)
+        with pytest.raises(ZeroDivisionError):
+            for event in server.turn():
+                assert isinstance(event, w.Message)
+                seen.append(int(event.data))
+                raise ZeroDivisionError
+    assert seen == list(range(20))
+
+
+def test_a_log_handler_may_use_the_engine_and_raise(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "wakeful")
+    server, client = pair(make)
+
+    class Handler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            raise ZeroDivisionError(server.snapshot())
+
+    client.close()
+    logger, handler = logging.getLogger("wakeful.connection"), Handler()
+    logger.addHandler(handler)
+    try:
+        with pytest.raises(ZeroDivisionError, match="orders"):
+            until(server, w.Lost)
+    finally:
+        logger.removeHandler(handler)
+    assert until(server, w.Lost).reason == "orderly"
+
+
+def test_use_after_a_close_raises(make: Make) -> None:
+    server, client = pair(make)
+    client.submit("orders", b"")
+    request = until(server, w.Request)
+    server.close()
+    server.close()
+    calls: list[Callable[[], object]] = [server.wait, server.turn, server.metrics, server.wake, request.reply]
+    calls += [lambda: iter(server), lambda: server.send("orders", b""), lambda: server.serve("a", ANY)]
+    for call in calls:
+        with pytest.raises(w.ClosedError):
+            call()
+    assert server.closed and until(client, w.RequestFailed).error.reason == "routeLost"
+
+
+@pytest.mark.parametrize("thread", [False, True])
+def test_a_wait_lets_other_threads_run_but_not_call(make: Make, thread: bool) -> None:
+    engine = make(thread=thread)
+
+    def iterate() -> None:
+        while not engine.closed:
+            try:
+                list(engine)
+            except (w.ConcurrentUseError, w.ClosedError):
+                pass
+
+    def is_refused() -> bool:
+        try:
+            engine.flush()
+        except w.ConcurrentUseError:
+            return True
+        return False
+
+    waiter = threading.Thread(target=iterate, daemon=True)
+    waiter.start()
+    eventually(is_refused)
+    engine.close()
+    waiter.join(PATIENCE)
+    assert not waiter.is_alive()
+
+
+def test_a_wake_ends_one_wait(make: Make) -> None:
+    engine = make()
+    threading.Timer(0.01, engine.wake).start()
+    assert not engine.wait()
+
+
+WAITS = ["engine.wait()", "list(engine)", "engine.request('orders', b'', timeout=1000)"]
+
+
+@pytest.mark.parametrize("wait", [*WAITS, "engine.send('absent', b'', timeout=1000)"])
+def test_ctrl_c_ends_a_wait(make: Make, wait: str) -> None:
+    server = make(thread=True)
+    source = f"""
+        import signal
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        engine = w.Engine(thread=True)
+        engine.connect("orders", sys.argv[1])
+        engine.connect("absent", "ipc:///no/such/socket")
+        import logging; logging.disable()
+        seen = set()
+        for event in engine:
+            seen.add(type(event))
+            if seen == {{w.Ready, w.Failed}}:
+                break
+        try:
+            print("waiting")
+            {wait}
+        except KeyboardInterrupt:
+            print("interrupted", engine.request("orders", b"again").data)
+    """
+    with program(source, server.serve("orders", ANY)) as process:
+        assert line(process) == "waiting"
+        first = until(server, w.Request) if "request" in wait else None
+        process.send_signal(signal.SIGINT)
+        until(server, w.Request).reply(b"fine")
+        assert ending(process) == (0, "interrupted b'fine'\n")
+    assert first is None or first.is_expired
+
+
+def test_a_signal_handler_may_drain_the_waiting_engine() -> None:
+    source = """
+        import signal
+        engine = w.Engine()
+        signal.signal(signal.SIGTERM, lambda *_: engine.drain())
+        print("waiting")
+        print(list(engine))
+    """
+    with program(source) as process:
+        assert line(process) == "waiting"
+        process.terminate()
+        assert ending(process) == (0, "[Stopped(replies=0, requests=0)]\n")
+
+
+@pytest.mark.parametrize("options", ["", "thread=True", "transport='libzmq'"])
+def test_a_forked_child_is_refused_and_harms_nobody(make: Make, options: str) -> None:
+    client = make(thread=True)
+    source = f"""
+        import warnings
+        warnings.simplefilter("ignore")
+        with w.Engine({options}) as engine:
+            print(engine.serve("orders", "{ANY}"))
+            request = next(event for event in engine if isinstance(event, w.Request))
+            if os.fork() == 0:
+                for call in (engine.wait, engine.turn, engine.wake, request.reply):
+                    try:
+                        call()
+                    except w.ForkedError:
+                        print("refused")
+                w.Engine(thread=True).wait(0)
+                sys.exit()
+            print(os.wait()[1])
+            request.reply(b"parent")
+    """
+    with program(source) as process:
+        client.connect("orders", line(process))
+        assert client.request("orders", b"", timeout=PATIENCE).data == b"parent"
+        assert ending(process) == (0, "refused\n" * 4 + "0\n")
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "engine = w.Engine(); start(engine); next(iter(engine))",
+        "engine = w.Engine(thread=True, transport='libzmq'); start(engine); engine.wait()",
+        """
+        engine, entered = w.Engine(), threading.Event()
+        start(engine)
+        threading.Thread(target=lambda: [entered.set() for _ in engine], daemon=True).start()
+        entered.wait()
+        """,
+        """
+        engine, entered = w.Engine(), threading.Event()
+        start(engine)
+        def run():
+            while True:
+                engine.wait()
+                [entered.set() for _ in engine.turn()]
+        threading.Thread(target=run, daemon=True).start()
+        entered.wait()
+        """,
+        """
+        async def main():
+            engine = w.AsyncEngine()
+            start(engine)
+            await anext(engine)
+            return engine
+        engine = asyncio.run(main())
+        """,
+    ],
+)
+def test_an_exit_with_an_open_engine_is_quiet_and_orderly(make: Make, rest: str) -> None:
+    server = make(thread=True)
+    source = "import asyncio, threading\nstart = lambda engine: engine.connect('orders', sys.argv[1])\n"
+    with program(source + textwrap.dedent(rest), server.serve("orders", ANY)) as process:
+        assert ending(process) == (0, "")
+    assert until(server, w.Lost).reason == "orderly"
+
+
+def test_an_engine_closes_when_it_and_its_iterator_are_dropped(make: Make) -> None:
+    server, client = make(thread=True), w.Engine(thread=True)
+    client.connect("orders", server.serve("orders", ANY))
+    events = iter(client)
+    del client
+    assert isinstance(next(events), w.Ready)
+    del events
+    assert until(server, w.Lost).reason == "orderly"
