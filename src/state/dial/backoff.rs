@@ -1,4 +1,4 @@
-//! How long to wait before the next attempt to connect (case 43 in `tests/cases.md`). A lost peer is found
+//! How long to wait before the next attempt to connect. A lost peer is found
 //! again soon. Many clients that lost one server at the same moment do not all return at once. The waits
 //! concern this side only and say nothing about the peer.
 
