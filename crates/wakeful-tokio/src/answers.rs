@@ -13,6 +13,10 @@ type Kept = (ReplyToken, Result<OwnedParts, DeclineReason>);
 pub(crate) struct Answers(BTreeMap<ConnectionId, VecDeque<Kept>>);
 
 impl Answers {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Sends an answer now or later. If the engine refuses a reply for good, the request is declined.
     pub(crate) fn send(
         &mut self,

@@ -4,23 +4,30 @@ use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::time::{Instant, Sleep};
-use wakeful::{Engine, Event, Host, Outbox, SessionEvent, host_fn};
+use tokio::time::Sleep;
+use wakeful::{Engine, Event, Host, Outbox, Pressure, Report, SessionEvent, host_fn};
 
+use crate::clock;
 use crate::handle::{Handle, Shared};
-use crate::state::{Dispatcher, Locked, State};
+use crate::lock::Lock;
+use crate::state::{Dispatcher, State};
+
+/// How long an engine that nobody uses any more goes on delivering what its calls have accepted.
+const LINGER: Duration = Duration::from_secs(60);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 
 /// Starts a task that drives the engine, and returns the first handle to it.
 ///
 /// The engine runs until a [drain](Handle::drain) ends, until all its handles, streams and responders are dropped, or
-/// until the runtime shuts down. In the last two cases it stops as with [`Engine::stop`].
+/// until the runtime shuts down. After the last drop it has up to 60 s to deliver its records. A shutdown leaves only
+/// the 200 ms of [`Engine::stop`], so drain a sender before `main` returns.
 ///
 /// # Errors
 ///
@@ -36,8 +43,8 @@ pub fn spawn(engine: Engine) -> io::Result<Handle> {
 /// Does the same as [`spawn`], and passes every event of a STREAM session to `handler`.
 ///
 /// No pause holds sessions back, so a queue could only lose their packets. The handler runs within the turn, where
-/// a slow one slows the clients. It must not block, and must not use a handle, a stream or a responder of this engine,
-/// whose lock is held. Other tasks answer and push through [`Handle::with`]. If the handler panics, the engine stops.
+/// a slow one slows the clients. The engine's lock is held, so the rules of [`Handle::with`] apply.
+/// Other tasks answer and push through [`Handle::with`]. If the handler panics, the engine stops.
 ///
 /// # Errors
 ///
@@ -56,11 +63,11 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
         reason = "its successor is unsafe for types that can change their descriptor, as this cannot"
     )]
     let descriptor = AsyncFd::with_interest(engine.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
-    let timer = tokio::time::sleep_until(Instant::now());
+    let timer = tokio::time::sleep(Duration::ZERO);
     let waker = engine.waker();
-    let state = Arc::new(Mutex::new(State::new(engine)));
+    let state = Arc::new(Lock::new(State::new(engine)));
     let (handle, users) = Handle::new(Arc::clone(&state), waker);
-    let mut driver = Driver { state, users, sessions };
+    let mut driver = Driver { state, users, sessions, armed: clock::now(), is_lingering: false };
     runtime.spawn(async move {
         let mut timer = pin!(timer);
         if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
@@ -73,9 +80,12 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
 }
 
 struct Driver {
-    state: Arc<Mutex<State>>,
+    state: Arc<Lock>,
     users: Weak<Shared>,
     sessions: Option<Sessions>,
+    /// When the timer fires, by the real clock. That of tokio may be paused or advanced.
+    armed: Instant,
+    is_lingering: bool,
 }
 
 impl Driver {
@@ -90,24 +100,21 @@ impl Driver {
         if let Poll::Ready(mut readable) = descriptor.poll_read_ready(context)? {
             readable.clear_ready();
         }
-        if self.users.strong_count() == 0 {
+        if self.users.strong_count() == 0 && !self.is_lingering && !self.begin_linger() {
             return Poll::Ready(Ok(()));
         }
-        let report = {
-            // A handler that panics is not put back, so the stop does not call it again.
-            let mut sessions = self.sessions.take();
-            let State { engine, host } = &mut *Locked::new(&self.state);
-            let report = engine.turn(&mut with_sessions(host, &mut sessions));
-            host.finish_turn(&report);
-            self.sessions = sessions;
-            report
-        };
+        let report = self.turn();
         report.polled().map_err(io::Error::other)?;
+        if self.is_lingering && !self.state.lock().has_undelivered() {
+            return Poll::Ready(Ok(()));
+        }
         let mut is_due = false;
-        if let Some(due) = report.next.filter(|_| !report.work_left).map(|due| Instant::from_std(due.at)) {
+        if let Some(due) = report.next.filter(|_| !report.work_left).map(|due| due.at) {
             // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
-            if timer.is_elapsed() || due < timer.deadline() {
-                timer.as_mut().reset(due);
+            if timer.is_elapsed() || due < self.armed {
+                self.armed = due;
+                let left = due.saturating_duration_since(clock::now());
+                timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
             is_due = timer.poll(context).is_ready();
         }
@@ -117,15 +124,44 @@ impl Driver {
         }
         Poll::Pending
     }
+
+    fn turn(&mut self) -> Report {
+        // A handler that panics is not put back, so the stop does not call it again.
+        let mut sessions = self.sessions.take();
+        let has_handler = sessions.is_some();
+        let mut turn = |State { engine, host }: &mut State| {
+            let report = engine.turn(&mut with_sessions(host, &mut sessions));
+            host.finish_turn(&report, engine);
+            report
+        };
+        let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
+        self.sessions = sessions;
+        report
+    }
+
+    /// Returns whether the engine must go on, although nobody uses it any more.
+    fn begin_linger(&mut self) -> bool {
+        let mut state = self.state.lock();
+        self.is_lingering = state.has_undelivered();
+        if self.is_lingering {
+            // Nobody could take a message, so none may be confirmed.
+            state.engine.set_pressure(Pressure::Paused);
+            if !state.host.is_draining {
+                state.drain(LINGER);
+            }
+        }
+        self.is_lingering
+    }
 }
 
 impl Drop for Driver {
     /// Stops the engine, which ends every future and stream. This also runs when the runtime drops the task.
     fn drop(&mut self) {
-        let State { engine, host } = &mut *Locked::new(&self.state);
-        engine.stop(&mut with_sessions(host, &mut self.sessions));
-        host.is_driven = false;
-        host.wake_lines();
+        self.state.lend(|State { engine, host }| {
+            engine.stop(&mut with_sessions(host, &mut self.sessions));
+            host.is_driven = false;
+            host.wake_lines();
+        });
     }
 }
 

@@ -4,24 +4,22 @@ use std::collections::hash_map::Entry;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
-use wakeful::{
-    ChannelName, DeclineReason, Engine, OwnedEvent, Receipt, RequestId, SendError, StateError, Target,
-    Unfinished,
-};
+use wakeful::{ChannelName, Engine, OwnedEvent, Receipt, RequestId, SendError, Target, Unfinished};
 
 use crate::error::RequestError;
 use crate::incoming::Incoming;
 use crate::lines::{Ticket, Wait};
+use crate::lock::{Lock, Locked};
 use crate::parts::OwnedParts;
 use crate::queue::{Address, Queues};
 use crate::records::{Message, Published, Request};
-use crate::state::{Call, Dispatcher, Locked, State};
+use crate::state::{Call, Dispatcher, State};
 
 /// A longer drain has this deadline, which the clock can still express.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -32,7 +30,7 @@ pub struct Handle(Arc<Shared>);
 
 /// What all handles share. The driver ends when this is dropped.
 pub(crate) struct Shared {
-    state: Arc<Mutex<State>>,
+    state: Arc<Lock>,
     driver: wakeful::Waker,
 }
 
@@ -50,17 +48,26 @@ pub struct Drained {
     pub unfinished: Unfinished,
     /// The messages and published records that are still in their queues. Streams can still take them.
     pub queued: usize,
+    /// The messages of this host that no peer has confirmed as handled, since the start of the engine. They may be lost.
+    /// A peer without flow control confirms none.
+    pub unconfirmed: u64,
+    /// The messages and published records that the queues have discarded, since the start of the engine.
+    pub discarded: u64,
 }
 
 impl Handle {
-    pub(crate) fn new(state: Arc<Mutex<State>>, driver: wakeful::Waker) -> (Self, Weak<Shared>) {
+    pub(crate) fn new(state: Arc<Lock>, driver: wakeful::Waker) -> (Self, Weak<Shared>) {
         let shared = Arc::new(Shared { state, driver });
         let users = Arc::downgrade(&shared);
         (Self(shared), users)
     }
 
     pub(crate) fn lock(&self) -> Locked<'_> {
-        Locked::new(&self.0.state)
+        self.0.state.lock()
+    }
+
+    pub(crate) fn state(&self) -> &Lock {
+        &self.0.state
     }
 
     /// Sends a request of 1 to 255 parts to one peer, and returns its reply. The time-out includes the wait for a ready
@@ -87,6 +94,7 @@ impl Handle {
                 let sent = attempt.poll(context, |State { engine, host }| {
                     let request = engine.request(to, parts, left.unwrap_or(timeout))?;
                     host.calls.insert(request, Call::Pending(Waker::noop().clone()));
+                    host.resume_for(request, engine);
                     Ok(request)
                 });
                 if sent.is_ready() {
@@ -158,48 +166,53 @@ impl Handle {
     /// Until the first stream is opened, requests wait in the queue. Those that find it full are declined as
     /// `NotConfigured`. So are all requests once the last stream is dropped.
     pub fn requests<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Request> {
-        let finish = |request: &mut Request, handle: &Self| request.responder.handle = Some(handle.clone());
-        Incoming::open(self, |host| &mut host.requests, finish, queue_of(to.into()))
+        Incoming::open(self, queue_of(to.into()))
     }
 
     /// Returns a stream of the messages to a channel, or to this engine's node of a mesh. A client gets those of its
     /// servers here.
     ///
-    /// Without a stream, the queue keeps the newest messages, and [counts](Incoming::discarded) and logs the others.
+    /// Without a stream, a full queue makes the senders wait, too. But it holds up no other stream and no reply: for
+    /// those it takes a [reserve](Incoming::bounded), and then [discards](Incoming::discarded) the oldest messages.
     pub fn messages<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Message> {
-        Incoming::open(self, |host| &mut host.messages, |_, _| {}, queue_of(to.into()))
+        Incoming::open(self, queue_of(to.into()))
     }
 
     /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
     /// the newest records, and [counts](Incoming::discarded) and logs the others.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
-        Incoming::open(self, |host| &mut host.published, |_, _| {}, queue_of(channel.into()))
+        Incoming::open(self, queue_of(channel.into()))
     }
 
     /// Returns a stream of all other events but `Writable`, from the start of the engine on: peers that come and go,
     /// failed attempts, gaps, and last `Stopped`. The queue keeps the newest, and [counts](Incoming::discarded) the others.
     pub fn events(&self) -> Incoming<OwnedEvent> {
-        Incoming::open(self, |host| &mut host.events, |_, _| {}, |queues| queues.index("", false))
+        Incoming::open(self, |queues| queues.index("", false))
     }
 
     /// Lends the engine for any other call: metrics, a snapshot, a new registration, another list of servers.
     ///
-    /// The closure holds the lock. So it must be short, and must neither use nor drop a stream or a responder of this
-    /// engine, nor use a handle. It must leave `turn`, `wait` and `stop` to the driver, which would miss their events.
+    /// The closure holds the lock, so it must be short. It must leave `turn`, `wait` and `stop` to the driver, which
+    /// would miss their events. It may use responders to answer, and may drop anything: that takes effect when it returns.
+    ///
+    /// # Panics
+    ///
+    /// The closure makes any other call on a handle, a stream or a responder of this engine.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let handle = wakeful_tokio::spawn(wakeful::Engine::new(wakeful::Config::default())?)?;
+    /// let handle = wakeful_tokio::spawn(wakeful::EngineBuilder::new().build()?)?;
     /// println!("{}", handle.with(|engine| engine.snapshot()));
     /// # Ok(())
     /// # }
     /// ```
     pub fn with<R>(&self, call: impl FnOnce(&mut Engine) -> R) -> R {
-        let mut state = self.lock();
-        // The call may remove a registration or change the host's state, of which no event tells.
-        state.host.wake_lines();
-        call(&mut state.engine)
+        self.state().lend(|state| {
+            // The call may remove a registration or change the host's state, of which no event tells.
+            state.host.wake_lines();
+            call(&mut state.engine)
+        })
     }
 
     /// Finishes the accepted work and stops the engine, as [`Engine::drain`] does. Returns when the engine has stopped,
@@ -208,20 +221,8 @@ impl Handle {
     ///
     /// Calls that still wait for room fail as `ShuttingDown`. Dropping the future does not end the drain.
     pub async fn drain(&self, time: Duration) -> Drained {
-        let mut time = time.min(DRAIN_TIME_MAX);
-        // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
-        while self.with(|engine| engine.drain((Instant::now() + time).into_std()))
-            == Err(StateError::DeadlinePassed)
-        {
-            time = 2 * time + Duration::from_millis(1);
-        }
-        {
-            let mut state = self.lock();
-            for queue in &mut state.host.requests.all {
-                queue.is_abandoned = queue.streams.is_empty();
-            }
-            state.decline_abandoned(DeclineReason::ShuttingDown);
-        }
+        let time = time.min(DRAIN_TIME_MAX);
+        self.lock().drain(time);
         let is_done = |State { engine, host }: &mut State| {
             let is_closed = !host.is_driven || engine.sockets().open == 0;
             let is_done = host.stopped.is_some() && is_closed && host.queued(true) == 0;
@@ -229,7 +230,9 @@ impl Handle {
         };
         let _ = tokio::time::timeout(time, self.until(Wait::State, is_done)).await;
         let result = |State { host, .. }: &mut State| {
-            Ok(Drained { unfinished: host.stopped.ok_or(SendError::WouldBlock)?, queued: host.queued(false) })
+            let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
+            let discarded = host.messages.discarded() + host.published.discarded();
+            Ok(Drained { unfinished, queued: host.queued(false), unconfirmed: host.unconfirmed, discarded })
         };
         self.until(Wait::State, result).await.unwrap_or_default()
     }
@@ -303,8 +306,9 @@ impl<'a> Attempt<'a> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         if let Some((ticket, _)) = self.place {
-            let Dispatcher { lines, wakeups, .. } = &mut self.handle.lock().host;
-            lines.leave(ticket, wakeups);
+            self.handle
+                .state()
+                .run_soon(move |State { host, .. }| host.lines.leave(ticket, &mut host.wakeups));
         }
     }
 }
@@ -339,11 +343,13 @@ impl Drop for Reply<'_> {
         if self.has_ended {
             return;
         }
-        let State { engine, host } = &mut *self.handle.lock();
-        if let Some(Call::Pending(_)) = host.calls.remove(&self.request) {
-            // The engine still reports the end of the request.
-            host.calls.insert(self.request, Call::Cancelled);
-            engine.cancel(self.request);
-        }
+        let request = self.request;
+        self.handle.state().run_soon(move |State { engine, host }| {
+            if let Some(Call::Pending(_)) = host.calls.remove(&request) {
+                // The engine still reports the end of the request.
+                host.calls.insert(request, Call::Cancelled);
+                engine.cancel(request);
+            }
+        });
     }
 }

@@ -7,14 +7,48 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use tokio::task::coop;
-use wakeful::DeclineReason;
+use wakeful::{DeclineReason, OwnedEvent};
 
 use crate::handle::Handle;
 use crate::queue::{Bounds, Queue, Queues};
+use crate::records::{Message, Published, Request};
 use crate::state::{Dispatcher, State};
 
-/// Finds the queues of one kind of record.
-type Kind<T> = fn(&mut Dispatcher) -> &mut Queues<T>;
+/// A kind of record that has streams.
+pub(crate) trait Record: Sized {
+    fn queues(host: &mut Dispatcher) -> &mut Queues<Self>;
+
+    /// Completes a record that leaves its queue.
+    fn finish(&mut self, _: &Handle) {}
+}
+
+impl Record for Request {
+    fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
+        &mut host.requests
+    }
+
+    fn finish(&mut self, handle: &Handle) {
+        self.responder.handle = Some(handle.clone());
+    }
+}
+
+impl Record for Message {
+    fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
+        &mut host.messages
+    }
+}
+
+impl Record for Published {
+    fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
+        &mut host.published
+    }
+}
+
+impl Record for OwnedEvent {
+    fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
+        &mut host.events
+    }
+}
 
 /// A stream of requests, messages, published records or events. It ends when the engine has stopped and its queue is
 /// empty. Like a [`Handle`], it keeps the engine running.
@@ -22,26 +56,25 @@ type Kind<T> = fn(&mut Dispatcher) -> &mut Queues<T>;
 /// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
 pub struct Incoming<T> {
     handle: Handle,
-    kind: Kind<T>,
-    /// Completes a record that leaves the queue.
+    // These stand for `T: Record`, which a public type cannot name.
+    queues: fn(&mut Dispatcher) -> &mut Queues<T>,
     finish: fn(&mut T, &Handle),
+    close: fn(&mut State, usize, usize),
     queue: usize,
     /// This stream's key among those of its queue.
     key: usize,
 }
 
 impl<T> Incoming<T> {
-    pub(crate) fn open(
-        handle: &Handle,
-        kind: Kind<T>,
-        finish: fn(&mut T, &Handle),
-        find: impl FnOnce(&mut Queues<T>) -> usize,
-    ) -> Self {
-        let mut state = handle.lock();
-        let queues = kind(&mut state.host);
-        let queue = find(queues);
-        queues.all[queue].is_abandoned = false;
-        Self { handle: handle.clone(), kind, finish, queue, key: queues.all[queue].streams.insert(None) }
+    pub(crate) fn open(handle: &Handle, find: impl FnOnce(&mut Queues<T>) -> usize) -> Self
+    where
+        T: Record,
+    {
+        let State { engine, host } = &mut *handle.lock();
+        let queue = find(T::queues(host));
+        let key = T::queues(host).all[queue].add_stream();
+        host.resume_after_change(engine);
+        Self { handle: handle.clone(), queues: T::queues, finish: T::finish, close: close::<T>, queue, key }
     }
 
     /// Returns the next record, or `None` at the end. If the future is dropped, no record is lost.
@@ -56,6 +89,9 @@ impl<T> Incoming<T> {
     /// | requests | 256, 4 MiB | the senders wait |
     /// | messages | 1,024, 4 MiB | the senders wait |
     /// | published records, events | 16,384, 64 MiB | the oldest is [discarded](Self::discarded) |
+    ///
+    /// If making the senders wait could hold up the calls of this host, a queue first takes a reserve: up to 64 times
+    /// these records, and 16 times these bytes.
     #[must_use]
     pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
         let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
@@ -75,7 +111,7 @@ impl<T> Incoming<T> {
     }
 
     fn queue<'h>(&self, host: &'h mut Dispatcher) -> &'h mut Queue<T> {
-        &mut (self.kind)(host).all[self.queue]
+        &mut (self.queues)(host).all[self.queue]
     }
 
     fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
@@ -90,18 +126,29 @@ impl<T> Incoming<T> {
             queue.streams[self.key] = Some(context.waker().clone());
             return Poll::Pending;
         };
-        self.note_room(&mut state);
+        note_room(&mut state);
         (self.finish)(&mut record, &self.handle);
         state.host.pace.charge(&budget, context);
         Poll::Ready(Some(record))
     }
+}
 
-    /// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
-    fn note_room(&self, State { engine, host }: &mut State) {
-        self.queue(host).resume_if_free(engine);
-        if host.stopped.is_some() {
-            host.wake_lines();
-        }
+/// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
+fn note_room(State { engine, host }: &mut State) {
+    host.resume_after_take(engine);
+    if host.stopped.is_some() {
+        host.wake_lines();
+    }
+}
+
+fn close<T: Record>(state: &mut State, queue: usize, key: usize) {
+    let queue = &mut T::queues(&mut state.host).all[queue];
+    queue.streams.remove(key);
+    if queue.streams.is_empty() {
+        queue.is_abandoned = true;
+        state.decline_abandoned(DeclineReason::NotConfigured);
+        state.host.resume_after_change(&mut state.engine);
+        note_room(state);
     }
 }
 
@@ -115,20 +162,15 @@ impl<T> Stream for Incoming<T> {
 
 impl<T> Clone for Incoming<T> {
     fn clone(&self) -> Self {
-        Self::open(&self.handle, self.kind, self.finish, |_| self.queue)
+        let key = self.queue(&mut self.handle.lock().host).add_stream();
+        Self { handle: self.handle.clone(), key, ..*self }
     }
 }
 
 impl<T> Drop for Incoming<T> {
     fn drop(&mut self) {
-        let mut state = self.handle.lock();
-        let queue = self.queue(&mut state.host);
-        queue.streams.remove(self.key);
-        if queue.streams.is_empty() {
-            queue.is_abandoned = true;
-            state.decline_abandoned(DeclineReason::NotConfigured);
-            self.note_room(&mut state);
-        }
+        let (close, queue, key) = (self.close, self.queue, self.key);
+        self.handle.state().run_soon(move |state| close(state, queue, key));
     }
 }
 

@@ -3,11 +3,11 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use wakeful::{ChannelName, Client, Config, Endpoint, Engine, Rid, Server};
+//! use wakeful::{ChannelName, Client, Endpoint, EngineBuilder, Rid, Server};
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let (mut engine, echo) = (Engine::new(Config::default())?, ChannelName::new("echo")?);
+//! let (mut engine, echo) = (EngineBuilder::new().build()?, ChannelName::new("echo")?);
 //! let bound = engine.serve(Server::new(echo.clone(), Rid::new("server")?, "tcp://127.0.0.1:0".parse()?))?;
 //! engine.connect(Client::new(echo.clone(), Rid::new("client")?).server(Endpoint::try_from(&bound)?))?;
 //! let handle = wakeful_tokio::spawn(engine)?;
@@ -15,7 +15,9 @@
 //! let mut requests = handle.requests(&echo);
 //! tokio::spawn(async move {
 //!     while let Some(request) = requests.recv().await {
-//!         let _ = request.responder.reply(&[&request.parts[0]]);
+//!         if let Err(error) = request.responder.reply(&[&request.parts[0]]) {
+//!             eprintln!("no reply to {}: {error}", request.peer);
+//!         }
 //!     }
 //! });
 //! let reply = handle.request(&echo, &[b"hello"], Duration::from_secs(30)).await?;
@@ -31,13 +33,16 @@
 #![deny(missing_docs, unreachable_pub)]
 
 mod answers;
+mod clock;
 mod driver;
 mod error;
 mod handle;
 mod incoming;
 mod lines;
+mod lock;
 mod pace;
 mod parts;
+mod pauses;
 mod queue;
 mod records;
 mod state;

@@ -4,10 +4,11 @@
 //! would not turn for 13 s, and the peers would judge this host. So time uses up the task's budget, too.
 
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::coop::{self, RestoreOnPending};
-use tokio::time::Instant;
+
+use crate::clock;
 
 const SLICE: Duration = Duration::from_millis(10);
 /// The whole budget of a task. An unconstrained task has no end of it.
@@ -19,13 +20,13 @@ pub(crate) struct Pace {
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        Self { slice_end: Instant::now() + SLICE }
+        Self { slice_end: clock::now() + SLICE }
     }
 
     /// Charges the task for one step. After the end of a slice, the task yields at its next step.
     pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) {
         step.made_progress();
-        let now = Instant::now();
+        let now = clock::now();
         if now < self.slice_end {
             return;
         }

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::{ChannelName, Engine, MeshName, Outbox, Peer, Pressure, Registration, TopologyName};
+use wakeful::{ChannelName, MeshName, Peer};
 
 /// The tasks to wake when the lock is free again.
 pub(crate) type Wakeups = SmallVec<[Waker; 8]>;
@@ -39,6 +39,22 @@ pub(crate) struct Bounds {
     pub(crate) bytes: usize,
 }
 
+impl Bounds {
+    /// Returns the bounds that hold while a pause would do harm.
+    pub(crate) fn with_reserve(self) -> Self {
+        Self { records: self.records.saturating_mul(64), bytes: self.bytes.saturating_mul(16) }
+    }
+}
+
+/// What decides on a pause.
+#[allow(clippy::struct_excessive_bools, reason = "these are answers, and no states")]
+pub(crate) struct Level {
+    pub(crate) is_half_empty: bool,
+    pub(crate) is_full: bool,
+    pub(crate) has_reserve: bool,
+    pub(crate) has_stream: bool,
+}
+
 pub(crate) struct Queue<T> {
     /// What the queue holds, for the log. `None` if a program need not take it.
     label: Option<String>,
@@ -49,8 +65,7 @@ pub(crate) struct Queue<T> {
     pub(crate) streams: Slab<Option<Waker>>,
     /// Whether no stream is expected any more.
     pub(crate) is_abandoned: bool,
-    /// The registrations that this queue has paused.
-    paused: Vec<Registration>,
+    has_warned: bool,
     pub(crate) discarded: u64,
 }
 
@@ -60,37 +75,36 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.len() >= self.bounds.records || self.bytes >= self.bounds.bytes
+        self.has_reached(self.bounds)
     }
 
-    /// Pauses the registration of a peer if its call has filled the queue, and a stream will empty it. A paused
-    /// registration delivers nothing, so no second queue pauses it.
-    pub(crate) fn pause_if_full(&mut self, peer: &Peer, outbox: &mut Outbox<'_>) {
-        if !self.is_full() || self.streams.is_empty() {
-            return;
-        }
-        let end = match peer.topology() {
-            TopologyName::RouteMesh(mesh) => Registration::MeshNode(mesh.clone()),
-            TopologyName::ClientServer(name) if peer.endpoint().is_some() => {
-                Registration::Client(name.clone())
-            }
-            TopologyName::ClientServer(name) => Registration::Server(name.clone()),
-            TopologyName::Fanout(_) => return,
-        };
-        // This fails only for a registration that is gone, and that delivers no more.
-        if outbox.set_registration_pressure(&end, Pressure::Paused).is_ok() && !self.paused.contains(&end) {
-            self.paused.push(end);
+    fn has_reached(&self, bounds: Bounds) -> bool {
+        self.len() >= bounds.records || self.bytes >= bounds.bytes
+    }
+
+    #[inline]
+    pub(crate) fn level(&self) -> Level {
+        Level {
+            is_half_empty: self.len() <= self.bounds.records / 2 && self.bytes <= self.bounds.bytes / 2,
+            is_full: self.is_full(),
+            has_reserve: !self.has_reached(self.bounds.with_reserve()),
+            has_stream: !self.streams.is_empty(),
         }
     }
 
-    /// Ends the pauses if the queue is at most half full, or if nobody would empty it.
-    pub(crate) fn resume_if_free(&mut self, engine: &mut Engine) {
-        let is_half_empty = self.len() <= self.bounds.records / 2 && self.bytes <= self.bounds.bytes / 2;
-        if is_half_empty || self.streams.is_empty() {
-            while let Some(end) = self.paused.pop() {
-                let _ = engine.set_registration_pressure(&end, Pressure::Running);
-            }
+    /// Says once why the senders wait, if that is because no stream is open.
+    pub(crate) fn warn_if_streamless(&mut self) {
+        let is_news = self.streams.is_empty() && !self.has_warned;
+        if let Some(label) = self.label.as_ref().filter(|_| is_news) {
+            self.has_warned = true;
+            log::warn!("{label} have filled their queue, so their senders wait until a stream takes them");
         }
+    }
+
+    /// Returns the key of a new stream.
+    pub(crate) fn add_stream(&mut self) -> usize {
+        self.is_abandoned = false;
+        self.streams.insert(None)
     }
 
     pub(crate) fn push(&mut self, record: T, bytes: usize, wakeups: &mut Wakeups) {
@@ -108,8 +122,8 @@ impl<T> Queue<T> {
     }
 
     /// Discards the oldest records until there is room for another.
-    pub(crate) fn make_room(&mut self) {
-        while self.is_full() && self.pop().is_some() {
+    pub(crate) fn make_room(&mut self, bounds: Bounds) {
+        while self.has_reached(bounds) && self.pop().is_some() {
             self.discarded += 1;
             if let Some(label) = self.label.as_ref().filter(|_| self.discarded.is_power_of_two()) {
                 let why =
@@ -161,7 +175,7 @@ impl<T> Queues<T> {
             bounds: self.bounds,
             streams: Slab::new(),
             is_abandoned: false,
-            paused: Vec::new(),
+            has_warned: false,
             discarded: 0,
         });
         self.all.len() - 1
@@ -172,9 +186,21 @@ impl<T> Queues<T> {
         &mut self.all[index]
     }
 
-    /// Returns the queue for a call of a peer.
-    pub(crate) fn of(&mut self, peer: &Peer, channel: Option<&str>) -> &mut Queue<T> {
-        self.named(channel.unwrap_or_else(|| peer.topology().as_str()), channel.is_none())
+    /// Returns the place of the queue for a call of a peer.
+    pub(crate) fn of(&mut self, peer: &Peer, channel: Option<&str>) -> usize {
+        self.index(channel.unwrap_or_else(|| peer.topology().as_str()), channel.is_none())
+    }
+
+    pub(crate) fn has_stream(&self, channel: &str) -> bool {
+        self.channels.get(channel).is_some_and(|index| !self.all[*index].streams.is_empty())
+    }
+
+    pub(crate) fn discarded(&self) -> u64 {
+        self.all.iter().map(|queue| queue.discarded).sum()
+    }
+
+    pub(crate) fn has_any_stream(&self) -> bool {
+        self.all.iter().any(|queue| !queue.streams.is_empty())
     }
 
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups) {

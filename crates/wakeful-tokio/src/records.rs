@@ -65,7 +65,8 @@ impl Responder {
     /// # Errors
     ///
     /// `RouteNotConnected` and `RequestGone` if the caller's connection has ended. After `TooLarge` and `TooManyParts`,
-    /// the request is declined as `InternalFailure`.
+    /// the request is declined as `InternalFailure`. Within [`Handle::with`] or a handler of sessions, the reply leaves
+    /// afterwards, and its error is not returned.
     pub fn reply(mut self, parts: &[&[u8]]) -> Result<(), SendError> {
         self.answer(Ok(parts))
     }
@@ -82,8 +83,18 @@ impl Responder {
 
     fn answer(&mut self, answer: Result<&[&[u8]], DeclineReason>) -> Result<(), SendError> {
         let (Some(handle), Some(token)) = (&self.handle, self.token.take()) else { return Ok(()) };
-        let State { engine, host } = &mut *handle.lock();
-        host.answers.send(&mut engine.outbox(), self.caller, token, answer)
+        let caller = self.caller;
+        if let Some(State { engine, host }) = handle.state().lock_unless_lent().as_deref_mut() {
+            return host.answers.send(&mut engine.outbox(), caller, token, answer);
+        }
+        let copy = answer.map(|parts| OwnedParts::copy(&[], parts.iter().copied()));
+        handle.state().run_soon(move |State { engine, host }| {
+            let _ = match &copy {
+                Ok(parts) => host.answers.send(&mut engine.outbox(), caller, token, Ok(&parts.slices())),
+                Err(reason) => host.answers.send(&mut engine.outbox(), caller, token, Err(*reason)),
+            };
+        });
+        Ok(())
     }
 }
 

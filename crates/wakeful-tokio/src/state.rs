@@ -1,21 +1,22 @@
 //! What lies behind the lock: the engine, and the host that sorts its events into queues and futures.
 
 use std::mem;
-use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use wakeful::{
-    Completion, DeclineReason, Engine, Event, Host, Outbox, OwnedEvent, Report, RequestId, SendError,
-    SessionEvent, Unfinished,
+    Completion, ConnectionStatus, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, Report,
+    RequestId, SendError, SessionEvent, StateError, Unfinished,
 };
 
 use crate::answers::Answers;
+use crate::clock;
 use crate::error::RequestError;
 use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::parts::OwnedParts;
+use crate::pauses::{Pauses, Place};
 use crate::queue::{Bounds, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
@@ -45,6 +46,7 @@ struct News {
     has_ended_request: bool,
     /// Room has come, or a peer has changed.
     has_change: bool,
+    has_departure: bool,
 }
 
 pub(crate) struct Dispatcher {
@@ -57,11 +59,16 @@ pub(crate) struct Dispatcher {
     pub(crate) answers: Answers,
     pub(crate) lines: Lines,
     pub(crate) pace: Pace,
+    pub(crate) pauses: Pauses,
     pub(crate) wakeups: Wakeups,
     /// What was left undone, once the engine has stopped.
     pub(crate) stopped: Option<Unfinished>,
     /// Whether the driver still runs. Without it no socket closes.
     pub(crate) is_driven: bool,
+    /// Whether a drain with a deadline has begun.
+    pub(crate) is_draining: bool,
+    /// The messages of this host that were not confirmed when their connections ended.
+    pub(crate) unconfirmed: u64,
     news: News,
 }
 
@@ -76,12 +83,37 @@ impl State {
             answers: Answers::default(),
             lines: Lines::default(),
             pace: Pace::new(),
+            pauses: Pauses::default(),
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,
+            is_draining: false,
+            unconfirmed: 0,
             news: News::default(),
         };
         Self { engine, host }
+    }
+
+    /// Begins a drain, and declines the requests that have no stream.
+    pub(crate) fn drain(&mut self, mut time: Duration) {
+        // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
+        while self.engine.drain(clock::now() + time) == Err(StateError::DeadlinePassed) {
+            time = 2 * time + Duration::from_millis(1);
+        }
+        self.host.is_draining = true;
+        self.host.wake_lines();
+        for queue in &mut self.host.requests.all {
+            queue.is_abandoned = queue.streams.is_empty();
+        }
+        self.decline_abandoned(DeclineReason::ShuttingDown);
+    }
+
+    /// Returns whether a stop now could lose an answer or a message that a call has accepted.
+    pub(crate) fn has_undelivered(&self) -> bool {
+        let waits =
+            |it: &ConnectionStatus| it.flow.queued > 0 || (it.has_flow_control && it.delivery.pending > 0);
+        self.host.stopped.is_none()
+            && (!self.host.answers.is_empty() || self.engine.snapshot().connections.iter().any(waits))
     }
 
     /// Declines the requests in the abandoned queues.
@@ -98,8 +130,11 @@ impl State {
 
 impl Dispatcher {
     /// Wakes the waiting calls for which the turn may have changed something.
-    pub(crate) fn finish_turn(&mut self, report: &Report) {
-        let News { records, has_ended_request, has_change } = mem::take(&mut self.news);
+    pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
+        let News { records, has_ended_request, has_change, has_departure } = mem::take(&mut self.news);
+        if has_departure {
+            self.resume_after_change(engine);
+        }
         // A peer's weight can change without an event, but not without a record that the engine keeps to itself.
         let has_control = report.records > records;
         if has_change || self.stopped.is_some() {
@@ -146,6 +181,9 @@ impl Dispatcher {
     /// Lets every stream end. The engine has counted the requests that are still queued, and none can be answered.
     fn stop(&mut self, unfinished: Unfinished) {
         self.stopped = Some(unfinished);
+        if self.unconfirmed > 0 {
+            log::warn!("the engine has stopped, and messages were never confirmed: {}", self.unconfirmed);
+        }
         for queue in &mut self.requests.all {
             while queue.pop().is_some() {}
         }
@@ -166,7 +204,7 @@ impl Dispatcher {
             _ => 0,
         };
         let queue = self.events.named("", false);
-        queue.make_room();
+        queue.make_room(queue.bounds);
         queue.push(event.into(), bytes, &mut self.wakeups);
     }
 }
@@ -176,7 +214,8 @@ impl Host for Dispatcher {
         match event {
             Event::Request { peer, channel, parts, token } => {
                 self.news.records += 1;
-                let (queue, caller) = (self.requests.of(peer, channel), peer.connection());
+                let (index, caller) = (self.requests.of(peer, channel), peer.connection());
+                let queue = &mut self.requests.all[index];
                 // The engine declines what is not claimed.
                 if queue.streams.is_empty() && (queue.is_abandoned || queue.is_full()) {
                     return;
@@ -185,22 +224,23 @@ impl Host for Dispatcher {
                 let parts = OwnedParts::copy(&[], parts.iter());
                 let bytes = parts.size();
                 queue.push(Request { peer: peer.clone(), parts, responder }, bytes, &mut self.wakeups);
-                queue.pause_if_full(peer, outbox);
+                self.pause_if_full(Place::Requests(index), peer, outbox);
             }
             Event::Message { peer, channel, parts } => {
                 self.news.records += 1;
-                let (queue, parts) = (self.messages.of(peer, channel), OwnedParts::copy(&[], parts.iter()));
+                let (index, parts) = (self.messages.of(peer, channel), OwnedParts::copy(&[], parts.iter()));
+                let queue = &mut self.messages.all[index];
                 if queue.streams.is_empty() {
-                    queue.make_room();
+                    queue.make_room(queue.bounds.with_reserve());
                 }
                 let bytes = parts.size();
                 queue.push(Message { peer: peer.clone(), parts }, bytes, &mut self.wakeups);
-                queue.pause_if_full(peer, outbox);
+                self.pause_if_full(Place::Messages(index), peer, outbox);
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;
                 let queue = self.published.named(publisher.channel().as_str(), false);
-                queue.make_room();
+                queue.make_room(queue.bounds);
                 let parts = OwnedParts::copy(topic, parts.iter());
                 let bytes = parts.size();
                 queue.push(Published { publisher: publisher.clone(), parts }, bytes, &mut self.wakeups);
@@ -221,61 +261,20 @@ impl Host for Dispatcher {
             _ => {
                 self.news.has_change = true;
                 match event {
-                    Event::Lost { peer, .. } => self.answers.resume(outbox, peer.connection()),
+                    Event::Disconnected { peer, .. } => {
+                        self.pauses.note_disconnected(peer);
+                        self.news.has_departure = true;
+                    }
+                    Event::Lost { peer, .. } => {
+                        self.pauses.note_lost(peer);
+                        self.unconfirmed += peer.delivery().map_or(0, Delivery::unconfirmed);
+                        self.answers.resume(outbox, peer.connection());
+                    }
                     Event::Stopped { unfinished } => self.stop(unfinished),
                     _ => {}
                 }
                 self.report(event);
             }
-        }
-    }
-}
-
-/// The locked state. It wakes tasks only after it has freed the lock, so that none of them runs into it.
-pub(crate) struct Locked<'a> {
-    // The fields are dropped in this order.
-    state: MutexGuard<'a, State>,
-    wakeups: WakeOnDrop,
-}
-
-struct WakeOnDrop(Wakeups);
-
-impl<'a> Locked<'a> {
-    pub(crate) fn new(state: &'a Mutex<State>) -> Self {
-        // A panic in a user's closure comes between two calls of the engine, so the state is whole.
-        Self {
-            state: state.lock().unwrap_or_else(PoisonError::into_inner),
-            wakeups: WakeOnDrop(Wakeups::new()),
-        }
-    }
-}
-
-impl Deref for Locked<'_> {
-    type Target = State;
-
-    fn deref(&self) -> &State {
-        &self.state
-    }
-}
-
-impl DerefMut for Locked<'_> {
-    fn deref_mut(&mut self) -> &mut State {
-        &mut self.state
-    }
-}
-
-impl Drop for Locked<'_> {
-    fn drop(&mut self) {
-        if !self.state.host.wakeups.is_empty() {
-            mem::swap(&mut self.wakeups.0, &mut self.state.host.wakeups);
-        }
-    }
-}
-
-impl Drop for WakeOnDrop {
-    fn drop(&mut self) {
-        if !self.0.is_empty() {
-            self.0.drain(..).for_each(Waker::wake);
         }
     }
 }

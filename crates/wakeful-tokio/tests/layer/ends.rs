@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::runtime::Builder;
-use wakeful::{Config, DeclineReason, LostReason, OwnedEvent, SendError, Transport, Unanswered};
+use wakeful::{
+    Config, DeclineReason, EngineBuilder, LostReason, OwnedEvent, SendError, Transport, Unanswered,
+};
 use wakeful_tokio::{Drained, RequestError};
 
 use crate::support::*;
@@ -108,6 +110,69 @@ fn the_end_of_its_runtime_stops_the_engine_and_ends_its_futures() {
 }
 
 #[test]
+fn a_message_arrives_although_main_returns_right_after_its_send() {
+    everywhere(async |transport| {
+        let (server, work) = (start(transport), channel("work"));
+        let (endpoint, mut messages) = (serve(&server, &work), server.messages(&work));
+        let main = tokio::task::spawn_blocking(move || {
+            Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap().block_on(async {
+                let client = start(transport);
+                connect(&client, &work, "client", endpoint);
+                client.send(&work, &[b"last words"]).await.unwrap();
+            });
+        });
+        assert_eq!(&messages.recv().await.unwrap().parts[0], b"last words");
+        main.await.unwrap();
+    });
+}
+
+#[test]
 fn spawning_outside_a_runtime_is_an_error() {
     assert!(wakeful_tokio::spawn(engine(Transport::Direct, Config::default())).is_err());
+}
+
+#[test]
+fn the_messages_of_a_dropped_handle_wait_for_a_slow_consumer() {
+    everywhere(async |transport| {
+        // Without a budget, the server has no room for the last records of a peer that stops.
+        let server = EngineBuilder::new().transport(transport).window_budget_bytes(0).build().unwrap();
+        let (server, client, work) =
+            (wakeful_tokio::spawn(server).unwrap(), start(transport), channel("work"));
+        connect(&client, &work, "client", serve(&server, &work));
+        let mut messages = server.messages(&work).bounded(1, 1);
+        let sent = fill(&client, &work, &messages, 1).await;
+        drop(client);
+        // The consumer is slower than a stop.
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        for number in 0..sent {
+            assert_eq!(messages.recv().await.unwrap().parts[0], number.to_be_bytes());
+        }
+        event(&server, |event| matches!(event, OwnedEvent::Lost { .. }).then_some(())).await;
+    });
+}
+
+#[test]
+fn a_drain_counts_the_messages_that_its_deadline_cuts_off() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let messages = server.messages(&work).bounded(1, 1);
+        let sent = u64::from(fill(&client, &work, &messages, 1).await);
+        until(|| client.with(|engine| engine.delivery().pending) < sent).await;
+        assert_eq!(client.drain(Duration::ZERO).await.unconfirmed, sent - 1);
+    });
+}
+
+#[test]
+fn a_drain_in_time_leaves_no_message_unconfirmed() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let mut messages = server.messages(&work).bounded(1, 1);
+        let sent = fill(&client, &work, &messages, 1).await;
+        let take = async {
+            for _ in 0..sent {
+                messages.recv().await.unwrap();
+            }
+        };
+        assert_eq!(tokio::join!(client.drain(LONG), take).0, Drained::default());
+    });
 }

@@ -1,6 +1,8 @@
 //! Tests the layer with real engines on loopback. Each test runs on both transports and both kinds of runtime.
 
+mod clock;
 mod ends;
+mod lending;
 mod queues;
 mod requests;
 mod support;

@@ -1,0 +1,121 @@
+//! The lock around the state. A user's closure runs under it, and may drop things that need it. That work is deferred
+//! until the closure has returned.
+
+use std::mem;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::task::Waker;
+use std::thread::{self, ThreadId};
+
+use crate::queue::Wakeups;
+use crate::state::State;
+
+type Job = Box<dyn FnOnce(&mut State) + Send>;
+
+pub(crate) struct Lock {
+    state: Mutex<State>,
+    /// The thread that runs a user's closure under the lock, and what it has deferred.
+    loan: Mutex<Option<(ThreadId, Vec<Job>)>>,
+}
+
+/// A panic in a user's closure comes between two calls of the engine, so the state is whole.
+fn whole<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Lock {
+    pub(crate) fn new(state: State) -> Self {
+        Self { state: Mutex::new(state), loan: Mutex::new(None) }
+    }
+
+    /// Takes the lock. Returns `None` within a user's closure, which has it already.
+    pub(crate) fn lock_unless_lent(&self) -> Option<Locked<'_>> {
+        let state = match self.state.try_lock() {
+            Ok(state) => state,
+            Err(TryLockError::Poisoned(error)) => error.into_inner(),
+            Err(TryLockError::WouldBlock) => {
+                if whole(&self.loan).as_ref().is_some_and(|(borrower, _)| *borrower == thread::current().id())
+                {
+                    return None;
+                }
+                whole(&self.state)
+            }
+        };
+        Some(Locked { state, wakeups: WakeOnDrop(Wakeups::new()) })
+    }
+
+    pub(crate) fn lock(&self) -> Locked<'_> {
+        self.lock_unless_lent()
+            .expect("within `Handle::with` or a handler of sessions, use its argument for calls")
+    }
+
+    /// Runs a job now, or after the user's closure that this thread is in.
+    pub(crate) fn run_soon(&self, job: impl FnOnce(&mut State) + Send + 'static) {
+        if let Some(mut state) = self.lock_unless_lent() {
+            job(&mut state);
+        } else if let Some((_, jobs)) = &mut *whole(&self.loan) {
+            jobs.push(Box::new(job));
+        }
+    }
+
+    /// Takes the lock for a call that runs a user's closure.
+    pub(crate) fn lend<R>(&self, call: impl FnOnce(&mut State) -> R) -> R {
+        let mut lent = Lent { lock: self, state: self.lock() };
+        *whole(&self.loan) = Some((thread::current().id(), Vec::new()));
+        call(&mut lent.state)
+    }
+}
+
+/// Ends a loan, also after a panic.
+struct Lent<'a> {
+    lock: &'a Lock,
+    state: Locked<'a>,
+}
+
+impl Drop for Lent<'_> {
+    fn drop(&mut self) {
+        let loan = whole(&self.lock.loan).take();
+        for job in loan.into_iter().flat_map(|(_, jobs)| jobs) {
+            job(&mut self.state);
+        }
+    }
+}
+
+/// The locked state. It wakes tasks only after it has freed the lock, so that none of them runs into it.
+pub(crate) struct Locked<'a> {
+    // The fields are dropped in this order.
+    state: MutexGuard<'a, State>,
+    wakeups: WakeOnDrop,
+}
+
+struct WakeOnDrop(Wakeups);
+
+impl Deref for Locked<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for Locked<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+}
+
+impl Drop for Locked<'_> {
+    fn drop(&mut self) {
+        if !self.state.host.wakeups.is_empty() {
+            mem::swap(&mut self.wakeups.0, &mut self.state.host.wakeups);
+        }
+    }
+}
+
+impl Drop for WakeOnDrop {
+    fn drop(&mut self) {
+        if !self.0.is_empty() {
+            self.0.drain(..).for_each(Waker::wake);
+        }
+    }
+}
