@@ -7,8 +7,7 @@ use wakeful::{Config, Endpoint, LostReason, NoRoute, OwnedEvent, RequestId, Send
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::peer::{self, KINDS, Kind, Peer, dialling};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::raw::{self, reply};
-use wakeful_testkit::raw_mesh::{COMPLETION, RawLane, RawNode, host};
+use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, host, reply};
 use wakeful_testkit::scene::Scene;
 use wakeful_testkit::steps::{reasons, replied};
 use wakeful_testkit::{Node, channel, ms, rid, s, seeded, settle, until, until_lost};
@@ -239,7 +238,7 @@ fn replies_by_a_cable(kind: Kind) -> (Node, Peer, Proxy) {
     let completion = Proxy::to(&Endpoint::try_from(&bound.completion).unwrap());
     let mut raw = RawNode::dialling("raw", &Endpoint::try_from(&bound.application).unwrap());
     raw.open_application(&mut node);
-    raw.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, &completion.endpoint));
+    raw.lanes[COMPLETION] = Some(Raw::lane(COMPLETION, &completion.endpoint));
     raw.open_completion();
     raw.wait(&mut node, COMPLETION, raw::ADMIT);
     raw.sync(&mut node);

@@ -10,7 +10,7 @@ use wakeful::{
 };
 
 use crate::tls::{self, Front};
-use crate::{Node, ms, s};
+use crate::{Node, Watchdog, ms, raw, s, threads};
 
 /// The beacon's topic frame and its only payload frame.
 pub const TOPIC: &[u8] = &[0x01, 0x5A, 0x4C, 0x46, 0x31];
@@ -55,15 +55,11 @@ impl RawPublisher {
     }
 
     fn of(context: &zmq::Context, endpoint: &str) -> Self {
+        threads::own();
         let socket = context.socket(zmq::XPUB).unwrap();
         socket.set_linger(0).unwrap();
         socket.set_xpub_verbose(true).unwrap();
-        let begin = Instant::now();
-        while let Err(error) = socket.bind(&tls::behind(endpoint)) {
-            assert!(begin.elapsed() < s(10), "{endpoint}: {error}");
-            std::thread::yield_now();
-        }
-        let (endpoint, front) = tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap());
+        let (endpoint, front) = raw::bind(&socket, endpoint);
         Self { socket, endpoint, asked: Vec::new(), _front: front }
     }
 
@@ -107,11 +103,11 @@ impl RawPublisher {
     /// Turns `node`, each time `step` later, until the beacon's topic was subscribed to `times` times in all.
     /// The engine subscribes to that topic last, after all filters.
     pub fn subscribed(&mut self, node: &mut Node, times: usize, step: Duration) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while self.count(1, TOPIC) < times {
-            assert!(begin.elapsed() < s(10), "no subscription in 10 s");
+            watchdog.check("a subscription");
             let _ = node.pass(step);
-            node.engine.wait(Some(ms(1))).unwrap();
+            node.pause();
         }
     }
 }
@@ -140,7 +136,7 @@ impl RawSubscriber {
     /// Publishes `topic` until a record arrives, then reads all that is there. Every record published from
     /// here on arrives.
     pub fn join(&self, node: &mut Node, topic: &[u8]) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         let mut number = 0_u32;
         let mut publish = |node: &mut Node| {
             number += 1;
@@ -149,7 +145,7 @@ impl RawSubscriber {
             record
         };
         while self.0.poll(zmq::POLLIN, 1) != Ok(1) {
-            assert!(begin.elapsed() < s(10), "not in 10 s: the subscription takes effect");
+            watchdog.check("the subscription takes effect");
             let _ = node.turn();
             publish(node);
         }
@@ -235,15 +231,15 @@ impl Stage {
 
     /// Turns the engine until `done`. No virtual time passes.
     pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         loop {
             self.turn();
             if done(self) {
                 return;
             }
             let last = self.diary.last();
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}; last event: {last:?}");
-            self.node.engine.wait(Some(ms(1))).unwrap();
+            watchdog.check(format_args!("{what}; last event: {last:?}"));
+            self.node.pause();
         }
     }
 
@@ -280,7 +276,7 @@ impl Stage {
     /// sends the beacons of the publishers in `beats`.
     pub fn follow(&mut self, until: Duration) {
         let end = self.began + until;
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         loop {
             let beat = self.began + s(5 * (self.elapsed().as_secs() / 5 + 1));
             let due = self.node.engine.next_due().map_or(end, |due| due.at.max(self.node.now));
@@ -296,7 +292,7 @@ impl Stage {
             if self.node.now == end && self.node.engine.next_due().is_none_or(|due| due.at > end) {
                 return;
             }
-            assert!(begin.elapsed() < s(20), "the engine stays due without end");
+            watchdog.check("the engine is no longer due");
         }
     }
 

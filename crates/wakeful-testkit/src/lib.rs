@@ -4,8 +4,8 @@
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a helper fails its test")]
 #![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
 
-pub mod bare;
 pub mod crowding;
+mod drive;
 pub mod example;
 pub mod fanout;
 pub mod keys;
@@ -15,10 +15,10 @@ pub mod peer;
 pub mod proxy;
 pub mod python;
 pub mod raw;
-pub mod raw_mesh;
 pub mod scene;
 pub mod steps;
 pub mod stream;
+mod threads;
 pub mod tls;
 pub mod transport;
 pub mod zmtp;
@@ -29,6 +29,8 @@ use wakeful::{
     BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Generation, Host, KeyPair, Outbox,
     OwnedEvent, ReplyToken, Report, Rid, Server,
 };
+
+pub use drive::*;
 
 pub const CHANNEL: &str = "orders";
 /// If this variable is set, every server of the usual channel listens under keys, and its clients dial with
@@ -174,6 +176,11 @@ impl Node {
         self.turn()
     }
 
+    /// Waits between two rounds of a loop. See [`pause`].
+    pub fn pause(&mut self) {
+        pause([&mut self.engine]);
+    }
+
     pub fn send(&mut self, text: &str) {
         self.engine.outbox().send(&channel(), &[text.as_bytes()]).unwrap();
     }
@@ -186,63 +193,6 @@ impl Node {
     pub fn ready_peers(&self) -> usize {
         let snapshot = self.engine.snapshot();
         snapshot.connections.iter().filter(|each| each.state == wakeful::RouteState::Ready).count()
-    }
-}
-
-/// Turns all nodes until `done`. No virtual time passes. Panics after 30 s of real time.
-pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mut Node]) -> bool) {
-    let begin = Instant::now();
-    loop {
-        for node in nodes.iter_mut() {
-            let _ = node.turn();
-        }
-        if done(nodes) {
-            return;
-        }
-        assert!(begin.elapsed() < s(30), "not in 30 s: {what}");
-        // Real sockets need real time. The wait ends as soon as a socket has input.
-        nodes[0].engine.wait(Some(ms(1))).unwrap();
-    }
-}
-
-/// Waits until `done`. Panics after 30 s of real time.
-pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let begin = Instant::now();
-    while !done() {
-        assert!(begin.elapsed() < s(30), "not in 30 s: {what}");
-        std::thread::yield_now();
-    }
-}
-
-/// Turns all nodes until records on their way have arrived. No virtual time passes.
-///
-/// The first node must find nothing to do in 30 waits of 1 ms. Waits are counted, not time: on a loaded
-/// machine each wait takes longer and gives libzmq's threads more time. If a node always has work, this ends
-/// after 300 ms.
-pub fn settle(nodes: &mut [&mut Node]) {
-    let begin = Instant::now();
-    let mut idle = 0;
-    while idle < 30 && begin.elapsed() < ms(300) {
-        for node in nodes.iter_mut() {
-            let _ = node.turn();
-        }
-        let waits = Instant::now();
-        nodes[0].engine.wait(Some(ms(1))).unwrap();
-        idle += u32::from(waits.elapsed() >= ms(1));
-    }
-}
-
-/// Lets virtual time pass for all nodes in steps of `step`. After each step the nodes get real time to
-/// exchange records.
-pub fn pass_all(nodes: &mut [&mut Node], span: Duration, step: Duration) {
-    let mut left = span;
-    while !left.is_zero() {
-        let step = step.min(left);
-        left -= step;
-        for node in nodes.iter_mut() {
-            let _ = node.pass(step);
-        }
-        settle(nodes);
     }
 }
 

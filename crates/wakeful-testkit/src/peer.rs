@@ -5,9 +5,11 @@ use std::time::Duration;
 use wakeful::{Client, Config, Endpoint, RequestId, SendError};
 
 use crate::mesh::{application, mesh};
-use crate::raw::{self, Admission, Raw, Seen, ack, channel_request, channel_send, head};
-use crate::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_request, node_send};
-use crate::{CHANNEL, Node, channel, ms, rid};
+use crate::raw::{
+    self, APPLICATION, Admission, COMPLETION, Raw, RawNode, Seen, ack, channel_request, channel_send, head,
+    host, node_request, node_send,
+};
+use crate::{CHANNEL, Node, channel, rid};
 
 /// The topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -215,10 +217,6 @@ impl Peer {
 
     /// Waits in real time until a probe arrives, and answers it.
     pub fn answer_next(&mut self) {
-        let begin = std::time::Instant::now();
-        while !self.answer() {
-            assert!(begin.elapsed() < ms(5_000), "no probe in 5 s");
-            std::thread::yield_now();
-        }
+        crate::wait_until("a probe", || self.answer());
     }
 }

@@ -1,21 +1,15 @@
-//! A TCP proxy on loopback that a test can cut, freeze, throttle or tear. It passes connections on to one
-//! endpoint.
+//! A TCP proxy on loopback that a test can cut, freeze, throttle, tear or lead elsewhere. Its threads sleep only
+//! while they have nothing to pass on, so [`settle`](crate::settle) covers them.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
-use std::thread;
-use std::time::Duration;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::thread::{self, JoinHandle};
 
 use wakeful::Endpoint;
 
-use crate::ms;
-
-/// How soon a pump thread notices a change of the proxy.
-const TICK: Duration = ms(2);
-/// The budget of a proxy that is not throttled.
-const UNLIMITED: usize = usize::MAX;
+use crate::{threads, tls};
 
 /// A direction through the proxy.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,42 +23,58 @@ pub enum Way {
 pub struct Proxy {
     pub endpoint: Endpoint,
     shared: Arc<Shared>,
+    _acceptor: Acceptor,
 }
 
+#[derive(Default)]
 struct Shared {
-    target: String,
-    accepted: AtomicUsize,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    target: Option<SocketAddr>,
+    accepted: usize,
     /// For each [`Way`], the connections up to this number are cut: their bytes are dropped, and the receiving
     /// end does not see the other's close.
-    cut: [AtomicUsize; 2],
+    cut: [usize; 2],
     /// The proxy reads nothing from the connections up to this number.
-    frozen: AtomicUsize,
+    frozen: usize,
     /// How many cut connections the dialler has closed.
-    closed: AtomicUsize,
-    /// How many bytes from the diallers may still pass.
-    budget: AtomicUsize,
-    over: AtomicBool,
-    streams: Mutex<Vec<TcpStream>>,
+    closed: usize,
+    /// How many bytes from the diallers may still pass, if the proxy is throttled.
+    budget: Option<usize>,
+    is_over: bool,
+    streams: Vec<Arc<TcpStream>>,
 }
 
 impl Proxy {
-    pub fn to(target: &Endpoint) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let endpoint = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let shared = Arc::new(Shared {
-            target: target.to_string().trim_start_matches("tcp://").to_owned(),
-            accepted: AtomicUsize::new(0),
-            cut: Default::default(),
-            frozen: AtomicUsize::new(0),
-            closed: AtomicUsize::new(0),
-            budget: AtomicUsize::new(UNLIMITED),
-            over: AtomicBool::new(false),
-            streams: Mutex::default(),
-        });
+    /// Makes a proxy that closes each connection until it [leads](Proxy::leads_to) somewhere.
+    pub fn new() -> Self {
+        Self::at("127.0.0.1:0")
+    }
+
+    pub fn at(address: &str) -> Self {
+        let shared = Arc::new(Shared::default());
         let accepting = shared.clone();
-        thread::spawn(move || accept(&listener, &accepting));
-        Self { endpoint, shared }
+        let acceptor = Acceptor::new(address, move |dialler| pass_on(&accepting, dialler));
+        Self { endpoint: acceptor.address.try_into().unwrap(), shared, _acceptor: acceptor }
+    }
+
+    pub fn to(target: &Endpoint) -> Self {
+        let proxy = Self::new();
+        proxy.leads_to(target);
+        proxy
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.shared.state.lock().unwrap()
+    }
+
+    /// Sets where later connections go.
+    pub fn leads_to(&self, target: &Endpoint) {
+        self.state().target = Some(tls::address(target));
     }
 
     /// Drops every byte from now on. Neither end sees the other's close.
@@ -75,125 +85,122 @@ impl Proxy {
 
     /// Drops every byte in one direction from now on. The receiving end does not see the other's close.
     pub fn cut_one_way(&self, way: Way) {
-        self.shared.cut[way as usize].store(self.accepted(), SeqCst);
+        let mut state = self.state();
+        state.cut[way as usize] = state.accepted;
     }
 
     /// Reads nothing from either end from now on.
     pub fn freeze(&self) {
-        self.shared.frozen.store(self.accepted(), SeqCst);
+        let mut state = self.state();
+        state.frozen = state.accepted;
     }
 
     /// Closes every connection at both ends.
     pub fn tear(&self) {
-        for stream in self.shared.streams.lock().unwrap().drain(..) {
+        for stream in self.state().streams.drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
     /// Lets bytes from the diallers pass only as far as `allow` permits, from now on.
     pub fn throttle(&self) {
-        self.shared.budget.store(0, SeqCst);
+        self.state().budget = Some(0);
     }
 
     pub fn allow(&self, bytes: usize) {
-        self.shared.budget.fetch_add(bytes, SeqCst);
+        *self.state().budget.as_mut().expect("the proxy is throttled") += bytes;
+        self.shared.changed.notify_all();
     }
 
-    /// Returns whether all allowed bytes have passed or are being read.
-    #[allow(dead_code, reason = "not every test uses it")]
+    /// Returns whether all allowed bytes have been read.
     pub fn is_spent(&self) -> bool {
-        self.shared.budget.load(SeqCst) == 0
+        self.state().budget == Some(0)
     }
 
     /// Returns how many connections were dialled.
     pub fn accepted(&self) -> usize {
-        self.shared.accepted.load(SeqCst)
+        self.state().accepted
     }
 
     /// Returns how many cut connections the dialler has closed.
     pub fn closed(&self) -> usize {
-        self.shared.closed.load(SeqCst)
-    }
-}
-
-impl Shared {
-    /// Takes up to `most` bytes out of the budget. Returns `None` if the proxy is not throttled.
-    fn take_budget(&self, most: usize) -> Option<usize> {
-        let take = |budget: usize| (budget != UNLIMITED).then(|| budget.saturating_sub(most));
-        self.budget.fetch_update(SeqCst, SeqCst, take).ok().map(|before| before.min(most))
+        self.state().closed
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.shared.over.store(true, SeqCst);
+        self.state().is_over = true;
         self.tear();
+        self.shared.changed.notify_all();
     }
 }
 
-fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
-    while !shared.over.load(SeqCst) {
-        let Ok((dialler, _)) = listener.accept() else {
-            thread::sleep(TICK);
-            continue;
-        };
-        let Ok(listening) = TcpStream::connect(&shared.target) else { continue };
-        let number = shared.accepted.fetch_add(1, SeqCst) + 1;
-        for stream in [&dialler, &listening] {
-            stream.set_nonblocking(false).unwrap();
-            stream.set_nodelay(true).unwrap();
-            stream.set_read_timeout(Some(TICK)).unwrap();
-            shared.streams.lock().unwrap().push(stream.try_clone().unwrap());
-        }
-        let ends = (dialler.try_clone().unwrap(), listening.try_clone().unwrap());
-        let (up, down) = (shared.clone(), shared.clone());
-        thread::spawn(move || pump(&up, number, dialler, listening, Way::ToListener));
-        thread::spawn(move || pump(&down, number, ends.1, ends.0, Way::ToDialler));
+fn pass_on(shared: &Arc<Shared>, dialler: TcpStream) {
+    let mut state = shared.state.lock().unwrap();
+    let Some(Ok(listening)) = state.target.filter(|_| !state.is_over).map(TcpStream::connect) else { return };
+    let (dialler, listening) = (Arc::new(dialler), Arc::new(listening));
+    state.accepted += 1;
+    for (from, to, way) in [(&dialler, &listening, Way::ToListener), (&listening, &dialler, Way::ToDialler)] {
+        let _ = from.set_nodelay(true);
+        state.streams.push(from.clone());
+        let (shared, number, from, to) = (shared.clone(), state.accepted, from.clone(), to.clone());
+        thread::spawn(move || pump(&shared, number, &from, &to, way));
     }
 }
 
-fn pump(shared: &Shared, number: usize, mut from: TcpStream, mut to: TcpStream, way: Way) {
-    let mut buffer = vec![0; 16 * 1024];
-    while !shared.over.load(SeqCst) {
-        let upward = way == Way::ToListener;
-        let is_frozen = number <= shared.frozen.load(SeqCst);
-        let most = buffer.len();
-        let taken = if upward && !is_frozen { shared.take_budget(most) } else { None };
-        let most = taken.unwrap_or(most);
-        if is_frozen || most == 0 {
-            thread::sleep(TICK);
-            continue;
+fn pump(shared: &Shared, number: usize, mut from: &TcpStream, mut to: &TcpStream, way: Way) {
+    let (mut buffer, upward) = (vec![0; 16 * 1024], way == Way::ToListener);
+    let is_held =
+        |state: &mut State| !state.is_over && (number <= state.frozen || upward && state.budget == Some(0));
+    loop {
+        // After this wait, the read returns at once.
+        let _ = from.peek(&mut [0]);
+        let mut state = shared.changed.wait_while(shared.state.lock().unwrap(), is_held).unwrap();
+        let budget = state.budget.as_mut().filter(|_| upward);
+        let most = budget.as_deref().map_or(buffer.len(), |budget| buffer.len().min(*budget));
+        let bytes = from.read(&mut buffer[..most]).unwrap_or(0);
+        if let Some(budget) = budget {
+            *budget -= bytes;
         }
-        let read = from.read(&mut buffer[..most]);
-        if let Some(taken) = taken {
-            shared.budget.fetch_add(taken - read.as_ref().unwrap_or(&0), SeqCst);
+        let is_cut = number <= state.cut[way as usize];
+        state.closed += usize::from(bytes == 0 && is_cut && upward);
+        drop(state);
+        if bytes == 0 {
+            if !is_cut {
+                let _ = to.shutdown(Shutdown::Both);
+            }
+            return;
         }
-        let is_cut = number <= shared.cut[way as usize].load(SeqCst);
-        match read {
-            Ok(0) => {
-                if is_cut && upward {
-                    shared.closed.fetch_add(1, SeqCst);
-                }
-                if !is_cut {
-                    let _ = to.shutdown(Shutdown::Both);
-                }
-                return;
-            }
-            Ok(bytes) if !is_cut => {
-                if to.write_all(&buffer[..bytes]).is_err() {
-                    let _ = from.shutdown(Shutdown::Both);
-                    return;
-                }
-            }
-            Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                if !is_cut {
-                    let _ = to.shutdown(Shutdown::Both);
-                } else if upward {
-                    shared.closed.fetch_add(1, SeqCst);
-                }
-                return;
-            }
-            Ok(_) | Err(_) => {}
+        if !is_cut && to.write_all(&buffer[..bytes]).is_err() {
+            let _ = from.shutdown(Shutdown::Both);
+            return;
+        }
+    }
+}
+
+/// A listener with its own thread. It takes connections until it is dropped.
+pub struct Acceptor {
+    address: SocketAddr,
+    is_over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Acceptor {
+    pub(crate) fn new(at: impl ToSocketAddrs, take: impl Fn(TcpStream) + Send + 'static) -> Self {
+        threads::own();
+        let (listener, is_over) = (TcpListener::bind(at).unwrap(), Arc::new(AtomicBool::new(false)));
+        let (address, ends) = (listener.local_addr().unwrap(), is_over.clone());
+        let accept = move || listener.incoming().take_while(|_| !ends.load(SeqCst)).flatten().for_each(take);
+        Self { address, is_over, thread: Some(thread::spawn(accept)) }
+    }
+}
+
+impl Drop for Acceptor {
+    fn drop(&mut self) {
+        self.is_over.store(true, SeqCst);
+        if TcpStream::connect(self.address).is_ok() {
+            self.thread.take().map(JoinHandle::join);
         }
     }
 }

@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use wakeful::{Client, LostReason, OwnedEvent, RouteState, Silence};
 
 use crate::peer::{self, KINDS, Kind, Peer};
-use crate::raw::{Raw, SERVING, STOPPED, ack, head};
-use crate::raw_mesh::{APPLICATION, RawNode, host};
-use crate::{Node, channel, ms, rid, s, seeded};
+use crate::raw::{APPLICATION, Raw, RawNode, SERVING, STOPPED, ack, head, host};
+use crate::{Node, Watchdog, channel, rid, s, seeded};
 
 /// The calls that a scene makes to a raw peer by itself.
 pub trait Probed {
@@ -193,14 +192,14 @@ impl<P: Probed> Scene<P> {
     /// Lets virtual time pass up to `until` after the beginning. Turns the engine whenever it is due.
     pub fn follow(&mut self, until: Duration) {
         let end = self.began + until;
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         loop {
             let is_over = turn_when_due(&mut self.node, end);
             self.hear();
             if is_over {
                 return;
             }
-            assert!(begin.elapsed() < s(20), "the engine stays due without end");
+            watchdog.check("the engine is no longer due");
         }
     }
 
@@ -255,10 +254,10 @@ impl<P: Probed> Scene<P> {
 
     /// Turns the engine until the events are `done`. No virtual time passes.
     pub fn until(&mut self, what: &str, done: impl Fn(&[(Duration, OwnedEvent)]) -> bool) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while !done(&self.events) {
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
-            self.node.engine.wait(Some(ms(1))).unwrap();
+            watchdog.check(what);
+            self.node.pause();
             let _ = self.node.turn();
             self.note();
         }
@@ -294,11 +293,11 @@ pub fn turn_when_due(node: &mut Node, end: Instant) -> bool {
 
 /// Turns the engine until it has received this many more records. No virtual time passes.
 pub fn receive(node: &mut Node, records: u32) {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     let mut taken = 0;
     while taken < records {
-        assert!(begin.elapsed() < s(10), "not in 10 s: {records} records");
-        node.engine.wait(Some(ms(1))).unwrap();
+        watchdog.check(format_args!("{records} records"));
+        node.pause();
         taken += node.turn().records;
     }
 }

@@ -1,10 +1,10 @@
 //! Helpers that let virtual time pass and read a host's events.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent, ReplyToken, RequestId};
 
-use crate::{Node, ms, rid, s, until};
+use crate::{Node, Watchdog, pause, rid, settle, until};
 
 /// Turns a node exactly when `next_due` says, until `span` has passed or `done` returns true. After each
 /// turn, `meanwhile` lets the other nodes act and the real sockets deliver.
@@ -20,16 +20,6 @@ pub fn follow(
         node.now = due.clamp(node.now, end);
         let _ = node.turn();
         meanwhile(node);
-    }
-}
-
-/// Turns a node for 10 ms of real time, without virtual time, so that pending records arrive.
-pub fn arrive(node: &mut Node, mut others: impl FnMut()) {
-    let begin = Instant::now();
-    while begin.elapsed() < ms(10) {
-        let _ = node.turn();
-        others();
-        node.engine.wait(Some(ms(1))).unwrap();
     }
 }
 
@@ -125,23 +115,22 @@ pub trait Neighbours: Sized {
     /// Returns the engine under test first.
     fn nodes(&mut self) -> [&mut Node; 2];
 
-    /// Turns both nodes until `done` returns true. Panics after 10 s of real time.
+    /// Turns both nodes until `done` returns true.
+    #[track_caller]
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         loop {
             let _ = self.nodes().map(Node::turn);
             if done(self) {
                 return;
             }
-            let [node, _] = self.nodes();
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}: {:?}", node.engine.snapshot());
-            node.engine.wait(Some(ms(1))).unwrap();
+            watchdog.check(what);
+            pause(self.nodes().map(|node| &mut node.engine));
         }
     }
 
     fn settle(&mut self) {
-        let begin = Instant::now();
-        self.until("time", |_| begin.elapsed() > ms(30));
+        settle(&mut self.nodes());
     }
 }
 

@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{channel, ms, rid, s, transport};
+use crate::{channel, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -262,7 +262,7 @@ pub fn run<E: AsMut<[End]> + ?Sized>(ends: &mut E, mut done: impl FnMut(&mut E) 
             ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
         );
         if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {
-            ends[0].engine.wait(Some(ms(1))).unwrap();
+            pause(ends.iter_mut().map(|end| &mut end.engine));
         }
         ends.iter_mut().for_each(End::turn);
     }

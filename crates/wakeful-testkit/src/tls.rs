@@ -2,9 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::crypto::CryptoProvider;
@@ -13,7 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection};
 use wakeful::{Endpoint, Tls};
 
-use crate::{ms, transport};
+use crate::proxy::Acceptor;
+use crate::transport;
 
 /// A raw peer listens at the first address, and its terminator at the same port of the second.
 const BEHIND: &str = "127.0.0.1";
@@ -143,14 +143,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// A terminator in front of a raw peer that listens. It takes connections until it is dropped.
-pub struct Front(Arc<AtomicBool>, Option<JoinHandle<()>>);
-
-impl Drop for Front {
-    fn drop(&mut self) {
-        self.0.store(true, SeqCst);
-        self.1.take().map(JoinHandle::join);
-    }
-}
+pub type Front = Acceptor;
 
 /// Returns where a raw peer binds, so that engines reach it at `endpoint`.
 pub fn behind(endpoint: &str) -> String {
@@ -163,22 +156,13 @@ pub fn front(raw: Endpoint) -> (Endpoint, Option<Front>) {
         return (raw, None);
     }
     let endpoint: Endpoint = raw.as_str().replace(BEHIND, IN_FRONT).parse().unwrap();
-    let (listener, over) = (TcpListener::bind(address(&endpoint)).unwrap(), Arc::new(AtomicBool::new(false)));
-    listener.set_nonblocking(true).unwrap();
-    let is_over = over.clone();
-    let accepting = thread::spawn(move || {
-        while !is_over.load(SeqCst) {
-            match listener.accept().and_then(|(secured, _)| Ok((secured, TcpStream::connect(address(&raw))?)))
-            {
-                Ok((secured, plain)) => {
-                    let connection = ServerConnection::new(USUAL.1.listener()).unwrap();
-                    thread::spawn(move || join(connection.into(), secured, plain));
-                }
-                Err(_) => thread::sleep(ms(1)),
-            }
+    let front = Acceptor::new(address(&endpoint), move |secured| {
+        if let Ok(plain) = TcpStream::connect(address(&raw)) {
+            let connection = ServerConnection::new(USUAL.1.listener()).unwrap();
+            thread::spawn(move || join(connection.into(), secured, plain));
         }
     });
-    (endpoint, Some(Front(over, Some(accepting))))
+    (endpoint, Some(front))
 }
 
 /// Returns what a raw peer dials to reach an engine. In a run under TLS, that is a terminator for one connection.

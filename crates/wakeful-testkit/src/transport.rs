@@ -44,6 +44,7 @@ pub fn has_direct() -> bool {
 
 /// Returns the transport of this test's next engine.
 pub fn next() -> Transport {
+    crate::threads::own();
     let made = MADE.replace(MADE.get() + 1);
     let transport = PINNED.get().unwrap_or_else(|| match std::env::var(TRANSPORT).as_deref() {
         Err(_) | Ok("libzmq") => Transport::Libzmq,

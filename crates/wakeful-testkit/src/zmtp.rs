@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use wakeful::Endpoint;
 
 use crate::tls::{self, Front};
-use crate::{Node, ms, s, until};
+use crate::{Node, WATCHDOG, ms, until};
 
 /// Builds the greeting of either side: ZMTP 3.0, without security.
 pub fn greeting() -> Vec<u8> {
@@ -55,7 +55,7 @@ pub fn large(flags: u8, length: u64) -> Vec<u8> {
 
 /// Completes the ZMTP handshake as a socket of this type, and reads the other side's handshake.
 pub fn shake_hands(stream: &mut TcpStream, kind: &str, routing_id: &[u8]) -> Result<()> {
-    stream.set_read_timeout(Some(s(5)))?;
+    stream.set_read_timeout(Some(WATCHDOG))?;
     stream.write_all(&[greeting(), ready(kind, routing_id)].concat())?;
     let mut answer = [0; 66];
     stream.read_exact(&mut answer)?;
@@ -85,9 +85,9 @@ pub fn beside<T: Send>(node: &mut Node, calls: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Returns whether the other side closes the connection within 5 s. Discards everything it sends before.
+/// Returns whether the other side closes the connection. Discards everything it sends before.
 pub fn is_closed(stream: &mut TcpStream) -> bool {
-    stream.set_read_timeout(Some(s(5))).unwrap();
+    stream.set_read_timeout(Some(WATCHDOG)).unwrap();
     let end = stream.read_to_end(&mut Vec::new());
     !end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }

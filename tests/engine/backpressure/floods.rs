@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use wakeful::{Config, Endpoint, Event, Outbox, Server, StopReason};
-use wakeful_testkit::bare::{ADMIT, PROBE, RawClient, check, command};
+use wakeful_testkit::raw::{ADMIT, Raw, probe};
 use wakeful_testkit::*;
 
 #[test]
@@ -14,9 +14,8 @@ fn case_17_a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served(
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();
-    let context = zmq::Context::new();
-    let flooder = RawClient::enter(&context, &endpoint, &mut server, "flooder");
-    let second = RawClient::enter(&context, &endpoint, &mut server, "second");
+    let flooder = Raw::join("flooder", &endpoint, &mut server);
+    let second = Raw::join("second", &endpoint, &mut server);
     settle(&mut [&mut server]);
 
     for _ in 0..FLOOD / 2 {
@@ -68,15 +67,16 @@ fn case_22_peers_that_come_and_go_leave_nothing_in_any_table() {
     const PEERS: usize = 50;
     let (mut server, endpoint) = Node::server("server");
     for cycle in 1..=10 {
-        let context = zmq::Context::new();
-        let clients: Vec<_> = (0..PEERS).map(|_| RawClient::dial(&context, &endpoint)).collect();
-        for (number, client) in clients.iter().enumerate() {
-            client.hello(&format!("peer-{number}"), cycle);
+        let mut clients: Vec<_> =
+            (0..PEERS).map(|at| Raw::client(&format!("peer-{at}"), &endpoint)).collect();
+        for client in &mut clients {
+            client.admission.generation = cycle;
+            client.introduce();
         }
         until(&mut [&mut server], "all ready", |nodes| {
-            for client in &clients {
-                if client.receive().is_some_and(|record| command(&record) == ADMIT) {
-                    client.send(&[&check(PROBE, 1)]);
+            for client in &mut clients {
+                if client.take(|seen| seen.command() == ADMIT).is_some() {
+                    client.send(&probe(1), &[]);
                 }
             }
             nodes[0].ready_peers() == PEERS

@@ -3,7 +3,7 @@
 use wakeful::{Config, DueReason, Event, LostReason, Pressure, SendError, host_fn};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass_seconds, ready, run};
-use wakeful_testkit::{ms, s, transport};
+use wakeful_testkit::{pause, s, transport};
 
 #[test]
 fn pipelined_requests_all_get_their_replies_at_any_size() {
@@ -100,7 +100,7 @@ fn a_handler_that_first_fills_the_queue_still_has_a_place_for_its_own_reply() {
         ends[1].ask(1);
         let ([mut server, client], mut own) = (ends, None);
         while own.is_none() {
-            server.engine.wait(Some(ms(1))).unwrap();
+            pause([&mut server.engine]);
             let mut host = host_fn(|event, outbox| {
                 let Event::Request { token, .. } = event else { return };
                 let mut earlier = server.host.tokens.drain(..).map(|it| outbox.reply(it, &[&[0; 5_000]]));

@@ -5,15 +5,14 @@
 use std::time::{Duration, Instant};
 
 use wakeful::{Event, Outbox};
-use wakeful_testkit::bare::RawClient;
+use wakeful_testkit::raw::Raw;
 use wakeful_testkit::*;
 
 /// Turns a server that two flooders have filled. Returns how many records each turn took from each flooder.
 /// The host works for `work` on each record.
 fn turns(work: Duration) -> Vec<[usize; 2]> {
     let (mut server, endpoint) = Node::server("server");
-    let context = zmq::Context::new();
-    let flooders = ["0", "1"].map(|name| RawClient::enter(&context, &endpoint, &mut server, name));
+    let flooders = ["0", "1"].map(|name| Raw::join(name, &endpoint, &mut server));
     for _ in 0..20 {
         flooders.iter().zip(["0", "1"]).for_each(|(flooder, name)| flooder.message(name));
     }

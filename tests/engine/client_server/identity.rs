@@ -6,8 +6,7 @@ use std::time::Instant;
 use wakeful::{
     Client, Config, DueReason, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Rid, Server, Silence,
 };
-use wakeful_testkit::bare::{ACK, PROBE, REJECT, RawClient, check, command};
-use wakeful_testkit::raw::channel_send;
+use wakeful_testkit::raw::{REJECT, Raw, ack, probe};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::transport;
 use wakeful_testkit::*;
@@ -25,21 +24,17 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();
-    let own = zmq::Context::new();
-    let crashing = RawClient::enter(&own, &endpoint, &mut server, "client");
-    arrive(&mut server, || {
-        crashing.answer();
-    });
+    let mut crashing = Raw::join("client", &endpoint, &mut server);
+    crashing.answer();
+    settle(&mut [&mut server]);
     server.events();
     for _ in 0..BACKLOG {
         crashing.message("old");
     }
     crashing.leave();
-    // Dropping the context waits until all records have left and its connections are physically closed.
-    drop(own);
-    let context = zmq::Context::new();
-    let client = RawClient::dial(&context, &endpoint);
-    client.hello("client", 2);
+    let mut client = Raw::client("client", &endpoint);
+    client.admission.generation = 2;
+    client.introduce();
 
     let (mut rotations, mut held) = (0, 0);
     let begin = Instant::now();
@@ -48,7 +43,7 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
         rotations += usize::from(report.records > 0);
         held = held.max(report.held);
         if !report.work_left {
-            server.engine.wait(Some(ms(1))).unwrap();
+            server.pause();
         }
         assert!(begin.elapsed() < s(10), "not admitted in 10 s");
     }
@@ -73,9 +68,8 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
 #[test]
 fn case_35_late_records_of_a_replaced_connection_change_nothing() {
     transport::only_libzmq("a fenced connection exists only there");
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let old = RawClient::enter(&context, &endpoint, &mut server, "peer");
+    let mut old = Raw::join("peer", &endpoint, &mut server);
     let mut old_ids = Vec::new();
     until(&mut [&mut server], "a probe", |_| {
         old_ids.extend(old.probes());
@@ -84,11 +78,11 @@ fn case_35_late_records_of_a_replaced_connection_change_nothing() {
     server.events();
     // The peer reconnects. Its old connection answers no more probes, and the new connection waits for its
     // end.
-    let new = RawClient::dial(&context, &endpoint);
-    new.hello("peer", 1);
+    let mut new = Raw::client("peer", &endpoint);
+    new.introduce();
     for _ in 0..17 {
         let _ = server.pass(s(1));
-        arrive(&mut server, || ());
+        settle(&mut [&mut server]);
     }
     let events = server.events();
     assert_eq!(lost(&events), [("peer".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
@@ -99,16 +93,18 @@ fn case_35_late_records_of_a_replaced_connection_change_nothing() {
         !new_ids.is_empty()
     });
     server.events();
-    old.probes();
+    arrive();
+    old.poll();
+    old.seen.clear();
 
     let before = server.engine.snapshot();
     let id = old_ids[0];
     assert_ne!(new_ids[0], id);
-    for record in [check(PROBE, 2), check(ACK, id), check(ACK, new_ids[0])] {
-        old.send(&[&record]);
+    for record in [probe(2), ack(id), ack(new_ids[0])] {
+        old.send(&record, &[]);
     }
-    old.send(&[&channel_send(CHANNEL), b"late"]);
-    old.hello("peer", 1);
+    old.message("late");
+    old.introduce();
     until(&mut [&mut server], "all records are read", |nodes| {
         nodes[0].engine.snapshot().counters.unadmitted >= before.counters.unadmitted + 5
     });
@@ -116,9 +112,9 @@ fn case_35_late_records_of_a_replaced_connection_change_nothing() {
     assert_eq!(server.events(), [], "the host gets no event");
     assert_eq!((after.connections.len(), after.fenced_open, after.unadmitted), (1, 1, 0));
     assert_eq!(after.connections[0].peer, before.connections[0].peer);
-    let answers: Vec<(u8, u64)> = std::iter::from_fn(|| old.receive())
-        .map(|record| (command(&record), u64::from(record[0][8])))
-        .collect();
+    arrive();
+    old.poll();
+    let answers: Vec<_> = old.seen.iter().map(|seen| (seen.command(), seen.reason())).collect();
     assert!(answers.len() <= 1 && answers.iter().all(|answer| *answer == (REJECT, 14)), "{answers:?}");
 
     // The ACK for the new connection's probe came on the old connection, so it did not count. Silence ends in
@@ -272,13 +268,12 @@ fn case_44_each_of_twenty_restarts_leaves_one_connection_and_one_ready_event() {
     // The server's view: its client crashes again and again.
     let (mut server, endpoint) = Node::server("server");
     for generation in 1..=20 {
-        let context = zmq::Context::new();
-        let peer = RawClient::dial(&context, &endpoint);
-        peer.hello("peer", generation);
+        let mut peer = Raw::client("peer", &endpoint);
+        peer.admission.generation = generation;
+        peer.introduce();
         peer.complete(&mut server);
-        arrive(&mut server, || {
-            peer.answer();
-        });
+        peer.answer();
+        settle(&mut [&mut server]);
         assert_eq!(generations(&server.events()), [generation]);
         assert_eq!(server.engine.snapshot().connections.len(), 1);
         drop(peer);

@@ -63,7 +63,7 @@ fn a_peer_that_the_host_closes_during_another_event_delivers_nothing_more() {
             break;
         }
         let _ = node.engine.turn_at(node.now, &mut host);
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
     }
     assert_eq!(heard, 1);
 }

@@ -6,8 +6,7 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::{mesh, node_descriptor};
-use wakeful_testkit::raw::Raw;
-use wakeful_testkit::raw_mesh::{RawNode, host};
+use wakeful_testkit::raw::{Raw, RawNode, host};
 use wakeful_testkit::scene::{MeshScene, Probed, Scene, name};
 use wakeful_testkit::{Node, channel, generation, rid, s};
 

@@ -180,7 +180,7 @@ fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
         };
         node.now += ms(1);
         let _ = node.engine.turn_at(node.now, &mut host);
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
         assert!(node.now - begin < s(10), "not in 10,000 turns: {visits:?}");
         served.dedup();
         // After each publisher was visited once, all records have arrived.

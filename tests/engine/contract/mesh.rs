@@ -4,9 +4,9 @@
 use wakeful::{Failure, HostState, LostReason, NoRoute, OwnedEvent, RejectReason, SendError, Silence};
 use wakeful_testkit::mesh::{mesh, named, plain, weight};
 use wakeful_testkit::raw::{
-    self, ADMIT, Admission, Seen, UPDATE, ack, channel_request, channel_send, head, probe, reject, reply,
+    self, ADMIT, APPLICATION, Admission, COMPLETION, RawNode, Seen, UPDATE, ack, channel_request,
+    channel_send, head, host, node_request, node_send, probe, reject, reply,
 };
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_request, node_send};
 use wakeful_testkit::scene::{MeshScene, judged_at, name};
 use wakeful_testkit::{Node, rid, s, until};
 
@@ -118,7 +118,7 @@ fn the_loss_of_either_lane_ends_the_pair_at_once() {
     for leg in [APPLICATION, COMPLETION] {
         for mut scene in MeshScene::either(1) {
             scene.follow(s(1));
-            scene.raws[0].lane(leg).close();
+            scene.raws[0].lane(leg).kill();
             scene.until_lost(1);
             assert_eq!(scene.lost(), [(s(1), name(0), LostReason::Transport)]);
             assert!(!scene.is_ready(0));
@@ -252,7 +252,7 @@ const FAILINGS: [Failing; 8] = [
     (|scene| scene.follow(s(15)), LostReason::Silence(Silence::NoAnswer)),
     (|scene| scene.raws[0].update(raw::STOPPED), LostReason::Orderly),
     (|scene| scene.raws[0].kill(), LostReason::Transport),
-    (|scene| scene.raws[0].lane(COMPLETION).close(), LostReason::Transport),
+    (|scene| scene.raws[0].lane(COMPLETION).kill(), LostReason::Transport),
     (|scene| scene.raws[0].send(APPLICATION, &head(7, &[]), &[]), LostReason::Protocol),
     (|scene| scene.raws[0].send(COMPLETION, &head(7, &[]), &[]), LostReason::Protocol),
     (

@@ -5,8 +5,7 @@ use wakeful::{
     RouteState, SecurityId,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
-use wakeful_testkit::raw::{ADMIT, head, reject};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
+use wakeful_testkit::raw::{ADMIT, APPLICATION, RawNode, head, reject};
 use wakeful_testkit::{Node, generation, rid, s, settle, until};
 
 fn client(name: &str, endpoint: Option<Endpoint>) -> NodeDescriptor {

@@ -8,8 +8,10 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::raw::{self, ACK, ADMIT, HELLO, Raw, channel_send, head, pack, probe, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_send};
+use wakeful_testkit::raw::{
+    self, ACK, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, head, host, node_send,
+    pack, probe, reply,
+};
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, transport, until};
 

@@ -8,9 +8,9 @@ use wakeful::{
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::peer::{KINDS, Kind, Peer, dialling};
 use wakeful_testkit::raw::{
-    self, ADMIT, Admission, HELLO, Raw, Seen, ack, channel_request, channel_send, head, probe, reply,
+    self, ADMIT, APPLICATION, Admission, COMPLETION, HELLO, Raw, RawNode, Seen, ack, channel_request,
+    channel_send, head, host, node_request, node_send, probe, reply,
 };
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send};
 use wakeful_testkit::scene::{MeshScene, Scene, name};
 use wakeful_testkit::{CHANNEL, Node, channel, generation, ms, rid, s, seeded, token_in, transport, until};
 
@@ -279,7 +279,7 @@ fn a_newer_connection_waits_for_the_end_of_the_older_one() {
         assert_eq!(scene.lost(), [(s(15), name(0), LostReason::Silence(Silence::NoAnswer))]);
         let admit = newer.wait(&mut scene.node, ADMIT).admission();
         if let Peer::Mesh(newer) = &mut newer {
-            newer.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, &admit.completion.parse().unwrap()));
+            newer.lanes[COMPLETION] = Some(Raw::lane(COMPLETION, &admit.completion.parse().unwrap()));
             newer.open_completion();
             newer.wait(&mut scene.node, COMPLETION, ADMIT);
         }

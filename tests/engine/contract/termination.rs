@@ -9,8 +9,9 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{application, listening, mesh, named};
 use wakeful_testkit::peer::{KINDS, Kind, Peer};
-use wakeful_testkit::raw::{self, ADMIT, Raw, channel_request, head, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, host, node_request};
+use wakeful_testkit::raw::{
+    self, ADMIT, APPLICATION, COMPLETION, Raw, RawNode, channel_request, head, host, node_request, reply,
+};
 use wakeful_testkit::scene::{MeshScene, Scene, name};
 use wakeful_testkit::{CHANNEL, Dice, Node, channel, ms, rid, s, token_in, until};
 
@@ -141,7 +142,7 @@ fn a_client_that_stops_leaves_no_timer_behind() {
     let nobody: Endpoint = {
         let mut gone = Raw::server("gone");
         gone.kill();
-        gone.endpoint
+        gone.endpoint.clone()
     };
     let client = Client::new(channel(), rid("client")).server(nobody);
     let client = raws.iter().fold(client, |client, raw| client.server(raw.endpoint.clone()));
@@ -302,7 +303,7 @@ fn a_node_that_stops_leaves_no_timer_behind() {
     let mut fenced = RawNode::dialling("fenced", &at);
     fenced.send(APPLICATION, &head(7, &[]), &[]);
     fenced.wait(&mut node, APPLICATION, raw::REJECT);
-    let silent = RawLane::dial(APPLICATION, &at);
+    let silent = Raw::lane(APPLICATION, &at);
     node.outbox().request((&mesh(), &rid(&name(0))), &[b"?"], s(60)).unwrap();
     node.outbox().request((&mesh(), &rid("node")), &[b"?"], s(60)).unwrap();
     until(&mut [&mut node], "both requests arrive", |nodes| nodes[0].engine.snapshot().replies == 2);

@@ -66,7 +66,7 @@ fn descriptors_swapped_under_load_leave_one_socket_for_each_listed_publisher() {
             stage.raws.iter().for_each(|raw| raw.send(&[b"t", &swap.to_be_bytes()]));
             stage.node.now += ms(20);
             stage.turn();
-            stage.node.engine.wait(Some(ms(1))).unwrap();
+            stage.node.pause();
         }
         for (_, event) in stage.diary.drain(..) {
             match event {

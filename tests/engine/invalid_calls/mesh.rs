@@ -9,7 +9,7 @@ use wakeful::{
     TopologyName,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::raw_mesh::RawNode;
+use wakeful_testkit::raw::RawNode;
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{Node, generation, rid, s, settle, until, until_lost};
 

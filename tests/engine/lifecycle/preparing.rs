@@ -4,8 +4,10 @@ use wakeful::{
     Client, HostState, LostReason, NoRoute, OwnedEvent, Registration, RouteState, SendError, StateError,
 };
 use wakeful_testkit::mesh::{application, mesh, plain};
-use wakeful_testkit::raw::{self, ADMIT, HELLO, PROBE, REPLY, Raw, channel_request, channel_send, head};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host};
+use wakeful_testkit::raw::{
+    self, ADMIT, APPLICATION, COMPLETION, HELLO, PROBE, REPLY, Raw, RawNode, channel_request, channel_send,
+    head, host,
+};
 use wakeful_testkit::{CHANNEL, Node, channel, ms, pass_all, rid, s, settle, until, until_ready};
 
 const PREPARING: u8 = 0;

@@ -72,9 +72,9 @@ impl Race {
     /// has sent.
     fn exchange(&mut self) {
         for _ in 0..4 {
-            self.server.engine.wait(Some(ms(1))).unwrap();
+            self.server.pause();
             let _ = self.server.turn();
-            self.client.engine.wait(Some(ms(1))).unwrap();
+            self.client.pause();
             let _ = self.client.turn();
         }
     }

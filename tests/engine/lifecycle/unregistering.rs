@@ -7,8 +7,7 @@ use wakeful::{
     Server, Subscriber, Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::raw::{self, Raw, Seen, channel_request};
-use wakeful_testkit::raw_mesh::{COMPLETION, RawNode};
+use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, Seen, channel_request};
 use wakeful_testkit::{CHANNEL, Node, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready};
 
 /// Returns the reasons of all lost connections that the host got events for.

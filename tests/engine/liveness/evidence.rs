@@ -4,9 +4,8 @@ use wakeful::{
     CHECK_INTERVAL, Counters, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RejectReason, RouteState,
     SECOND_LOOK, SendError, Silence, Unanswered,
 };
-use wakeful_testkit::bare::{PROBE, RawClient, check};
 use wakeful_testkit::proxy::{Proxy, Way};
-use wakeful_testkit::raw::{Raw, ack};
+use wakeful_testkit::raw::{PROBE, Raw, ack, probe};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
@@ -124,10 +123,8 @@ fn case_26_ten_minutes_of_probes_alone_end_no_connection_and_cause_no_event() {
 
 #[test]
 fn case_28_a_peer_with_other_intervals_is_judged_by_our_interval_without_reconnects() {
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let [eager, lazy] =
-        ["eager", "lazy"].map(|name| RawClient::enter(&context, &endpoint, &mut server, name));
+    let [eager, mut lazy] = ["eager", "lazy"].map(|name| Raw::join(name, &endpoint, &mut server));
     let (mut asked_lazy, mut id) = (0, 1);
     server.events();
     // The lazy peer probes only once, and answers late, after up to 9 s. The eager peer probes every second
@@ -137,8 +134,8 @@ fn case_28_a_peer_with_other_intervals_is_judged_by_our_interval_without_reconne
     for second in 1..=60 {
         let _ = server.pass(s(1));
         id += 1;
-        eager.send(&[&check(PROBE, id)]);
-        arrive(&mut server, || ());
+        eager.send(&probe(id), &[]);
+        settle(&mut [&mut server]);
         if second % 9 == 0 {
             let before = served(&server, "lazy");
             until(&mut [&mut server], "the lazy peer's answer", |nodes| {
@@ -168,7 +165,7 @@ fn case_29_after_total_packet_loss_a_verdict_closes_the_socket_and_the_next_send
     follow(
         &mut client,
         s(20),
-        |client| arrive(client, || ()),
+        |client| settle(&mut [client]),
         |client| !lost(&client.inbox.events).is_empty(),
     );
     let took = client.now - began;

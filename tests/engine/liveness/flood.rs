@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
 use wakeful_testkit::peer::{KINDS, Kind, Peer, listening};
-use wakeful_testkit::raw_mesh::{RawNode, host};
+use wakeful_testkit::raw::{RawNode, host};
 use wakeful_testkit::{Node, ms, s, seeded, settle};
 
 /// The records that each flooder sends.

@@ -7,18 +7,16 @@ use wakeful::{
     CHECK_INTERVAL, Config, DueReason, Endpoint, Engine, Event, LostReason, Outbox, OwnedEvent,
     PEER_DEADLINE, SECOND_LOOK, Server, Silence,
 };
-use wakeful_testkit::bare::{ACK, RawClient, check};
 use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::raw::{Raw, ack};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
 #[test]
 fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_turns() {
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let bystander = RawClient::enter(&context, &endpoint, &mut server, "bystander");
-    let own = zmq::Context::new();
-    let dealer = RawClient::enter(&own, &endpoint, &mut server, "dealer");
+    let mut bystander = Raw::join("bystander", &endpoint, &mut server);
+    let mut dealer = Raw::join("dealer", &endpoint, &mut server);
     dealer.answer();
     bystander.answer();
     settle(&mut [&mut server]);
@@ -26,10 +24,8 @@ fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_t
 
     dealer.message("old");
     dealer.leave();
-    // Dropping the context waits until its connections are physically closed.
-    drop(own);
-    let dealer = RawClient::dial(&context, &endpoint);
-    dealer.hello("dealer", 1);
+    let mut dealer = Raw::client("dealer", &endpoint);
+    dealer.introduce();
 
     server.now += s(20);
     // The count begins with the turn that could read the hello. The engine is not responsible for TCP's delay
@@ -101,22 +97,20 @@ fn case_04_three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15
 #[test]
 fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
     const PEERS: usize = 200;
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let peers: Vec<RawClient> = (0..PEERS).map(|_| RawClient::dial(&context, &endpoint)).collect();
-    for (number, peer) in peers.iter().enumerate() {
-        peer.hello(&format!("peer-{number}"), 1);
-        peer.complete(&mut server);
+    let mut peers: Vec<_> = (0..PEERS).map(|at| Raw::unmonitored(&format!("peer-{at}"), &endpoint)).collect();
+    for peer in &mut peers {
+        peer.greet(&mut server);
     }
-    let answer = |server: &mut Node, records| {
+    let answer = |server: &mut Node, peers: &mut [Raw], records| {
         until(&mut [server], "all answer", |nodes| {
-            for peer in &peers {
+            for peer in &mut *peers {
                 peer.answer();
             }
             all_served(nodes[0], PEERS, records)
         });
     };
-    answer(&mut server, 3);
+    answer(&mut server, &mut peers, 3);
     let _ = server.pass(s(1));
     server.events();
 
@@ -125,12 +119,12 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
     // from this turn.
     let mut probes = vec![0; PEERS];
     wait_until("a probe for each", || {
-        peers.iter().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
+        peers.iter_mut().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
         probes.iter().all(|count| *count >= 1)
     });
     assert_eq!(probes, vec![1; PEERS]);
     until(&mut [&mut server], "all answers", |nodes| {
-        peers.iter().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
+        peers.iter_mut().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
         all_served(nodes[0], PEERS, 4)
     });
     assert_eq!(probes, vec![1; PEERS], "no second probe follows");
@@ -139,7 +133,7 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
         for _ in 0..5 {
             let _ = server.pass(s(1));
         }
-        answer(&mut server, 4 + round);
+        answer(&mut server, &mut peers, 4 + round);
     }
     assert_eq!(server.events(), [OwnedEvent::Stalled { unwatched: s(599) }], "no verdict, no reconnect");
     assert_eq!(server.ready_peers(), PEERS);
@@ -153,9 +147,8 @@ fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();
-    let context = zmq::Context::new();
-    let busy = RawClient::enter(&context, &endpoint, &mut server, "busy");
-    let quiet = RawClient::enter(&context, &endpoint, &mut server, "quiet");
+    let mut busy = Raw::join("busy", &endpoint, &mut server);
+    let mut quiet = Raw::join("quiet", &endpoint, &mut server);
 
     let (messages, blamed) = (Cell::new(0), Cell::new(0));
     let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
@@ -203,11 +196,10 @@ fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
 /// and read the socket afterwards. `liveness::tests` forces that order.
 #[test]
 fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let [in_time, unseen, _silent] =
-        ["in-time", "unseen", "silent"].map(|name| RawClient::enter(&context, &endpoint, &mut server, name));
-    let ids = [&in_time, &unseen].map(|peer| {
+    let [mut in_time, mut unseen, _silent] =
+        ["in-time", "unseen", "silent"].map(|name| Raw::join(name, &endpoint, &mut server));
+    let ids = [&mut in_time, &mut unseen].map(|peer| {
         let mut asked = Vec::new();
         until(&mut [&mut server], "a probe", |_| {
             asked.extend(peer.probes());
@@ -220,17 +212,17 @@ fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
 
     // The first ACK arrives during the stall. No turn reads it before the stall ends.
     let has_input = |server: &mut Node| {
-        server.engine.wait(Some(ms(1))).unwrap();
+        server.pause();
         server.engine.next_due().is_some_and(|due| due.reason == DueReason::WorkLeft)
     };
     assert!(!has_input(&mut server), "nothing but the ACK may wait in the socket");
-    in_time.send(&[&check(ACK, ids[0])]);
+    in_time.send(&ack(ids[0]), &[]);
     wait_until("the first ACK at the socket", || has_input(&mut server));
     assert_eq!(served(&server, "in-time"), 2, "the ACK is still unread");
     let _ = server.pass(s(40));
     assert_eq!(served(&server, "in-time"), 3, "the first turn after the stall reads the ACK");
     assert_eq!(lost(&server.events()), [], "the deadline has passed, but a verdict needs a second look");
-    unseen.send(&[&check(ACK, ids[1])]);
+    unseen.send(&ack(ids[1]), &[]);
     until(&mut [&mut server], "the second ACK has come", |nodes| served(nodes[0], "unseen") == 3);
     let _ = server.pass(SECOND_LOOK);
     assert_eq!(lost(&server.events()), [("silent".to_owned(), LostReason::Silence(Silence::NoAnswer))]);
@@ -250,9 +242,8 @@ fn case_10_no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
         }
     }
 
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let peer = RawClient::enter(&context, &endpoint, &mut server, "peer");
+    let mut peer = Raw::join("peer", &endpoint, &mut server);
     let began = server.now;
     until(&mut [&mut server], "the first probe", |_| peer.answer() == 1);
     let mut asked = vec![Duration::ZERO];
@@ -267,7 +258,7 @@ fn case_10_no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
                 asked.push(server.now - began);
                 wait_until("the probe", || peer.answer() == 1);
             }
-            arrive(&mut server, || ());
+            settle(&mut [&mut server]);
         }
     }
     for pair in asked.windows(2) {
@@ -300,7 +291,7 @@ fn case_11_a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_
     follow(
         &mut client,
         s(20),
-        |client| arrive(client, || ()),
+        |client| settle(&mut [client]),
         |client| !lost(&client.inbox.events).is_empty(),
     );
     assert_eq!(lost(&client.events()), [("server".to_owned(), LostReason::Silence(Silence::NoAnswer))]);

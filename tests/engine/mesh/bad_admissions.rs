@@ -5,10 +5,9 @@
 use wakeful::{Config, Endpoint, LostReason, NodeDescriptor, ObjectRole, SecurityId};
 use wakeful_testkit::mesh::{application, listening, mesh};
 use wakeful_testkit::raw::{
-    self, ADMIT, Admission, HELLO, NODE_SEND, PROBE, UPDATE, ack, channel_request, channel_send, head, probe,
-    reject, reply,
+    self, ADMIT, APPLICATION, Admission, COMPLETION, HELLO, NODE_SEND, PROBE, RawNode, UPDATE, ack,
+    channel_request, channel_send, head, node_request, node_send, probe, reject, reply, says,
 };
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send, says};
 use wakeful_testkit::steps::{Neighbours, loss_of};
 use wakeful_testkit::{Node, generation, rid, s, seeded};
 

@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use wakeful::{Failure, LostReason, NodeEndpoint, OwnedEvent, RejectReason};
 use wakeful_testkit::mesh::{mesh, named, plain};
-use wakeful_testkit::raw::{self, ADMIT, Admission, HELLO, UPDATE, head, reject, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host};
-use wakeful_testkit::{Node, ms, rid, s, settle, until};
+use wakeful_testkit::raw::{
+    self, ADMIT, APPLICATION, Admission, COMPLETION, HELLO, RawNode, UPDATE, head, host, reject, reply,
+};
+use wakeful_testkit::{Node, rid, s, settle, until};
 
 use super::strangers::*;
 
@@ -67,7 +68,7 @@ fn let_dial(answers: &[Answer]) {
     let begin = Instant::now();
     while (0..answers.len()).any(|at| failed(&node, at).is_empty()) && begin.elapsed() < s(10) {
         let _ = node.turn();
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
     }
     settle(&mut [&mut node, &mut neighbour]);
     for (at, answer) in answers.iter().enumerate() {

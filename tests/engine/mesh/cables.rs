@@ -1,12 +1,9 @@
 //! Helpers for tests that open pairs of nodes. [`Talker`] sends to every ready peer at once, so a record that
-//! is lost after ready is noticed. [`Cable`] can be torn. [`come_to_rest`] checks what must hold once nothing
+//! is lost after ready is noticed. [`come_to_rest`] checks what must hold once nothing
 //! changes any more.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -328,83 +325,4 @@ pub fn described_as(name: &str, run: u64, endpoint: &Endpoint) -> NodeDescriptor
 /// Drops nodes on another thread. Each drop may take 200 ms, until its last records have left.
 pub fn drop_in_background(nodes: impl Send + 'static) {
     thread::spawn(move || drop(nodes));
-}
-
-/// A TCP proxy whose connections can be torn. `leads_to` sets where later connections go.
-pub struct Cable {
-    pub endpoint: Endpoint,
-    shared: Arc<Shared>,
-}
-
-#[derive(Default)]
-struct Shared {
-    target: Mutex<String>,
-    streams: Mutex<Vec<TcpStream>>,
-    over: AtomicBool,
-}
-
-impl Cable {
-    pub fn new() -> Self {
-        Self::over("127.0.0.1:0")
-    }
-
-    /// Makes a proxy that is dialled over IPv6.
-    pub fn over_ipv6() -> Self {
-        Self::over("[::1]:0")
-    }
-
-    fn over(address: &str) -> Self {
-        let listener = TcpListener::bind(address).unwrap();
-        let endpoint = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let shared = Arc::new(Shared::default());
-        let accepting = shared.clone();
-        thread::spawn(move || {
-            while let Ok((dialler, _)) = listener.accept() {
-                if accepting.over.load(SeqCst) {
-                    return;
-                }
-                let target = accepting.target.lock().unwrap().clone();
-                let Ok(listening) = TcpStream::connect(target) else { continue };
-                let ends = [&dialler, &listening].map(|end| {
-                    end.set_nodelay(true).unwrap();
-                    end.try_clone().unwrap()
-                });
-                accepting.streams.lock().unwrap().extend(ends);
-                let back = (listening.try_clone().unwrap(), dialler.try_clone().unwrap());
-                thread::spawn(move || pump(dialler, listening));
-                thread::spawn(move || pump(back.0, back.1));
-            }
-        });
-        Self { endpoint, shared }
-    }
-
-    pub fn leads_to(&self, target: &Endpoint) {
-        target.as_str().trim_start_matches("tcp://").clone_into(&mut self.shared.target.lock().unwrap());
-    }
-
-    /// Ends every current connection at both ends. Later connections pass.
-    pub fn tear(&self) {
-        for stream in self.shared.streams.lock().unwrap().drain(..) {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
-    }
-}
-
-impl Drop for Cable {
-    fn drop(&mut self) {
-        self.shared.over.store(true, SeqCst);
-        self.tear();
-        let _ = TcpStream::connect(self.endpoint.as_str().trim_start_matches("tcp://"));
-    }
-}
-
-fn pump(mut from: TcpStream, mut to: TcpStream) {
-    let mut buffer = [0; 16 * 1024];
-    while let Ok(bytes) = from.read(&mut buffer) {
-        if bytes == 0 || to.write_all(&buffer[..bytes]).is_err() {
-            break;
-        }
-    }
-    let _ = to.shutdown(Shutdown::Both);
-    let _ = from.shutdown(Shutdown::Both);
 }

@@ -8,10 +8,9 @@ use std::time::Instant;
 use wakeful::{ConnectionId, Endpoint, NodeEndpoint, OwnedEvent};
 use wakeful_testkit::mesh::{enter_state, mesh, named, weight};
 use wakeful_testkit::raw::{
-    self, ADMIT, Admission, HELLO, Seen, UPDATE, ack, channel_request, channel_send, head, probe, reject,
-    reply,
+    self, ADMIT, APPLICATION, Admission, COMPLETION, HELLO, Raw, RawNode, Seen, UPDATE, ack, channel_request,
+    channel_send, head, node_request, node_send, probe, reject, reply,
 };
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_request, node_send};
 
 use wakeful_testkit::{Dice, Node, ms, rid, s};
 
@@ -54,7 +53,7 @@ impl Actor {
         match seen.command() {
             HELLO => self.say(leg, &head(ADMIT, &self.raw.body(leg)), &[]),
             ADMIT if leg == APPLICATION => {
-                self.raw.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, completion));
+                self.raw.lanes[COMPLETION] = Some(Raw::lane(COMPLETION, completion));
                 self.raw.open_completion();
             }
             ADMIT => self.say(APPLICATION, &probe(1), &[]),
@@ -73,7 +72,7 @@ impl Actor {
     /// Sends a record that a correct node could send now.
     fn behave(&mut self, dice: &mut Dice, application: &Endpoint) {
         if self.is_dialler && self.raw.lanes[APPLICATION].is_none() {
-            let lane = RawLane::dial(APPLICATION, application);
+            let lane = Raw::lane(APPLICATION, application);
             lane.send(&head(HELLO, &self.raw.body(APPLICATION)), &[]);
             self.raw.lanes[APPLICATION] = Some(lane);
             return;
@@ -229,7 +228,7 @@ fn turmoil(seed: u64) -> [usize; 3] {
         let _ = scene.node.turn();
         let _ = scene.neighbour.turn();
         if dice.index(4) == 0 {
-            scene.node.engine.wait(Some(ms(1))).unwrap();
+            scene.node.pause();
         }
         hear(&mut scene.node);
     }

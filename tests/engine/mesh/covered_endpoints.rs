@@ -2,8 +2,7 @@
 
 use wakeful::{NoRoute, NodeEndpoint, OwnedEvent, RouteState, SendError};
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
-use wakeful_testkit::raw::{HELLO, PROBE, REJECT, ack, head, reject};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
+use wakeful_testkit::raw::{APPLICATION, HELLO, PROBE, REJECT, RawNode, ack, head, reject};
 use wakeful_testkit::steps::is_lost;
 use wakeful_testkit::{Node, ms, rid, settle, until, until_ready};
 

@@ -6,8 +6,7 @@ use wakeful::{
     RegisterError, RejectReason, SecurityId, SendError,
 };
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
-use wakeful_testkit::raw::{ADMIT, Admission, head};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
+use wakeful_testkit::raw::{ADMIT, APPLICATION, Admission, RawNode, head};
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Talker, come_to_rest, described_as, drop_in_background};

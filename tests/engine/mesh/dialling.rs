@@ -5,11 +5,11 @@ use std::net::TcpListener;
 
 use wakeful::{Endpoint, Failure, Lanes, LostReason, NodeEndpoint, OwnedEvent, RejectReason, RouteState};
 use wakeful_testkit::mesh::{kinds, listening, mesh, plain};
-use wakeful_testkit::raw::{ADMIT, HELLO, PROBE, ack, head};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::raw::{ADMIT, APPLICATION, COMPLETION, HELLO, PROBE, RawNode, ack, head};
 use wakeful_testkit::{Node, generation, ms, rid, s, settle, until};
 
-use super::cables::{Cable, Talker, come_to_rest, come_to_terms, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, come_to_terms, described_as, drop_in_background};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -43,14 +43,14 @@ struct Couple {
     nodes: [Talker; 2],
     /// For each node: cables to its application lane, its completion lane, and its application lane again
     /// (the alias).
-    cables: [[Cable; 3]; 2],
+    cables: [[Proxy; 3]; 2],
     knows: [Knows; 2],
     runs: u64,
 }
 
 impl Couple {
     fn new(knows: [Knows; 2]) -> Self {
-        let cables = [(); 2].map(|()| [(); 3].map(|()| Cable::new()));
+        let cables = [(); 2].map(|()| [(); 3].map(|()| Proxy::new()));
         let nodes = [0, 1].map(|at| run(at, 1, knows[at], &cables));
         Self { nodes, cables, knows, runs: 1 }
     }
@@ -61,7 +61,7 @@ impl Couple {
             Disturbance::Torn { to, cable } => self.cables[to][cable].tear(),
             Disturbance::Restart { of } => self.restart(of),
             Disturbance::Crash { of } => {
-                self.cables.iter().flatten().for_each(Cable::tear);
+                self.cables.iter().flatten().for_each(Proxy::tear);
                 self.restart(of);
             }
         }
@@ -95,7 +95,7 @@ impl Couple {
 }
 
 /// Starts one run of a node behind its cables. The node dials the other node.
-fn run(at: usize, run: u64, knows: Knows, cables: &[[Cable; 3]; 2]) -> Talker {
+fn run(at: usize, run: u64, knows: Knows, cables: &[[Proxy; 3]; 2]) -> Talker {
     let [application, completion, _] = cables[at].each_ref().map(|cable| cable.endpoint.clone());
     let node = listening(NAMES[at]).generation(generation(run)).advertised(Lanes { application, completion });
     let (mut node, bound) = Talker::join(node);
@@ -218,7 +218,7 @@ fn mutual_dials_recover_from_a_restart_at_any_point() {
 
 #[test]
 fn three_endpoints_of_one_node_lead_to_one_connection() {
-    let cables = [Cable::new(), Cable::new()];
+    let cables = [Proxy::new(), Proxy::new()];
     let (mut b, at) = Talker::listens(listening("b"));
     for cable in &cables {
         cable.leads_to(&at);
@@ -252,7 +252,7 @@ fn three_endpoints_of_one_node_lead_to_one_connection() {
 #[test]
 fn a_node_that_dials_itself_gets_one_failure_for_each_endpoint() {
     let (mut a, at) = Talker::listens(listening("a"));
-    let cable = Cable::new();
+    let cable = Proxy::new();
     cable.leads_to(&at);
     a.dials(&[(&at, None), (&cable.endpoint, Some("b"))]);
     for _ in 0..100 {

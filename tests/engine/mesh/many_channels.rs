@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Failure, OwnedEvent, RejectReason, SERVES_MAX};
 use wakeful_testkit::mesh::{listening, mesh, named, plain};
-use wakeful_testkit::raw::{ADMIT, HELLO, REJECT, SERVING, head};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
+use wakeful_testkit::raw::{ADMIT, APPLICATION, HELLO, REJECT, RawNode, SERVING, head};
 use wakeful_testkit::{Node, ms, s, until};
 
 /// Returns a raw node that serves this many channels.

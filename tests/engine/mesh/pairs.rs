@@ -2,8 +2,7 @@
 
 use wakeful::{LostReason, OwnedEvent, RouteState};
 use wakeful_testkit::mesh::{application, count, listening, mesh_pair, plain};
-use wakeful_testkit::raw::{ADMIT, HELLO, REJECT, STOPPED, head};
-use wakeful_testkit::raw_mesh::{APPLICATION, RawNode};
+use wakeful_testkit::raw::{ADMIT, APPLICATION, HELLO, REJECT, RawNode, STOPPED, head};
 use wakeful_testkit::{Node, ms, pass_all, rid, s, settle, until, until_ready};
 
 #[test]

@@ -5,12 +5,14 @@ use std::cell::Cell;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
 use wakeful_testkit::mesh::{count, is_early_report, listening, mesh};
-use wakeful_testkit::raw::{ADMIT, STOPPED, UPDATE, head, probe};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_send};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::raw::{
+    ADMIT, APPLICATION, COMPLETION, RawNode, STOPPED, UPDATE, head, node_send, probe,
+};
 use wakeful_testkit::steps::{is_lost, losses};
 use wakeful_testkit::{Node, ms, rid, settle, until, until_ready, wait_until};
 
-use super::cables::{Cable, Talker, come_to_rest, drop_in_background};
+use super::cables::{Talker, come_to_rest, drop_in_background};
 use super::replacement::{dialled, second, served};
 
 #[test]
@@ -18,7 +20,7 @@ fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {
     for first_is in [served, dialled] {
         for leg in [APPLICATION, COMPLETION] {
             let (mut node, at, mut first) = first_is();
-            first.lane(leg).close();
+            first.lane(leg).kill();
             until(&mut [&mut node], "readiness is withdrawn", |nodes| nodes[0].ready_peers() == 0);
             assert!(node.outbox().send((&mesh(), &rid("peer")), &[b"?"]).is_err());
             until(&mut [&mut node], "the lost event", |nodes| !nodes[0].inbox.events.is_empty());
@@ -40,7 +42,7 @@ fn the_loss_of_either_lane_ends_the_pair_once_and_leaves_nothing() {
 fn both_ends_report_a_transport_loss_when_a_pair_loses_one_lane() {
     for leg in 0..2 {
         for dialler in 0..2 {
-            let cables = [Cable::new(), Cable::new()];
+            let cables = [Proxy::new(), Proxy::new()];
             let [application, completion] = cables.each_ref().map(|cable| cable.endpoint.clone());
             let names = [["a", "b"], ["b", "a"]][dialler];
             let (mut there, bound) = Talker::join(
@@ -130,7 +132,7 @@ fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
                 if lost.get().is_some() {
                     break;
                 }
-                node.engine.wait(Some(ms(1))).unwrap();
+                node.pause();
             }
             assert_eq!((heard.get(), lost.get()), (records, Some(LostReason::Transport)));
         }

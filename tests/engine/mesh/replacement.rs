@@ -7,9 +7,9 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{application, kinds, listening, mesh};
 use wakeful_testkit::raw::{
-    ACK, ADMIT, HELLO, NODE_REQUEST, PROBE, REJECT, STOPPED, Seen, ack, head, probe, reject, reply,
+    ACK, ADMIT, APPLICATION, COMPLETION, HELLO, NODE_REQUEST, PROBE, REJECT, Raw, RawNode, STOPPED, Seen,
+    ack, head, node_send, probe, reject, reply,
 };
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawLane, RawNode, node_send};
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until};
 
@@ -68,7 +68,7 @@ fn describe(node: &mut Node, run: u64) {
 /// Dials the node's completion lane.
 fn dial_completion(peer: &mut RawNode, node: &Node) {
     let bound = node.engine.snapshot().meshes[0].bound.clone().unwrap();
-    let lane = RawLane::dial(COMPLETION, &Endpoint::try_from(&bound.completion).unwrap());
+    let lane = Raw::lane(COMPLETION, &Endpoint::try_from(&bound.completion).unwrap());
     peer.lanes[COMPLETION] = Some(lane);
 }
 
@@ -257,7 +257,7 @@ fn a_replacement_waits_for_the_observed_close_of_a_dialled_connection() {
         std::thread::yield_now();
     }
     for _ in 0..10 {
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
         assert!(newer.lane(APPLICATION).take(|_| true).is_none());
     }
     finish_handshake(&mut newer, &mut node);
@@ -523,7 +523,7 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         let mut talk = |node: &mut Node| {
             first.send(APPLICATION, &node_send(), &[b"and another thing"]);
             let _ = node.turn();
-            node.engine.wait(Some(ms(1))).unwrap();
+            node.pause();
         };
         until_so(&mut node, &mut talk, |node| node.ready_peers() == 0);
         let mut third = RawNode::listening("peer");
@@ -553,7 +553,7 @@ fn a_host_can_close_a_half_closed_connection() {
     let mut talk = |node: &mut Node| {
         first.send(APPLICATION, &node_send(), &[b"and another thing"]);
         let _ = node.turn();
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
     };
     let id = node.engine.snapshot().connections[0].peer.connection();
     until_so(&mut node, &mut talk, |node| node.ready_peers() == 0);

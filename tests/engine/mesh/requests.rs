@@ -8,8 +8,7 @@ use wakeful::{
     SendError, Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, named, plain, weight};
-use wakeful_testkit::raw::{self, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, host, node_request, node_send};
+use wakeful_testkit::raw::{self, APPLICATION, COMPLETION, RawNode, host, node_request, node_send, reply};
 use wakeful_testkit::steps::{next_token, replied};
 use wakeful_testkit::{Dice, Node, ms, rid, s, seeded, settle, until};
 

@@ -5,9 +5,10 @@ use std::time::Instant;
 
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
 
-use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
 
 /// Both nodes bind and dial each other. In another project, half the messages were lost in this situation.
 #[test]
@@ -38,7 +39,7 @@ fn case_37_ten_thousand_messages_each_way_after_ready_all_arrive() {
 fn case_38_a_new_rid_at_an_endpoint_never_receives_messages_for_the_old_rid() {
     let not = |why| Err(SendError::RouteNotConnected(why));
     for (expected, described) in [(None, false), (Some("b"), false), (None, true)] {
-        let cable = Cable::new();
+        let cable = Proxy::new();
         let (mut b, at) = Talker::listens(listening("b").generation(generation(1)));
         cable.leads_to(&at);
         let (mut a, _) = Talker::join(plain("a"));
@@ -172,7 +173,7 @@ fn case_41_a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one
     assert!(TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok(), "this test needs IPv6 on loopback");
     let (mut b, at) = Talker::listens(listening("b").generation(generation(1)));
     let (mut a, _) = Talker::join(listening("a"));
-    let cables = [Cable::new(), Cable::over_ipv6()];
+    let cables = [Proxy::new(), Proxy::at("[::1]:0")];
     for cable in &cables {
         cable.leads_to(&at);
     }
@@ -199,7 +200,7 @@ fn case_41_a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one
 /// In another project, each restart of one node added a connection at the others.
 #[test]
 fn case_44_each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
-    let cables = [Cable::new(), Cable::new()];
+    let cables = [Proxy::new(), Proxy::new()];
     let [application, completion] = cables.each_ref().map(|cable| cable.endpoint.clone());
     let (mut a, at_a) = Talker::listens(listening("a"));
     a.dials(&[(&application, None)]);
@@ -212,7 +213,7 @@ fn case_44_each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
         cables[0].leads_to(&Endpoint::try_from(&bound.application).unwrap());
         cables[1].leads_to(&Endpoint::try_from(&bound.completion).unwrap());
         if run % 3 == 0 {
-            cables.iter().for_each(Cable::tear);
+            cables.iter().for_each(Proxy::tear);
         }
         b.dials(&[(&at_a, (run % 2 == 0).then_some("a"))]);
         drop_in_background(last.take());

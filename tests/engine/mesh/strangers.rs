@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use wakeful::{BindEndpoint, Config, Endpoint, Lanes, LostReason, OwnedEvent};
 use wakeful_testkit::mesh::{application, mesh, plain};
-use wakeful_testkit::raw::{ADMIT, Admission, HELLO, ack, channel_request, channel_send, head, probe};
-use wakeful_testkit::raw_mesh::{
-    APPLICATION, COMPLETION, RawLane, RawNode, host, node_request, node_send, pair_of, says,
+use wakeful_testkit::raw::{
+    ADMIT, APPLICATION, Admission, COMPLETION, HELLO, Raw, RawNode, ack, channel_request, channel_send, head,
+    host, node_request, node_send, pair_of, probe, says,
 };
 use wakeful_testkit::steps::{Neighbours, loss_of};
 use wakeful_testkit::{Node, ms, rid, seeded};
@@ -106,7 +106,7 @@ impl ExposedNode {
         let mut raw = RawNode::dialling(name, &self.at());
         raw.admission.revision = 5;
         let completion = Endpoint::try_from(&self.bound.completion).unwrap();
-        raw.lanes[COMPLETION] = Some(RawLane::dial(COMPLETION, &completion));
+        raw.lanes[COMPLETION] = Some(Raw::lane(COMPLETION, &completion));
         if stage != Stranger {
             raw.send(APPLICATION, &head(HELLO, &raw.body(APPLICATION)), &[]);
             raw.wait(&mut self.node, APPLICATION, ADMIT);

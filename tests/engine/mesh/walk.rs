@@ -4,9 +4,10 @@
 
 use wakeful::{Endpoint, Lanes, NodeDescriptor};
 use wakeful_testkit::mesh::{enter_state, listening, mesh, named, weight};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Dice, generation, ms};
 
-use super::cables::{Cable, Talker, come_to_rest, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: u32 = 60;
@@ -15,7 +16,7 @@ struct Walk {
     nodes: [Talker; 3],
     /// For each node: cables to its application lane, its completion lane, and its application lane again.
     /// The node does not know the third cable.
-    cables: [[Cable; 3]; 3],
+    cables: [[Proxy; 3]; 3],
     /// Earlier runs that are never turned again while their transport stands.
     frozen: Vec<Talker>,
     runs: [u64; 3],
@@ -24,7 +25,7 @@ struct Walk {
 
 impl Walk {
     fn new(seed: u64) -> Self {
-        let cables = [(); 3].map(|()| [(); 3].map(|()| Cable::new()));
+        let cables = [(); 3].map(|()| [(); 3].map(|()| Proxy::new()));
         let nodes = [0, 1, 2].map(|at| run(at, 1, &cables[at]));
         Self { nodes, cables, frozen: Vec::new(), runs: [1; 3], dice: Dice(seed) }
     }
@@ -100,7 +101,7 @@ impl Walk {
     fn restart(&mut self, who: usize, how: usize) {
         self.runs[who] += 1;
         if how == 0 {
-            self.cables[who].iter().for_each(Cable::tear);
+            self.cables[who].iter().for_each(Proxy::tear);
         }
         let next = run(who, self.runs[who], &self.cables[who]);
         let before = std::mem::replace(&mut self.nodes[who], next);
@@ -133,7 +134,7 @@ impl Walk {
     }
 }
 
-fn run(at: usize, run: u64, cables: &[Cable; 3]) -> Talker {
+fn run(at: usize, run: u64, cables: &[Proxy; 3]) -> Talker {
     let [application, completion, _] = cables.each_ref().map(|cable| cable.endpoint.clone());
     let node = listening(NAMES[at]).generation(generation(run)).serve(named(NAMES[at]), weight(100));
     let (node, bound) = Talker::join(node.advertised(Lanes { application, completion }));

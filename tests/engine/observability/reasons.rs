@@ -13,8 +13,9 @@ use wakeful::{
 use wakeful_testkit::fanout::Stage;
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::raw::{self, ADMIT, HELLO, Raw, channel_send, head, reject, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode};
+use wakeful_testkit::raw::{
+    self, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, head, reject, reply,
+};
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, settle, until};
 

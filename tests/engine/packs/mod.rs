@@ -5,14 +5,8 @@ mod received;
 mod sent;
 
 use wakeful::OwnedEvent;
+use wakeful_testkit::CHANNEL;
 use wakeful_testkit::raw::{Record, channel_send, pack};
-use wakeful_testkit::{CHANNEL, ms};
-
-/// Gives sent records 100 ms to reach the engine's socket before its next turn. Only a turn could show that
-/// the records have arrived.
-fn let_arrive() {
-    std::thread::sleep(ms(100));
-}
 
 /// The largest pack that an engine accepts, in bytes.
 const TAKEN: usize = 16 << 10;

@@ -2,11 +2,15 @@
 //! records. No record of a malformed pack is delivered.
 
 use wakeful::{Client, Config, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
-use wakeful_testkit::raw::{self, ACK, REPLY, Raw, channel_request, channel_send, head, reply};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request, node_send};
-use wakeful_testkit::{self, CHANNEL, Node, channel, ms, rid, s, seeded, settle, token_in, unhurried, until};
+use wakeful_testkit::raw::{
+    self, ACK, APPLICATION, COMPLETION, REPLY, Raw, RawNode, channel_request, channel_send, head,
+    node_request, node_send, reply,
+};
+use wakeful_testkit::{
+    self, CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, token_in, unhurried, until,
+};
 
-use super::{Record, TAKEN, heard, let_arrive, numbered, numbers, pack};
+use super::{Record, TAKEN, heard, numbered, numbers, pack};
 
 /// Returns the events up to the answer to the peer's own probe.
 fn hear(raw: &mut Raw, node: &mut Node) -> Vec<OwnedEvent> {
@@ -97,7 +101,7 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
     raw.send(&channel_send(CHANNEL), &[b"148"]);
     raw.send(&numbered(149, 2), &[]);
     // All packs must arrive before the first turn.
-    let_arrive();
+    arrive();
     let mut shares = Vec::new();
     let mut all = Vec::new();
     while all.len() < 151 {
@@ -129,7 +133,7 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
         raw.send(APPLICATION, &pack(records), &[]);
     }
     raw.send(APPLICATION, &node_send(), &[b"100"]);
-    let_arrive();
+    arrive();
     let mut shares = Vec::new();
     let mut all = Vec::new();
     while all.len() < 101 {
@@ -161,7 +165,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
     for number in 0..10 {
         quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
     }
-    let_arrive();
+    arrive();
     let (mut of_loud, mut of_quiet, mut turns) = (Vec::new(), 0, 0);
     while of_loud.len() < 2_048 {
         let _ = node.turn();
@@ -192,7 +196,7 @@ fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
     for number in 0..10 {
         quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
     }
-    let_arrive();
+    arrive();
     let report = node.turn();
     let came = heard(&node.events());
     let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
@@ -295,7 +299,7 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
     let begin = std::time::Instant::now();
     while node.engine.snapshot().connections.len() == 1 {
         assert!(begin.elapsed() < s(10));
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
         let _ = node.engine.turn_at(node.now, &mut host);
     }
     for _ in 0..5 {
@@ -428,13 +432,13 @@ fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
     for _ in 0..6 {
         neighbour.send(&raw::probe(1 << 41), &[]);
     }
-    let_arrive();
+    arrive();
     let mut host = SlowToAdmit { inbox: wakeful_testkit::Log::default(), slow: rid("raw") };
     let begin = std::time::Instant::now();
     while heard(&host.inbox.events).len() < 3 {
         assert!(begin.elapsed() < s(10), "{:?}", host.inbox.events);
         let _ = node.engine.turn_at(node.now, &mut host);
-        node.engine.wait(Some(ms(1))).unwrap();
+        node.pause();
     }
     assert_eq!(heard(&host.inbox.events), numbers(0..3));
     assert_eq!(node.ready_peers(), 2);

@@ -9,13 +9,15 @@ use wakeful::{
     Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
-use wakeful_testkit::raw::{self, ACK, PROBE, REPLY, Raw, Seen, UPDATE};
-use wakeful_testkit::raw_mesh::{APPLICATION, COMPLETION, RawNode, node_request};
+use wakeful_testkit::raw::{
+    self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
+};
 use wakeful_testkit::{
-    CHANNEL, Node, channel, ms, rid, s, seeded, settle, transport, unhurried, until, until_lost, until_ready,
+    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, unhurried, until, until_lost,
+    until_ready,
 };
 
-use super::{heard, let_arrive, numbers, pack};
+use super::{heard, numbers, pack};
 
 const PACK: u8 = 7;
 const ASK: &[&[u8]] = &[b"?"];
@@ -266,7 +268,7 @@ fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
     for raw in &raws {
         raw.send(&raw::channel_request(1, CHANNEL), &[b"?"]);
     }
-    let_arrive();
+    arrive();
     let mut host = Slow { raws, handled: 0, first_reply: None };
     let now = node.now;
     let _ = node.engine.turn_at(now, &mut host);

@@ -13,8 +13,8 @@ use wakeful::{
     Completion, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
     SECOND_LOOK, Silence,
 };
-use wakeful_testkit::bare::RawClient;
 use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::raw::Raw;
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
@@ -169,8 +169,7 @@ fn is_readable(node: &Node) -> bool {
 fn case_55_a_held_hello_is_admitted_at_the_deadline_without_any_monitor_event() {
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
-    let context = zmq::Context::new();
-    let old = RawClient::enter(&context, &cable.endpoint, &mut server, "peer");
+    let mut old = Raw::join("peer", &cable.endpoint, &mut server);
     until(&mut [&mut server], "the first ACK", |nodes| {
         old.answer();
         all_served(nodes[0], 1, 3)
@@ -178,13 +177,13 @@ fn case_55_a_held_hello_is_admitted_at_the_deadline_without_any_monitor_event() 
     server.events();
     cable.cut();
     drop(old);
-    let new = RawClient::dial(&context, &endpoint);
-    new.hello("peer", 1);
+    let mut new = Raw::client("peer", &endpoint);
+    new.introduce();
     let began = server.now;
     follow(
         &mut server,
         s(20),
-        |server| arrive(server, || ()),
+        |server| settle(&mut [server]),
         |server| server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Admitted { .. })),
     );
     let took = server.now - began;
@@ -243,10 +242,8 @@ impl Host for Closer {
 #[test]
 fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
     for other_speaks_first in [false, true] {
-        let context = zmq::Context::new();
         let (mut server, endpoint) = Node::server("server");
-        let [closed, other] =
-            ["closed", "other"].map(|name| RawClient::enter(&context, &endpoint, &mut server, name));
+        let [closed, other] = ["closed", "other"].map(|name| Raw::join(name, &endpoint, &mut server));
         settle(&mut [&mut server]);
         let snapshot = server.engine.snapshot();
         let victim = snapshot.connections.iter().find(|each| *each.peer.rid() == rid("closed")).unwrap();
@@ -280,9 +277,8 @@ fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
 /// handler closes the peer. There must be one end, and no event after it.
 #[test]
 fn case_56_a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
-    let context = zmq::Context::new();
     let (mut server, endpoint) = Node::server("server");
-    let peer = RawClient::enter(&context, &endpoint, &mut server, "peer");
+    let peer = Raw::join("peer", &endpoint, &mut server);
     settle(&mut [&mut server]);
     follow(&mut server, PEER_DEADLINE - SECOND_LOOK, |_| (), |_| false);
     assert_eq!(lost(&server.events()), []);

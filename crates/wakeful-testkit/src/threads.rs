@@ -1,0 +1,92 @@
+//! The threads that carry a test's bytes: those of libzmq, of proxies and of terminators.
+//!
+//! On loopback, a write wakes its reader before it returns. So nothing is on its way while all these threads sleep.
+//! Linux shows that in `/proc`, however busy the machine is.
+//!
+//! Several tests run in one process, and each must wait only for its own threads. A thread inherits the nice value of
+//! its creator. So each test takes a nice value that no other running test has, and knows its threads by it.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::sync::Mutex;
+
+use rustix::process::{Pid, getpid, getpriority_process, setpriority_process};
+
+const NICE_MAX: i32 = 19;
+
+/// The threads that drive engines, with their nice values. No test waits for them.
+static DRIVERS: Mutex<Vec<(Pid, i32)>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static DRIVER: Option<Driver> = Driver::new();
+}
+
+struct Driver {
+    thread: Pid,
+    nice: i32,
+    /// The nice value of threads that were started before their test had its own.
+    unmarked: i32,
+}
+
+impl Driver {
+    fn new() -> Option<Self> {
+        let thread = thread_at(&fs::read_link("/proc/thread-self").ok()?)?;
+        let [mut nice, unmarked] = [thread, getpid()].map(|each| getpriority_process(Some(each)).unwrap());
+        let mut drivers = DRIVERS.lock().unwrap();
+        if nice == unmarked {
+            // If no value is free, tests share the last one and wait for each other's threads, too.
+            let is_free = |nice: &i32| drivers.iter().all(|(_, taken)| taken != nice);
+            nice = (unmarked + 1..NICE_MAX).find(is_free).unwrap_or(NICE_MAX);
+            setpriority_process(Some(thread), nice).unwrap();
+        }
+        drivers.push((thread, nice));
+        Some(Self { thread, nice, unmarked })
+    }
+
+    fn scan(&self) -> Option<Rest> {
+        let (mut rest, mut buffer) = (Vec::new(), [0; 8192]);
+        for entry in fs::read_dir("/proc/self/task").unwrap() {
+            let path = entry.ok()?.path();
+            let thread = thread_at(&path)?;
+            // A thread that ends during a listing can hide another, so such a listing shows nothing.
+            let nice = getpriority_process(Some(thread)).ok()?;
+            if (nice != self.nice && nice != self.unmarked)
+                || DRIVERS.lock().unwrap().contains(&(thread, nice))
+            {
+                continue;
+            }
+            let bytes = File::open(path.join("status")).ok()?.read(&mut buffer).ok()?;
+            let status = std::str::from_utf8(&buffer[..bytes]).ok()?;
+            if nice == self.nice || status.starts_with("Name:\tZMQbg") {
+                status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
+                let switches = status.lines().rev().find(|line| line.starts_with("voluntary_ctxt_switches"));
+                rest.push((thread, switches.unwrap().to_owned()));
+            }
+        }
+        Some(Rest(rest))
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        DRIVERS.lock().unwrap().retain(|(thread, _)| *thread != self.thread);
+    }
+}
+
+fn thread_at(path: &std::path::Path) -> Option<Pid> {
+    Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)
+}
+
+/// Sleeping threads, and how often each has gone to sleep. If two are equal, no thread ran between them.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Rest(Vec<(Pid, String)>);
+
+/// Makes this test the owner of all threads that it starts from now on.
+pub(crate) fn own() {
+    DRIVER.with(|_| ());
+}
+
+/// Returns the other threads of this test, if each of them sleeps.
+pub(crate) fn rest() -> Option<Rest> {
+    DRIVER.with(|driver| driver.as_ref().expect("this test needs the /proc of Linux").scan())
+}
