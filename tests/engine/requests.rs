@@ -10,10 +10,11 @@ use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, host, reply};
 use wakeful_testkit::scene::Scene;
 use wakeful_testkit::steps::{reasons, replied};
-use wakeful_testkit::{Node, channel, ms, rid, s, seeded, settle, until, until_lost};
+use wakeful_testkit::{Node, Stopwatch, WATCHDOG, channel, ms, rid, s, seeded, settle, until, until_lost};
 
+/// Reported in zeromq/libzmq#1695.
 #[test]
-fn case_46_two_requests_with_swapped_and_repeated_replies_each_get_their_own_reply_once() {
+fn two_requests_with_swapped_and_repeated_replies_each_get_their_own_reply_once() {
     for kind in KINDS {
         let mut raw = Peer::listening(kind, "raw");
         let mut node = dialling(kind, seeded(), [raw.endpoint()]);
@@ -53,8 +54,9 @@ fn case_46_two_requests_with_swapped_and_repeated_replies_each_get_their_own_rep
     }
 }
 
+/// Reported in zeromq/libzmq#4527.
 #[test]
-fn case_47_a_reply_after_the_time_out_is_counted_and_completes_nothing() {
+fn a_reply_after_the_time_out_is_counted_and_completes_nothing() {
     for mut scene in
         KINDS.map(|kind| Scene::dialler(kind, 1)).into_iter().chain([Scene::listener(Kind::Mesh, 1)])
     {
@@ -84,8 +86,9 @@ fn case_47_a_reply_after_the_time_out_is_counted_and_completes_nothing() {
     }
 }
 
+/// Reported in zeromq/libzmq#4167.
 #[test]
-fn case_49_a_verdict_ends_1000_queued_requests_once_each_and_none_is_sent_later() {
+fn a_verdict_ends_1000_queued_requests_once_each_and_none_is_sent_later() {
     for kind in KINDS {
         const QUEUED: usize = 1_000;
         let mut raw = Peer::listening(kind, "raw");
@@ -170,16 +173,17 @@ fn full_then_gone(
         if refused != SendError::WouldBlock {
             break refused;
         }
-        assert!(begin.elapsed() < s(10), "the node did not notice the loss in 10 s");
+        assert!(begin.elapsed() < WATCHDOG, "the node did not notice the loss");
     };
     until_lost(&mut [node]);
     calls.assert_quick();
     gone
 }
 
-/// The public report of case 50 had one peer with a full queue. So has this test.
+/// The public report had one peer with a full queue. So has this test.
+/// Reported in zeromq/libzmq#4665, #2831.
 #[test]
-fn case_50_a_send_to_a_killed_peer_with_a_full_queue_returns_at_once() {
+fn a_send_to_a_killed_peer_with_a_full_queue_returns_at_once() {
     for kind in KINDS {
         let mut raw = Peer::listening(kind, "raw");
         let cable = Proxy::to(&raw.endpoint());
@@ -194,9 +198,10 @@ fn case_50_a_send_to_a_killed_peer_with_a_full_queue_returns_at_once() {
     }
 }
 
-/// The public report of case 50 had one peer with a full queue. So has this test.
+/// The public report had one peer with a full queue. So has this test.
+/// Reported in zeromq/libzmq#4665, #2831.
 #[test]
-fn case_50_a_reply_to_a_killed_peer_with_a_full_queue_returns_at_once() {
+fn a_reply_to_a_killed_peer_with_a_full_queue_returns_at_once() {
     for kind in KINDS {
         let (mut node, raw, cable) = replies_by_a_cable(kind);
         node.events();
@@ -251,7 +256,7 @@ struct Calls(Vec<Duration>);
 
 impl Calls {
     fn time<T>(&mut self, call: impl FnOnce() -> T) -> T {
-        let begin = Instant::now();
+        let begin = Stopwatch::start();
         let result = call();
         self.0.push(begin.elapsed());
         result

@@ -16,9 +16,10 @@ use wakeful_testkit::{channel, rid, transport};
 use crate::child;
 use crate::exhaustion::{round_trips, shake_hands};
 
+/// Reported in zeromq/libzmq#3223, zeromq/php-zmq#59.
 #[test]
 #[ignore = "needs a C compiler"]
-fn case_58_after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_on() {
+fn after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_on() {
     let shim = child::shim();
     let mut scene = child::start_with(&["fork"], &[("LD_PRELOAD", &shim)]);
     let endpoint: Endpoint = scene.said("listening").parse().unwrap();

@@ -1,4 +1,4 @@
-//! The scenes of CASES 14 and 20: floods keep a host busy, over real sockets and in real time. Each peer has
+//! Two scenes in which floods keep a host busy, over real sockets and in real time. Each peer has
 //! its own lane. `src/engine/tests.rs` runs the scenes with the engine's caps. It also runs them
 //! without the caps, and shows that then only the flooder is served.
 
@@ -15,7 +15,7 @@ const THREE_FLOODS: Duration = Duration::from_millis(500);
 const ONE_FLOOD: Duration = Duration::from_millis(1_200);
 const PROBE_EVERY: Duration = Duration::from_millis(5);
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The bounds on a probe's round trip in CASES 20: for 99 of 100 probes, and for all.
+/// The bounds on a probe's round trip in [`one_flood`]: for 99 of 100 probes, and for all.
 const P99_MAX: Duration = Duration::from_millis(100);
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
@@ -49,7 +49,7 @@ impl Drop for End<'_> {
     }
 }
 
-/// Runs CASES 14: three publishers flood one subscriber, in the order of their registration. Returns the
+/// Runs the scene of zeromq/malamute#320: three publishers flood one subscriber, in the order of their registration. Returns the
 /// publisher of each record, turn by turn.
 pub fn three_floods(mut engine: impl Crowded) -> Vec<Vec<u8>> {
     let (host, go, sent) = (Worker::default(), AtomicBool::new(false), [const { AtomicU64::new(0) }; 3]);
@@ -84,7 +84,7 @@ pub fn three_floods(mut engine: impl Crowded) -> Vec<Vec<u8>> {
     })
 }
 
-/// Returns what is unfair in these turns (CASES 14), if anything. Each rotation must serve every publisher,
+/// Returns what is unfair in these turns, if anything. Each rotation must serve every publisher,
 /// and the first publisher must change. No publisher may have more than 64 records in a row.
 pub fn unfairness(turns: &[Vec<u8>]) -> Option<String> {
     let mut runs: Vec<u8> = Vec::new();
@@ -117,7 +117,7 @@ pub struct Seen {
     pub lost: usize,
 }
 
-/// Runs CASES 20: a publisher floods the host, and a server that the host has dialled probes the host.
+/// Runs the scene of hoprnet/hoprnet#6711: a publisher floods the host, and a server that the host has dialled probes the host.
 pub fn one_flood(mut engine: impl Crowded) -> Seen {
     let (host, go, sent) = (Worker::default(), AtomicBool::new(false), AtomicU64::new(0));
     let flooder = Flooder::bind(0);
@@ -141,7 +141,7 @@ pub fn one_flood(mut engine: impl Crowded) -> Seen {
     })
 }
 
-/// Returns how the quiet peer was starved (CASES 20), if it was.
+/// Returns how the quiet peer was starved, if it was.
 pub fn starvation(seen: &mut Seen) -> Option<String> {
     let Seen { round_trips, lost } = seen;
     round_trips.sort_unstable();

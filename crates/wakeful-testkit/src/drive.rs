@@ -22,11 +22,32 @@ impl Watchdog {
     pub fn check(&self, what: impl std::fmt::Display) {
         assert!(self.0.elapsed() < WATCHDOG, "not in {WATCHDOG:?}: {what}");
     }
+
+    /// Checks, and leaves the processor to other threads.
+    #[track_caller]
+    pub fn nap(&self, what: impl std::fmt::Display) {
+        self.check(what);
+        nap(self.0);
+    }
 }
 
-/// Leaves the processor to other threads.
-fn nap() {
-    std::thread::sleep(Duration::from_micros(30));
+/// The longer a wait has lasted, the more seldom it looks.
+fn nap(begin: Instant) {
+    std::thread::sleep((begin.elapsed() / 8).clamp(Duration::from_micros(10), ms(1)));
+}
+
+/// Measures real time, less the time that this thread waited for a processor. So the load of the machine does not count.
+pub struct Stopwatch(Instant, Duration);
+
+impl Stopwatch {
+    pub fn start() -> Self {
+        let waited = threads::waited();
+        Self(Instant::now(), waited)
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.0.elapsed().saturating_sub(threads::waited() - self.1)
+    }
 }
 
 /// Looks for input, and returns why the engine wants its next turn.
@@ -39,7 +60,7 @@ fn due(engine: &mut Engine) -> Option<DueReason> {
 pub fn pause<'e>(engines: impl IntoIterator<Item = &'e mut Engine>) {
     let (mut engines, begin) = (Vec::from_iter(engines), Instant::now());
     while engines.iter_mut().all(|engine| due(engine) != Some(DueReason::WorkLeft)) {
-        nap();
+        nap(begin);
         // A thread that floods never sleeps.
         if threads::rest().is_some() || begin.elapsed() > ms(20) {
             return;
@@ -52,8 +73,7 @@ pub fn pause<'e>(engines: impl IntoIterator<Item = &'e mut Engine>) {
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let watchdog = Watchdog::new();
     while !done() {
-        watchdog.check(what);
-        nap();
+        watchdog.nap(what);
     }
 }
 
@@ -61,16 +81,37 @@ pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 #[track_caller]
 pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mut Node]) -> bool) {
     let watchdog = Watchdog::new();
-    loop {
-        for node in nodes.iter_mut() {
-            let _ = node.turn();
-        }
-        if done(nodes) {
-            return;
-        }
-        watchdog.check(what);
-        pause(nodes.iter_mut().map(|node| &mut node.engine));
+    while !round(
+        nodes,
+        &watchdog,
+        what,
+        |nodes| nodes.iter_mut().map(|node| &mut **node).collect(),
+        &mut done,
+    ) {}
+}
+
+/// Turns the nodes of a scene once, and returns whether it is `done`. If not, waits for more input.
+#[track_caller]
+pub(crate) fn round<S: ?Sized>(
+    scene: &mut S,
+    watchdog: &Watchdog,
+    what: &str,
+    nodes: impl Fn(&mut S) -> Vec<&mut Node>,
+    done: impl FnOnce(&mut S) -> bool,
+) -> bool {
+    let (times, reports): (Vec<_>, Vec<_>) =
+        nodes(scene).into_iter().map(|node| (node.now, node.turn())).unzip();
+    if done(scene) {
+        return true;
     }
+    watchdog.check(what);
+    if nodes(scene).iter().map(|node| node.now).ne(times) {
+        // Virtual time must not run ahead of the threads.
+        pause(nodes(scene).into_iter().map(|node| &mut node.engine));
+    } else if reports.iter().all(|report| report.records == 0 && !report.work_left) {
+        watchdog.nap(what);
+    }
+    false
 }
 
 #[track_caller]
@@ -136,4 +177,24 @@ pub fn pass_all(nodes: &mut [&mut Node], span: Duration, step: Duration) {
         }
         settle(nodes);
     }
+}
+
+/// Sends to a peer that does not read, until its queues and the kernel's buffers are full. `round` sends until
+/// `WouldBlock`, turns the engine and returns how many records were accepted. Returns their sum.
+///
+/// Only over [a path](crate::any_path) do the buffers stay full. TCP's timers may make more room later.
+#[track_caller]
+pub fn fill_by(mut round: impl FnMut() -> usize) -> usize {
+    let mut sum = 0;
+    settle_by(|| {
+        let sent = round();
+        sum += sent;
+        sent > 0
+    });
+    sum
+}
+
+/// Drops engines on another thread. Each drop may take 200 ms, until its last records have left.
+pub fn drop_in_background(engines: impl Send + 'static) {
+    std::thread::spawn(move || drop(engines));
 }

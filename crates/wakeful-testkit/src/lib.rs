@@ -226,6 +226,11 @@ pub fn any() -> BindEndpoint {
     "tcp://127.0.0.1:0".parse().unwrap()
 }
 
+/// Returns an endpoint that binds a new path, which leaves no file.
+pub fn any_path() -> BindEndpoint {
+    format!("ipc://@{}", stream::unique()).parse().unwrap()
+}
+
 /// A small random generator. A race can be repeated from its seed.
 pub struct Dice(pub u64);
 

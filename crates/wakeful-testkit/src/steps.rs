@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent, ReplyToken, RequestId};
 
-use crate::{Node, Watchdog, pause, rid, settle, until};
+use crate::{Node, Watchdog, rid, round, settle, until};
 
 /// Turns a node exactly when `next_due` says, until `span` has passed or `done` returns true. After each
 /// turn, `meanwhile` lets the other nodes act and the real sockets deliver.
@@ -119,14 +119,7 @@ pub trait Neighbours: Sized {
     #[track_caller]
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let watchdog = Watchdog::new();
-        loop {
-            let _ = self.nodes().map(Node::turn);
-            if done(self) {
-                return;
-            }
-            watchdog.check(what);
-            pause(self.nodes().map(|node| &mut node.engine));
-        }
+        while !round(self, &watchdog, what, |scene| scene.nodes().into(), &mut done) {}
     }
 
     fn settle(&mut self) {

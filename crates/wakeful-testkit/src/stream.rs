@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{channel, pause, rid, s, transport};
+use crate::{WATCHDOG, any, any_path, channel, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -82,7 +82,7 @@ fn numbered(number: u64, bytes: usize) -> Vec<u8> {
     number.to_be_bytes().repeat(bytes / 8)
 }
 
-fn unique() -> String {
+pub(crate) fn unique() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("wakeful-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
 }
@@ -121,7 +121,7 @@ impl Way {
     }
 
     pub fn bind(self) -> BindEndpoint {
-        if self.is_ipc { format!("ipc://@{}", unique()) } else { "tcp://127.0.0.1:0".into() }.parse().unwrap()
+        if self.is_ipc { any_path() } else { any() }
     }
 }
 
@@ -257,8 +257,8 @@ pub fn run<E: AsMut<[End]> + ?Sized>(ends: &mut E, mut done: impl FnMut(&mut E) 
     while !done(ends) {
         let ends = ends.as_mut();
         assert!(
-            begin.elapsed() < s(60),
-            "not in 60 s: {:#?}",
+            begin.elapsed() < WATCHDOG,
+            "not in {WATCHDOG:?}: {:#?}",
             ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
         );
         if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {

@@ -90,3 +90,9 @@ pub(crate) fn own() {
 pub(crate) fn rest() -> Option<Rest> {
     DRIVER.with(|driver| driver.as_ref().expect("this test needs the /proc of Linux").scan())
 }
+
+/// Returns how long this thread has waited for a processor.
+pub(crate) fn waited() -> std::time::Duration {
+    let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    std::time::Duration::from_nanos(times.split(' ').nth(1).map_or(0, |nanos| nanos.parse().unwrap()))
+}

@@ -7,8 +7,9 @@ use wakeful::{Config, Endpoint, Event, Outbox, Server, StopReason};
 use wakeful_testkit::raw::{ADMIT, Raw, probe};
 use wakeful_testkit::*;
 
+/// Reported in tokio-rs/mio#45.
 #[test]
-fn case_17_a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served() {
+fn a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served() {
     const FLOOD: usize = 10_000;
     let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
@@ -60,10 +61,10 @@ fn case_17_a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served(
     assert!(at_once > 0, "the engine must report work left");
 }
 
-/// The report had 60,000 clients. This test has 10 cycles of 50 clients. `cargo bench --bench churn` has 10
-/// cycles of 5,000, and also measures memory.
+/// The report had 60,000 clients. This test has 10 cycles of 50 clients. `cargo bench --bench scale` has 10
+/// cycles of 5,000, and also measures memory. Reported in zeromq/libzmq#2020.
 #[test]
-fn case_22_peers_that_come_and_go_leave_nothing_in_any_table() {
+fn peers_that_come_and_go_leave_nothing_in_any_table() {
     const PEERS: usize = 50;
     let (mut server, endpoint) = Node::server("server");
     for cycle in 1..=10 {

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, LostReason, OwnedEvent, SendError, Silence};
+use wakeful::{BindEndpoint, Config, LostReason, OwnedEvent, SendError, Silence};
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::*;
 
@@ -19,11 +19,10 @@ struct Flood {
 }
 
 impl Flood {
-    fn new() -> Self {
+    fn at(bind: BindEndpoint) -> Self {
         // Only the record cap may end a share, so that one turn of the server handles 64 records.
         let config = Config { share_time_max: ms(10), receiving_time_max: ms(20), ..seeded() };
         let mut server = Node::with(config);
-        let bind = "tcp://127.0.0.1:0".parse().unwrap();
         let bound = server.engine.serve(wakeful::Server::new(channel(), rid("server"), bind)).unwrap();
         let mut client =
             Node::without_credit().dialling("client", &wakeful::Endpoint::try_from(&bound).unwrap());
@@ -49,15 +48,12 @@ impl Flood {
     /// Fills the pipe and the kernel's buffers. The server reads nothing meanwhile, and no virtual time
     /// passes.
     fn fill_up(&mut self) {
-        let mut quiet_since = Instant::now();
-        while quiet_since.elapsed() < ms(100) {
+        fill_by(|| {
             let before = self.sent;
             self.fill();
             let _ = self.client.turn();
-            if self.sent > before {
-                quiet_since = Instant::now();
-            }
-        }
+            (self.sent - before) as usize
+        });
     }
 
     /// Advances both nodes by `step`. Then the server handles `records` records, and the client turns once
@@ -70,7 +66,7 @@ impl Flood {
         let begin = Instant::now();
         while self.handled < enough {
             self.read();
-            assert!(begin.elapsed() < s(10), "no record in 10 s: the pipe is empty");
+            assert!(begin.elapsed() < WATCHDOG, "no record: the pipe is empty");
         }
         let _ = self.client.turn();
         if let Some(lost) =
@@ -109,7 +105,7 @@ impl Flood {
 
 #[test]
 fn a_pending_probe_gets_the_next_free_slot_before_any_payload() {
-    let mut flood = Flood::new();
+    let mut flood = Flood::at(any_path());
     flood.fill_up();
     for _ in 0..5 {
         let _ = flood.client.pass(s(1));
@@ -130,7 +126,7 @@ fn a_pending_probe_gets_the_next_free_slot_before_any_payload() {
 /// more if that is needed to drain all queues and buffers within 7 s.
 #[test]
 fn a_peer_that_drains_its_full_pipe_within_the_deadline_is_never_judged() {
-    let mut flood = Flood::new();
+    let mut flood = Flood::at(any());
     flood.fill_up();
     for _ in 0..210 {
         let in_between = flood.sent - flood.handled;
@@ -146,7 +142,7 @@ fn a_peer_that_drains_its_full_pipe_within_the_deadline_is_never_judged() {
 
 #[test]
 fn a_peer_that_hardly_drains_its_full_pipe_is_judged_for_silence() {
-    let mut flood = Flood::new();
+    let mut flood = Flood::at(any());
     flood.fill_up();
     let lost = flood.drain(250, s(40));
     let silences = [Silence::NotAskable, Silence::NoAnswer, Silence::NoAnswerUnread];

@@ -16,9 +16,10 @@ fn turns(work: Duration) -> Vec<[usize; 2]> {
     for _ in 0..20 {
         flooders.iter().zip(["0", "1"]).for_each(|(flooder, name)| flooder.message(name));
     }
+    arrive();
     let (begin, mut turns, mut total) = (Instant::now(), Vec::new(), 0);
     while total < 40 {
-        assert!(begin.elapsed() < s(10), "{total} of 40");
+        assert!(begin.elapsed() < WATCHDOG, "{total} of 40");
         let mut taken = [0; 2];
         let _ = server.engine.turn_at(server.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
             if let Event::Message { parts, .. } = event {

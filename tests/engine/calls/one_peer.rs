@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use wakeful::{Balancing, NoRoute, OwnedEvent, SendError};
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::stream::ALL;
-use wakeful_testkit::{CHANNEL, Node, ms, s, until, until_ready};
+use wakeful_testkit::{CHANNEL, Node, ms, s, until, until_lost, until_ready};
 
 use super::{KINDS, Kind, Policy, await_tokens, peer, ready};
 
@@ -23,7 +23,7 @@ fn a_client_calls_a_chosen_server_even_of_weight_zero() {
         let lost = Err(SendError::RouteNotConnected(NoRoute::Lost));
         assert_eq!(servers[0].engine.send(&chosen, &[b"a peer of another engine"]), lost);
         servers.pop();
-        until_ready(&mut [&mut caller], 1);
+        until_lost(&mut [&mut caller]);
         assert_eq!(caller.engine.send(&chosen, &[b"late"]), lost);
     }
 }

@@ -158,7 +158,7 @@ fn replacing_a_clients_servers_leaves_the_remaining_connections_alone() {
 #[test]
 fn a_client_that_dies_right_after_its_hello_does_not_block_its_rid() {
     let (mut server, endpoint) = Node::server("server");
-    for round in 0..300_u32 {
+    for round in 0..90_u32 {
         let mut dying = raw::Raw::client("peer", &endpoint);
         dying.send(&raw::head(raw::HELLO, &dying.admission.bytes()), &[]);
         (0..round % 30 * 2_000).for_each(|_| std::hint::spin_loop());

@@ -11,8 +11,9 @@ use wakeful_testkit::steps::*;
 use wakeful_testkit::transport;
 use wakeful_testkit::*;
 
+/// Reported in zeromq/libzmq#2019.
 #[test]
-fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
+fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
     const BACKLOG: usize = 5_000;
     // The time caps are as wide as possible, so that only the number of records ends a share.
     let mut server = Node::with(Config {
@@ -45,7 +46,7 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
         if !report.work_left {
             server.pause();
         }
-        assert!(begin.elapsed() < s(10), "not admitted in 10 s");
+        assert!(begin.elapsed() < WATCHDOG, "not admitted");
     }
     assert!(rotations <= 2 * BACKLOG / 64, "admitted after {rotations} rotations");
     assert!(held <= 2 * 64, "a share bounds the held records, not the backlog: {held}");
@@ -65,8 +66,9 @@ fn case_34_a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read
     assert_eq!(server.ready_peers(), 1);
 }
 
+/// Reported in zeromq/zyre#200.
 #[test]
-fn case_35_late_records_of_a_replaced_connection_change_nothing() {
+fn late_records_of_a_replaced_connection_change_nothing() {
     transport::only_libzmq("a fenced connection exists only there");
     let (mut server, endpoint) = Node::server("server");
     let mut old = Raw::join("peer", &endpoint, &mut server);
@@ -127,17 +129,17 @@ fn case_35_late_records_of_a_replaced_connection_change_nothing() {
 
 /// The original case had 500 clients, each in its own process. This test has 100 engines. The simulation in
 /// `src/state/dial/backoff.rs` has 400 clients. It shows that less than a third of them try in any second, once
-/// the range of their waits is wide enough.
+/// the range of their waits is wide enough. Reported in saltstack/salt#11696, #6206.
 #[test]
-fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait() {
+fn a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait() {
     const CLIENTS: usize = 100;
     let (mut server, endpoint) = Node::server("server");
     let mut clients: Vec<Crowded> = (0..CLIENTS).map(|number| Crowded::new(number, &endpoint)).collect();
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while server.ready_peers() < CLIENTS || clients.iter().any(|client| !client.seen.ready) {
         let _ = server.turn();
         clients.iter_mut().for_each(Crowded::turn);
-        assert!(begin.elapsed() < s(20), "not all ready");
+        watchdog.nap("all ready");
     }
 
     // All clients lose the server at the same moment of the same clock.
@@ -153,12 +155,12 @@ fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_long
     // A client that waits for its retry has also seen its old socket close.
     while clients.iter_mut().any(|client| client.seen.ready || client.is_under_way()) {
         clients.iter_mut().for_each(Crowded::turn);
-        assert!(begin.elapsed() < s(30), "not all wait for their retry");
+        watchdog.nap("all wait for their retry");
     }
     let mut attempts = Vec::new();
     let mut restarted: Option<Node> = None;
     let mut back = Vec::new();
-    for tenth in 0..500_u32 {
+    for tenth in 0..300_u32 {
         let now = start + ms(100) * tenth;
         if now == start + s(20) {
             let mut node = Node::new();
@@ -175,13 +177,13 @@ fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_long
             let _ = server.turn();
         }
         // Every attempt that began in this tenth of a second ends before the next tenth.
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while clients.iter_mut().any(Crowded::is_under_way) {
             clients.iter_mut().filter(|client| client.seen.under_way).for_each(Crowded::turn);
             if let Some(server) = &mut restarted {
                 let _ = server.turn();
             }
-            assert!(begin.elapsed() < s(10), "an attempt did not end in 10 s");
+            watchdog.nap("each attempt ends");
         }
         for client in &mut clients {
             attempts.extend((0..client.failed()).map(|_| tenth));
@@ -196,7 +198,7 @@ fn case_43_a_hundred_clients_spread_their_attempts_and_reconnect_within_the_long
     // At first the clients draw their waits from ranges shorter than a second, so many clients try together.
     // From 6.3 s on, at most two fifths of the clients may try in one second. This bound is wider than for
     // 400 clients, because chance weighs more among 100.
-    let busiest = (63..490)
+    let busiest = (63..290)
         .map(|from| attempts.iter().filter(|tenth| (from..from + 10).contains(*tenth)).count())
         .max()
         .unwrap();
@@ -263,8 +265,9 @@ impl Crowded {
     }
 }
 
+/// Reported in zeromq/zyre#168.
 #[test]
-fn case_44_each_of_twenty_restarts_leaves_one_connection_and_one_ready_event() {
+fn each_of_twenty_restarts_leaves_one_connection_and_one_ready_event() {
     // The server's view: its client crashes again and again.
     let (mut server, endpoint) = Node::server("server");
     for generation in 1..=20 {

@@ -8,7 +8,9 @@ use wakeful::{
     Outbox, OwnedEvent, Pressure, RouteState, Server, Unanswered,
 };
 use wakeful_testkit::raw::{self, Raw, Seen};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, seeded, settle, transport, until, until_lost};
+use wakeful_testkit::{
+    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, until, until_lost,
+};
 
 /// The draining state in an admission. Such a node takes no new work.
 const DRAINING: u8 = 3;
@@ -181,15 +183,10 @@ fn input_found_by_a_call_between_turns_makes_the_next_turn_due_now() {
     settle(&mut [&mut node]);
     assert_ne!(node.engine.next_due().unwrap().reason, DueReason::WorkLeft);
     server.send(&raw::reply(7, 0), &[]);
-    // Each send may consume the edge of the input that has arrived by then.
-    for _ in 0..500 {
-        node.engine.outbox().send(&channel(), &[b"word"]).unwrap();
-        if node.engine.next_due().unwrap().reason == DueReason::WorkLeft {
-            return;
-        }
-        std::thread::sleep(ms(1));
-    }
-    panic!("the input made no turn due");
+    arrive();
+    // The send consumes the edge of the input.
+    node.engine.outbox().send(&channel(), &[b"word"]).unwrap();
+    assert_eq!(node.engine.next_due().unwrap().reason, DueReason::WorkLeft);
 }
 
 /// libzmq reports such an endpoint with the name of the interface, which an endpoint cannot have.

@@ -21,7 +21,7 @@ fn evidence(scene: &MeshScene, owner: &Owner) -> Evidence {
 }
 
 /// The Store cannot be read for a minute. In ClientServer and in a mesh, the peer stays ready and is probed
-/// every 5 s. The snapshot counts the failed reads.
+/// every 5 s. The snapshot counts the failed reads. (Failure isolation 2)
 #[test]
 fn checks_go_on_while_the_store_cannot_be_read() {
     let raw = Raw::server(&name(0));
@@ -60,7 +60,7 @@ fn stays_ready<P: Probed>(mut scene: Scene<P>, topology: &TopologyName) {
     assert!(snapshot.registries[0].unavailable_for >= Some(s(59)), "{:?}", snapshot.registries);
 }
 
-/// A publisher stays ready while the Store cannot be read.
+/// A publisher stays ready while the Store cannot be read. (Failure isolation 2)
 #[test]
 fn publishers_stay_ready_while_the_store_cannot_be_read() {
     let mut raw = RawPublisher::new();
@@ -79,7 +79,7 @@ fn publishers_stay_ready_while_the_store_cannot_be_read() {
 }
 
 /// An owner with an expired lease is not `Found`, although its node is ready. Probes and ACKs do not renew
-/// the lease: only the Store knows whether it is valid.
+/// the lease: only the Store knows whether it is valid. (Failure isolation 2)
 #[test]
 fn a_ready_transport_renews_no_lease() {
     let mut scene = MeshScene::listening(1);
@@ -97,7 +97,7 @@ fn a_ready_transport_renews_no_lease() {
 }
 
 /// After a verdict the owner is `Unavailable`, but it still owns the object. No other node gets the object
-/// until the owner has released it.
+/// until the owner has released it. (Failure isolation 3)
 #[test]
 fn a_verdict_releases_no_authority() {
     for mut scene in MeshScene::either(1) {
@@ -121,7 +121,7 @@ fn a_verdict_releases_no_authority() {
 }
 
 /// Evidence is for one run of a node: another generation of the same node is not ready. The engine's own node
-/// is always ready.
+/// is always ready. (Failure isolation 3; contract §8)
 #[test]
 fn evidence_is_for_one_run_of_a_node() {
     let scene = MeshScene::listening(1);

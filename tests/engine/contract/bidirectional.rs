@@ -14,7 +14,7 @@ use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, until};
 
 // ---- A probe every 5 s, without application traffic ----
 
-/// The first probe goes out when the connection becomes ready. Another follows every 5 s.
+/// The first probe goes out when the connection becomes ready. Another follows every 5 s. (Bidirectional check 1)
 #[test]
 fn a_probe_goes_out_every_5_s_without_any_traffic() {
     for mut scene in Scene::everywhere(1) {
@@ -33,7 +33,7 @@ fn a_probe_goes_out_every_5_s_without_any_traffic() {
     }
 }
 
-/// The probe goes out in the turn at 5.0, 10.0 and 15.0 s. None goes out 10 ms earlier.
+/// The probe goes out in the turn at 5.0, 10.0 and 15.0 s. None goes out 10 ms earlier. (Bidirectional check 1)
 #[test]
 fn a_probe_goes_out_in_the_turn_at_its_grid_point() {
     for mut scene in Scene::everywhere(1) {
@@ -53,6 +53,7 @@ fn a_probe_goes_out_in_the_turn_at_its_grid_point() {
 }
 
 /// A connection has one pending id. Until its ACK arrives, the engine sends only this id again.
+/// (Bidirectional check 1)
 #[test]
 fn only_the_pending_id_is_sent_again_before_an_ack() {
     for mut scene in Scene::everywhere(1) {
@@ -70,7 +71,7 @@ fn only_the_pending_id_is_sent_again_before_an_ack() {
 // ---- Only the first matching ACK moves the deadline ----
 
 /// The first ACK with the pending id moves the deadline to 15 s from then. The id may have been sent once,
-/// twice or three times.
+/// twice or three times. (Bidirectional check 2)
 #[test]
 fn the_first_matching_ack_moves_the_deadline() {
     for answered_after in [s(3), s(12), ms(14_970)] {
@@ -82,7 +83,7 @@ fn the_first_matching_ack_moves_the_deadline() {
     }
 }
 
-/// A second ACK with the same id changes nothing.
+/// A second ACK with the same id changes nothing. (Bidirectional check 2)
 #[test]
 fn a_duplicate_ack_changes_nothing() {
     for mut scene in Scene::everywhere(1) {
@@ -95,7 +96,7 @@ fn a_duplicate_ack_changes_nothing() {
     }
 }
 
-/// An ACK with an earlier id changes nothing while a later id is pending.
+/// An ACK with an earlier id changes nothing while a later id is pending. (Bidirectional check 2)
 #[test]
 fn an_ack_with_a_previous_id_changes_nothing() {
     for mut scene in Scene::everywhere(1) {
@@ -111,7 +112,7 @@ fn an_ack_with_a_previous_id_changes_nothing() {
     }
 }
 
-/// An ACK with another connection's id extends neither connection's deadline.
+/// An ACK with another connection's id extends neither connection's deadline. (Bidirectional check 2)
 #[test]
 fn an_ack_from_another_connection_changes_nothing() {
     for mut scene in Scene::everywhere(2) {
@@ -129,7 +130,7 @@ fn an_ack_from_another_connection_changes_nothing() {
     }
 }
 
-/// An ACK with an id that was never sent changes nothing.
+/// An ACK with an id that was never sent changes nothing. (Bidirectional check 2)
 #[test]
 fn an_ack_with_an_id_never_sent_changes_nothing() {
     for mut scene in Scene::everywhere(1) {
@@ -145,6 +146,7 @@ fn an_ack_with_an_id_never_sent_changes_nothing() {
 // ---- Half-open, closed, disconnected ----
 
 /// A half-open connection is lost after 15 s of watched time. The host gets early warnings at 5 and 10 s.
+/// (Bidirectional check 3)
 #[test]
 fn a_half_open_connection_is_lost_at_exactly_15_s() {
     for mut scene in Scene::everywhere(1) {
@@ -159,7 +161,7 @@ fn a_half_open_connection_is_lost_at_exactly_15_s() {
 }
 
 /// A client closes the transport of a half-open connection. A server sends reject 14, and closes the transport or, on
-/// libzmq, fences the connection.
+/// libzmq, fences the connection. (Bidirectional check 3; contract §3)
 #[test]
 fn a_half_open_connection_is_closed_when_it_is_lost() {
     let mut at_client = Scene::at_client(1);
@@ -186,7 +188,7 @@ fn a_half_open_connection_is_closed_when_it_is_lost() {
     });
 }
 
-/// An orderly close ends the connection at once, with the reason `Orderly`.
+/// An orderly close ends the connection at once, with the reason `Orderly`. (Bidirectional check 3)
 #[test]
 fn an_orderly_close_takes_effect_at_once() {
     for mut scene in Scene::everywhere(1) {
@@ -198,7 +200,7 @@ fn an_orderly_close_takes_effect_at_once() {
     }
 }
 
-/// A transport loss ends the connection at once, with the reason `Transport`.
+/// A transport loss ends the connection at once, with the reason `Transport`. (Bidirectional check 3)
 #[test]
 fn a_transport_loss_takes_effect_at_once() {
     for mut scene in Scene::everywhere(1) {
@@ -211,6 +213,7 @@ fn a_transport_loss_takes_effect_at_once() {
 }
 
 /// After silence, an orderly close and a transport loss, the snapshot shows three different reasons.
+/// (Bidirectional check 3; contract §9)
 #[test]
 fn the_snapshot_shows_why_a_connection_ended() {
     type Ending = (fn(&mut Scene<Peer>), LostReason);
@@ -237,7 +240,7 @@ fn the_snapshot_shows_why_a_connection_ended() {
     }
 }
 
-/// After the loss of the only peer, a call fails at once with `RouteNotConnected`.
+/// After the loss of the only peer, a call fails at once with `RouteNotConnected`. (Bidirectional check 3)
 #[test]
 fn a_call_without_a_ready_peer_fails_at_once() {
     let mut scene = Scene::at_client(1);
@@ -251,7 +254,7 @@ fn a_call_without_a_ready_peer_fails_at_once() {
 
 // ---- Probes reach no handler, and application records are no evidence ----
 
-/// The host gets no event for a probe or an ACK, whatever its id.
+/// The host gets no event for a probe or an ACK, whatever its id. (Bidirectional check 4)
 #[test]
 fn probes_and_acks_reach_no_handler() {
     for mut scene in Scene::everywhere(1) {
@@ -268,7 +271,7 @@ fn probes_and_acks_reach_no_handler() {
     }
 }
 
-/// A peer that sends application records but never answers a probe is judged at 15 s.
+/// A peer that sends application records but never answers a probe is judged at 15 s. (Bidirectional check 4)
 #[test]
 fn application_records_do_not_extend_the_deadline() {
     let mut at_server = Scene::at_server(1);
@@ -299,7 +302,7 @@ fn application_records_do_not_extend_the_deadline() {
     assert_eq!(replies, 149);
 }
 
-/// The peer's own probes and updates do not extend the deadline either.
+/// The peer's own probes and updates do not extend the deadline either. (Bidirectional check 4)
 #[test]
 fn other_service_records_do_not_extend_the_deadline() {
     for mut scene in Scene::everywhere(1) {
@@ -314,7 +317,7 @@ fn other_service_records_do_not_extend_the_deadline() {
 
 // ---- One lane ----
 
-/// A client and a server use a single physical DEALER-ROUTER connection for everything.
+/// A client and a server use a single physical DEALER-ROUTER connection for everything. (Bidirectional check 5)
 #[test]
 fn one_physical_connection_carries_everything() {
     let mut scene = Scene::at_client(1);
@@ -335,6 +338,7 @@ fn one_physical_connection_carries_everything() {
 }
 
 /// Probes and ACKs use the same lane as application records, with the bytes that WIRE.md gives.
+/// (Bidirectional check 5)
 #[test]
 fn probes_and_acks_use_the_lane_of_the_application_records() {
     for (mut raw, mut node) in [Raw::ready_client("raw"), Raw::ready_server("raw")] {
@@ -352,6 +356,7 @@ fn probes_and_acks_use_the_lane_of_the_application_records() {
 // ---- Fixed times ----
 
 /// The two times are 5 s and 15 s. No setting changes them, at its lower or its upper bound.
+/// (Bidirectional check 1; contract §2)
 #[test]
 fn no_setting_changes_the_check_interval_or_the_peer_deadline() {
     assert_eq!((CHECK_INTERVAL, PEER_DEADLINE), (s(5), s(15)));

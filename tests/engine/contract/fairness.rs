@@ -40,7 +40,7 @@ fn delivered(events: &[OwnedEvent]) -> [usize; 2] {
 /// is served in every turn. On a slow machine a turn's time may run out first; then the other peer is served
 /// in the next turn.
 ///
-/// The host pauses until all records have arrived. So only the engine decides which peer is served.
+/// The host pauses until all records have arrived. So only the engine decides which peer is served. (Fanout 4)
 #[test]
 fn other_peers_are_served_during_a_flood() {
     const FLOOD: u64 = 3_000;
@@ -73,7 +73,7 @@ fn other_peers_are_served_during_a_flood() {
 }
 
 /// A flood does not disturb the probes of other peers. The flood is no evidence for the flooder: it is judged
-/// at 15 s.
+/// at 15 s. (Fanout 4)
 #[test]
 fn a_flood_does_not_disturb_the_probes_of_other_peers() {
     let mut scene = two_clients();
@@ -98,7 +98,7 @@ fn a_flood_does_not_disturb_the_probes_of_other_peers() {
 }
 
 /// If a turn ends within a rotation, the next turn goes on right after the connection where the last one
-/// stopped.
+/// stopped. (Fanout 4)
 #[test]
 fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
     const PEERS: usize = 3;
@@ -146,7 +146,7 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
 }
 
 /// If a turn ends within a rotation over publishers, the next turn goes on right after the publisher where
-/// the last one stopped.
+/// the last one stopped. (Fanout 4)
 #[test]
 fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
     const PUBLISHERS: usize = 3;

@@ -56,7 +56,7 @@ fn lost(node: &mut Node) -> Vec<(Endpoint, LostReason)> {
     lost.collect()
 }
 
-/// Each publisher has its own connection. The end of one closes only that connection.
+/// Each publisher has its own connection. The end of one closes only that connection. (Fanout 1)
 #[test]
 fn the_end_of_one_publisher_closes_no_other_connection() {
     let (mut publishers, mut node) = two_publishers();
@@ -69,7 +69,7 @@ fn the_end_of_one_publisher_closes_no_other_connection() {
 }
 
 /// A connected publisher is not ready. Its first record makes it ready: an application record, a beacon, or a
-/// record that no filter matches.
+/// record that no filter matches. (Fanout 1)
 #[test]
 fn a_publisher_is_ready_with_its_first_record() {
     let longer = [&TOPIC[..], b"!"].concat();
@@ -89,7 +89,7 @@ fn a_publisher_is_ready_with_its_first_record() {
 }
 
 /// A publisher's beacon has exactly two frames, `01 5A 4C 46 31` and `5A 46 01 01`. The publisher sends it
-/// every 5 s, with application traffic or without.
+/// every 5 s, with application traffic or without. (Fanout 2)
 #[test]
 fn the_beacon_has_two_frames_of_fixed_bytes_every_5_s() {
     let mut node = Node::new();
@@ -132,7 +132,7 @@ fn beacons_until_a_mark(raw: &mut Raw, node: &mut Node) -> usize {
     beacons.len()
 }
 
-/// A beacon causes no answer, no event and no count. It only moves the deadline.
+/// A beacon causes no answer, no event and no count. It only moves the deadline. (Fanout 2)
 #[test]
 fn a_beacon_is_neither_answered_nor_delivered_nor_counted() {
     let (mut publishers, mut node) = two_publishers();
@@ -155,7 +155,7 @@ fn a_beacon_is_neither_answered_nor_delivered_nor_counted() {
 }
 
 /// An application cannot publish exactly the reserved topic. Shorter and longer topics with the same bytes
-/// are free.
+/// are free. (Fanout 3; contract §4)
 #[test]
 fn no_application_can_publish_the_reserved_topic() {
     let mut node = Node::new();
@@ -168,7 +168,7 @@ fn no_application_can_publish_the_reserved_topic() {
 }
 
 /// The reserved topic with another payload or frame count ends only that publisher, at once. The host gets no
-/// record.
+/// record. (Fanout 3)
 #[test]
 fn a_malformed_beacon_ends_only_its_publisher() {
     let malformed: [&[&[u8]]; 4] = [&[], &[b"\x5A\x46\x01\x02"], &[b""], &[&PAYLOAD, b"more"]];
@@ -186,7 +186,7 @@ fn a_malformed_beacon_ends_only_its_publisher() {
 }
 
 /// A silent publisher is lost after exactly 15 s. The other publisher stays ready, and the host's state does
-/// not change.
+/// not change. (Failure isolation 1)
 #[test]
 fn one_publishers_silence_does_not_affect_the_other() {
     let (publishers, mut node) = two_publishers();

@@ -27,26 +27,35 @@ fn one_of_two_fails(mut scene: Scene, (fail, reason): Failing) -> Scene {
     scene
 }
 
-/// The failure of one connection leaves the other ready and probed, without a warning.
+/// The failure of one connection leaves the other ready and probed, without a warning. A server still receives from
+/// its other clients, and a client still calls its other servers. No failure of a peer changes the host's state, not
+/// even the failure of the last peer. (Failure isolation 1)
 #[test]
 fn one_peers_failure_leaves_the_other_connections_alone() {
     for failing in FAILINGS {
-        for scene in Scene::at_either_end(2) {
-            let scene = one_of_two_fails(scene, failing);
+        let mut scenes = Scene::at_either_end(2).map(|scene| one_of_two_fails(scene, failing));
+        for scene in &scenes {
             assert_eq!(scene.lost().len(), 1, "{:?}", scene.lost());
             assert!(scene.is_ready(1) && !scene.is_ready(0));
             assert_eq!(scene.probes[1].len() as u64, 1 + scene.elapsed().as_secs() / 5);
             assert!(scene.missed().iter().all(|(_, peer, _)| *peer == name(0)));
         }
-    }
-}
 
-/// No failure of a peer changes the host's state, not even the failure of the last peer.
-#[test]
-fn one_peers_failure_does_not_change_the_hosts_state() {
-    for failing in FAILINGS {
-        for scene in Scene::at_either_end(2) {
-            let mut scene = one_of_two_fails(scene, failing);
+        let [server, client] = &mut scenes;
+        server.raws[1].send(&channel_send(CHANNEL), &[b"on we go"]);
+        server.hear();
+        let came = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { peer, .. } if peer.rid().to_string() == name(1));
+        assert!(server.events.iter().any(|(_, event)| came(event)));
+        for _ in 0..3 {
+            let asked = client.node.engine.outbox().request(&channel(), &[b"on we go"], s(5)).unwrap();
+            let request = client.raws[1].wait(&mut client.node, raw::CHANNEL_REQUEST);
+            client.raws[1].send(&reply(request.number(), 0), &[b"so we do"]);
+            client.hear();
+            let replied = |event: &OwnedEvent| matches!(event, OwnedEvent::Replied { request, .. } if *request == asked);
+            assert!(client.events.iter().any(|(_, event)| replied(event)));
+        }
+
+        for mut scene in scenes {
             assert_eq!(scene.node.engine.snapshot().host, HostState::Serving);
             scene.raws[1].kill();
             scene.until_lost(2);
@@ -55,30 +64,8 @@ fn one_peers_failure_does_not_change_the_hosts_state() {
     }
 }
 
-/// After one peer has failed, a server still receives from its other clients, and a client still calls its
-/// other servers.
-#[test]
-fn the_other_peers_are_served_after_one_has_failed() {
-    for failing in FAILINGS {
-        let mut scene = one_of_two_fails(Scene::at_server(2), failing);
-        scene.raws[1].send(&channel_send(CHANNEL), &[b"on we go"]);
-        scene.hear();
-        let came = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { peer, .. } if peer.rid().to_string() == name(1));
-        assert!(scene.events.iter().any(|(_, event)| came(event)));
-
-        let mut scene = one_of_two_fails(Scene::at_client(2), failing);
-        for _ in 0..3 {
-            let asked = scene.node.engine.outbox().request(&channel(), &[b"on we go"], s(5)).unwrap();
-            let request = scene.raws[1].wait(&mut scene.node, raw::CHANNEL_REQUEST);
-            scene.raws[1].send(&reply(request.number(), 0), &[b"so we do"]);
-            scene.hear();
-            let replied = |event: &OwnedEvent| matches!(event, OwnedEvent::Replied { request, .. } if *request == asked);
-            assert!(scene.events.iter().any(|(_, event)| replied(event)));
-        }
-    }
-}
-
 /// A call without a ready peer fails: with `Unavailable` if a peer is known, with `NotFound` if none serves.
+/// (Failure isolation 1; contract §5)
 #[test]
 fn a_failed_call_says_whether_a_peer_is_known() {
     let mut scene = Scene::at_client(1);

@@ -17,7 +17,7 @@ fn send(scene: &mut MeshScene, peer: usize) -> Result<(), SendError> {
 // ---- Half-open, closed, disconnected ----
 
 /// A dialler closes both lanes of a half-open pair. A listener sends reject 14 and does the same. On libzmq it
-/// fences both lanes, and drops later records.
+/// fences both lanes, and drops later records. (Bidirectional check 3; contract §3)
 #[test]
 fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
     let mut dialling = MeshScene::dialling(1);
@@ -46,7 +46,7 @@ fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
 
 /// An orderly close during the opening ends the pair at once, too. Until the completion lane stands, the
 /// update that announces the close comes on the application lane. A listening host gets `Lost` only if it got
-/// `Admitted`. A dialling host gets `Failed`.
+/// `Admitted`. A dialling host gets `Failed`. (Bidirectional check 3)
 #[test]
 fn an_orderly_close_before_a_pair_is_ready_takes_effect_at_once() {
     for is_whole in [false, true] {
@@ -88,6 +88,7 @@ fn an_orderly_close_before_a_pair_is_ready_takes_effect_at_once() {
 }
 
 /// The host gets all earlier records of both lanes first, and the end of the pair last.
+/// (Bidirectional check 3; contract §6)
 #[test]
 fn records_sent_before_a_nodes_orderly_close_are_delivered_first() {
     for mut scene in MeshScene::either(1) {
@@ -112,7 +113,7 @@ fn records_sent_before_a_nodes_orderly_close_are_delivered_first() {
     }
 }
 
-/// The transport loss of either lane ends the pair at once. The host gets one event.
+/// The transport loss of either lane ends the pair at once. The host gets one event. (Bidirectional check 3)
 #[test]
 fn the_loss_of_either_lane_ends_the_pair_at_once() {
     for leg in [APPLICATION, COMPLETION] {
@@ -135,7 +136,7 @@ fn the_loss_of_either_lane_ends_the_pair_at_once() {
 }
 
 /// A call to a lost node fails at once. A listener no longer knows the node: `NotFound`. A dialler still has
-/// an intent for it: `Unavailable`.
+/// an intent for it: `Unavailable`. (Bidirectional check 3)
 #[test]
 fn a_call_to_a_lost_node_fails_at_once() {
     for (mut scene, why) in MeshScene::either(1).into_iter().zip([NoRoute::NotFound, NoRoute::Unavailable]) {
@@ -152,7 +153,7 @@ fn a_call_to_a_lost_node_fails_at_once() {
 // ---- Other records are no evidence ----
 
 /// No other record of a node extends its deadline: no message, request or reply, no probe of its own, and no
-/// update.
+/// update. (Bidirectional check 4)
 #[test]
 fn only_an_ack_extends_the_deadline_of_a_pair() {
     for mut scene in MeshScene::either(1) {
@@ -183,7 +184,7 @@ fn only_an_ack_extends_the_deadline_of_a_pair() {
 // ---- Two lanes ----
 
 /// A pair has two physical ROUTER-ROUTER connections. Messages, requests, probes and ACKs use the application
-/// lane. Replies and updates use the completion lane.
+/// lane. Replies and updates use the completion lane. (Bidirectional check 5)
 #[test]
 fn a_pair_has_two_physical_lanes_for_different_records() {
     for mut scene in MeshScene::either(1) {
@@ -211,7 +212,7 @@ fn a_pair_has_two_physical_lanes_for_different_records() {
     }
 }
 
-/// Probes and ACKs travel on the application lane, with the bytes that WIRE.md gives.
+/// Probes and ACKs travel on the application lane, with the bytes that WIRE.md gives. (Bidirectional check 5)
 #[test]
 fn probes_and_acks_of_a_mesh_use_the_application_lane() {
     for mut scene in MeshScene::either(1) {
@@ -231,6 +232,7 @@ fn probes_and_acks_of_a_mesh_use_the_application_lane() {
 }
 
 /// A probe or an ACK on the completion lane ends the pair as a protocol error. Such a record is no evidence.
+/// (Bidirectional check 5)
 #[test]
 fn a_probe_or_ack_on_the_completion_lane_is_a_protocol_error() {
     for record in [probe, ack] {
@@ -266,7 +268,7 @@ const FAILINGS: [Failing; 8] = [
 ];
 
 /// The failure of one pair leaves the other pair ready, probed and served, without a warning. The host's
-/// state does not change.
+/// state does not change. (Failure isolation 1)
 #[test]
 #[ignore = "takes long in real time"]
 fn one_nodes_failure_leaves_the_other_pairs_and_the_host_alone() {
@@ -296,7 +298,7 @@ fn one_nodes_failure_leaves_the_other_pairs_and_the_host_alone() {
 }
 
 /// A channel call without a ready member fails: with `Unavailable` if a member is known, with `NotFound` if
-/// none serves.
+/// none serves. (Failure isolation 1; contract §5)
 #[test]
 fn a_failed_channel_call_in_a_mesh_says_whether_a_member_is_known() {
     let mut raw = RawNode::listening("raw");

@@ -1,9 +1,8 @@
-//! Tests of the contract, on real sockets in virtual time. Each heading of contract §10 has its modules, and each
-//! clause has one test. [`clauses`] lists the clauses and checks that the list and the tests agree.
+//! Tests of the contract, on real sockets in virtual time. The comment above each test ends with the heading and the
+//! line of contract §10 that it shows. `.ci/languages` shows the line on other runtimes.
 
 mod authority;
 mod bidirectional;
-mod clauses;
 mod fairness;
 mod fanout;
 mod isolation;

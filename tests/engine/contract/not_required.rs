@@ -22,7 +22,7 @@ fn client(name: &str, endpoint: Option<Endpoint>) -> NodeDescriptor {
 
 /// If descriptors name two Object Clients that serve no channel, the engine dials nothing. There is no
 /// intent, the snapshot shows `NotRequired`, and nothing is due. The engine does dial if the other node has
-/// another role or serves a channel.
+/// another role or serves a channel. (Reconnect 2)
 #[test]
 fn descriptors_leave_out_a_pair_of_object_clients() {
     let mut raw = RawNode::listening("raw");
@@ -51,7 +51,7 @@ fn descriptors_leave_out_a_pair_of_object_clients() {
 }
 
 /// A descriptor says that a pair is needed. Another process may still answer at the node's endpoint, and say that
-/// the pair is not required. The engine dials again.
+/// the pair is not required. The engine dials again. (Reconnect 2; contract §3)
 #[test]
 fn a_needed_node_is_dialled_again_after_another_process_said_not_required() {
     let mut raw = RawNode::listening("raw");
@@ -99,7 +99,7 @@ fn nobody_dials(node: &mut Node, raw: &mut RawNode) {
 
 /// A manual dial between two Object Clients ends before admission, whichever end finds that the pair is not
 /// required. No probe goes out and no deadline runs. The node does not dial again, and the snapshot shows
-/// `NotRequired`.
+/// `NotRequired`. (Reconnect 2)
 #[test]
 fn a_manual_pair_of_object_clients_ends_as_not_required_before_ready() {
     let told = [Failure::Refused(RejectReason::NotRequired), Failure::Unexpected(RejectReason::NotRequired)];
@@ -130,6 +130,7 @@ fn a_manual_pair_of_object_clients_ends_as_not_required_before_ready() {
 }
 
 /// The node dials again only for another endpoint, another expected RID or another configuration generation.
+/// (Reconnect 2; contract §3)
 #[test]
 fn only_a_changed_intent_retries_a_pair_that_was_not_required() {
     let mut raw = RawNode::listening("raw");

@@ -13,7 +13,7 @@ use wakeful_testkit::raw::{
     pack, probe, reply,
 };
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, settle, transport, until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, settle, transport, until};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 
@@ -42,7 +42,7 @@ fn comes_as_the_host_runs(mut node: Node, pressure: Pressure, what: &str) {
 }
 
 /// A server's lane opens under either pressure. The client sends its first message together with the probe
-/// that makes it ready. A paused host gets that message only after the pause.
+/// that makes it ready. A paused host gets that message only after the pause. (Failure isolation 1; contract §9)
 #[test]
 fn a_new_listening_lane_has_the_hosts_present_pressure() {
     for pressure in BOTH {
@@ -59,7 +59,7 @@ fn a_new_listening_lane_has_the_hosts_present_pressure() {
 }
 
 /// A client's lane opens under either pressure. A paused host gets the reply to its first request only after
-/// the pause.
+/// the pause. (Failure isolation 1; contract §9)
 #[test]
 fn a_new_dialled_lane_has_the_hosts_present_pressure() {
     for pressure in BOTH {
@@ -84,6 +84,7 @@ fn packed(heads: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
 /// A new lane of a running host is not paused. So records that the engine has held reach the host in later
 /// turns. Here the engine holds records of the second pack, because a connection's share of a turn is 64
 /// records. This holds for a server, a client, and a mesh node that listens or dials.
+/// (Failure isolation 1; contract §9)
 #[test]
 fn a_new_lane_of_a_running_host_is_not_paused() {
     let all_come = |mut node: Node, what: &str| {
@@ -118,7 +119,7 @@ fn a_new_lane_of_a_running_host_is_not_paused() {
 }
 
 /// A pause holds back the first message on an application lane, for a listener and for a dialler. It does not
-/// hold back a reply on a completion lane.
+/// hold back a reply on a completion lane. (Failure isolation 1; contract §9)
 #[test]
 fn a_pause_holds_back_only_the_application_lanes_of_a_mesh() {
     for pressure in BOTH {
@@ -150,7 +151,7 @@ fn a_pause_holds_back_only_the_application_lanes_of_a_mesh() {
     }
 }
 
-/// A paused host gets published records at once.
+/// A paused host gets published records at once. (Failure isolation 1; contract §9)
 #[test]
 fn a_pause_never_holds_back_published_records() {
     let mut node = under(Pressure::Paused);
@@ -164,7 +165,7 @@ fn a_pause_never_holds_back_published_records() {
 }
 
 /// Under either pressure, peers that answer stay ready and are probed every 5 s, in ClientServer and in a
-/// mesh. The host's state does not change.
+/// mesh. The host's state does not change. (Failure isolation 1; contract §9)
 #[test]
 fn a_pause_changes_no_readiness_host_state_or_deadline() {
     fn stays<P: Probed>(mut scene: Scene<P>, pressure: Pressure) {
@@ -196,7 +197,7 @@ fn hold(client: &Raw, node: &mut Node, count: u64) {
 }
 
 /// The host has not got the last message of a lost peer. The old connection still ends after 15 s, so that the
-/// peer's next run can connect.
+/// peer's next run can connect. (Failure isolation 1; contract §9)
 #[test]
 fn a_lost_peer_can_connect_again_during_a_pause() {
     let (mut old, mut node) = Raw::ready_client("raw");
@@ -219,7 +220,7 @@ fn a_lost_peer_can_connect_again_during_a_pause() {
 }
 
 /// During the pause, one client has sent more than its share of several turns. The host then needs 2 ms for each
-/// message.
+/// message. (Failure isolation 1; contract §9)
 #[test]
 fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
     let (flooder, mut node) = Raw::ready_client("flooder");
@@ -228,6 +229,7 @@ fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
     node.engine.set_pressure(Pressure::Running);
     flooder.send(&channel_send(CHANNEL), &[b"word"]);
     quiet.send(&probe(7), &[]);
+    arrive();
     let mut slow = |event: Event<'_>, _: &mut Outbox<'_>| {
         if let Event::Message { .. } = event {
             std::thread::sleep(ms(2));
@@ -235,6 +237,7 @@ fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
     };
     for _ in 0..50 {
         let _ = node.engine.turn_at(node.now, &mut slow);
+        arrive();
         quiet.poll();
         if !quiet.taken(ACK).is_empty() {
             return;
@@ -244,7 +247,7 @@ fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
 }
 
 /// The host pauses after each message, and ends the pause before the next turn. So every turn ends with a pause,
-/// also long after the peer's end.
+/// also long after the peer's end. (Failure isolation 1; contract §9)
 #[test]
 fn a_host_that_pauses_in_each_turn_gets_all_messages_of_a_lost_peer() {
     const MESSAGES: u64 = 40;
@@ -265,7 +268,7 @@ fn a_host_that_pauses_in_each_turn_gets_all_messages_of_a_lost_peer() {
 }
 
 /// The host takes one message in each turn. The peer's next run has to wait for at most 15 s, although more messages
-/// of the old run are left.
+/// of the old run are left. (Failure isolation 1; contract §9)
 #[test]
 fn a_lost_peer_can_connect_again_during_short_pauses() {
     let (mut old, mut node) = Raw::ready_client("raw");
@@ -289,6 +292,7 @@ fn a_lost_peer_can_connect_again_during_short_pauses() {
 }
 
 /// The hello uses up the client's share, so the first probe is held. Then the pause begins.
+/// (Failure isolation 1; contract §9)
 #[test]
 fn a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message() {
     transport::only_libzmq("only a shared lane is read beyond a share");

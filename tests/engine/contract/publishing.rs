@@ -25,7 +25,7 @@ fn beacon() -> Record {
 }
 
 /// The beacon has exactly two frames. The publisher sends it in the turn at each grid point of 5 s, although
-/// the application publishes all the time.
+/// the application publishes all the time. (Fanout 2)
 #[test]
 fn a_beacon_of_exactly_two_frames_goes_out_every_5_s_during_traffic() {
     let (mut node, _, subscriber) = publisher();
@@ -44,7 +44,7 @@ fn a_beacon_of_exactly_two_frames_goes_out_every_5_s_during_traffic() {
     assert_eq!(story, [5, 10, 15].map(|second| (s(second), beacon())));
 }
 
-/// Without application traffic, a beacon goes out every 5 s, too.
+/// Without application traffic, a beacon goes out every 5 s, too. (Fanout 2; contract §4)
 #[test]
 fn a_beacon_goes_out_every_5_s_without_any_traffic() {
     let (mut node, _, subscriber) = publisher();
@@ -56,7 +56,7 @@ fn a_beacon_goes_out_every_5_s_without_any_traffic() {
     assert_eq!(sent(&mut node, &subscriber), vec![beacon(); 12]);
 }
 
-/// A grid point that passed without a turn is skipped. The grid does not move (contract §2).
+/// A grid point that passed without a turn is skipped. The grid does not move (contract §2). (Fanout 2; contract §2)
 #[test]
 fn missed_beacons_are_not_sent_later() {
     let (mut node, _, subscriber) = publisher();
@@ -69,7 +69,7 @@ fn missed_beacons_are_not_sent_later() {
 }
 
 /// Publishing, adding a filter and registering refuse exactly the reserved topic. A refused call changes
-/// nothing.
+/// nothing. (Fanout 3; contract §4)
 #[test]
 fn calls_refuse_the_reserved_topic_as_an_argument() {
     let (mut node, _, subscriber) = publisher();
@@ -86,7 +86,7 @@ fn calls_refuse_the_reserved_topic_as_an_argument() {
     assert_eq!(outbox.remove_filter(&ticks(), TOPIC), Err(RegisterError::ReservedTopic));
 }
 
-/// Every other topic is free: the empty one, and any that only begins with the reserved bytes.
+/// Every other topic is free: the empty one, and any that only begins with the reserved bytes. (Fanout 3; contract §4)
 #[test]
 fn every_other_topic_can_be_published() {
     let (mut node, _, subscriber) = publisher();
@@ -98,7 +98,7 @@ fn every_other_topic_can_be_published() {
     assert_eq!(sent(&mut node, &subscriber), expected);
 }
 
-/// A record can have 0 to 254 parts after its topic. A call with more is refused.
+/// A record can have 0 to 254 parts after its topic. A call with more is refused. (Fanout 3)
 #[test]
 fn a_record_carries_0_to_254_parts() {
     let (mut node, _, subscriber) = publisher();
@@ -111,7 +111,7 @@ fn a_record_carries_0_to_254_parts() {
     assert_eq!(sent(&mut node, &subscriber), Vec::<Record>::new());
 }
 
-/// A publisher ignores everything that a subscriber sends. The host gets no event.
+/// A publisher ignores everything that a subscriber sends. The host gets no event. (Fanout 2)
 #[test]
 fn a_publisher_ignores_what_its_subscribers_send() {
     let (mut node, endpoint, subscriber) = publisher();
@@ -135,7 +135,7 @@ fn a_publisher_ignores_what_its_subscribers_send() {
 }
 
 /// Neither an absent subscriber nor one with full queues blocks the publisher. The other subscribers lose no
-/// record.
+/// record. (Fanout 2; contract §4)
 #[test]
 fn a_full_or_absent_subscriber_never_blocks_a_publish() {
     let (mut node, endpoint) = publisher_node();

@@ -44,7 +44,7 @@ fn send(scene: &mut Scene) -> Result<(), SendError> {
 
 // ---- The new connection repeats the whole opening ----
 
-/// A client that lost its server opens another physical connection and sends a complete hello.
+/// A client that lost its server opens another physical connection and sends a complete hello. (Reconnect 1)
 #[test]
 fn a_reconnect_redoes_the_handshake_on_a_new_connection() {
     let mut scene = Scene::at_client(1);
@@ -62,7 +62,7 @@ fn a_reconnect_redoes_the_handshake_on_a_new_connection() {
 }
 
 /// The client verifies its server again. It refuses another RID, generation or security identity than
-/// expected, and then accepts the right one.
+/// expected, and then accepts the right one. (Reconnect 1)
 #[test]
 fn a_reconnect_redoes_the_verification_of_identity() {
     let mut scene = client_with_expectations();
@@ -70,7 +70,7 @@ fn a_reconnect_redoes_the_verification_of_identity() {
 }
 
 /// If the new list of `set_servers` names a server again, the server is left alone. The connection stays, and
-/// the client still expects the same identity.
+/// the client still expects the same identity. (Reconnect 1)
 #[test]
 fn a_server_that_is_named_again_stays_connected_and_is_still_verified() {
     let mut scene = client_with_expectations();
@@ -133,7 +133,7 @@ fn verifies_again(scene: &mut Scene<Peer>) {
 }
 
 /// The server verifies a returning client, too. A hello for another channel, in another role, or with the
-/// server's own RID is refused, although the same client is ready.
+/// server's own RID is refused, although the same client is ready. (Reconnect 1)
 #[test]
 fn a_server_verifies_a_client_that_comes_back() {
     type Change = (fn(&mut Admission), u32);
@@ -156,7 +156,7 @@ fn a_server_verifies_a_client_that_comes_back() {
 
 // ---- The new connection takes over nothing ----
 
-/// After a loss there is no ready peer, and calls fail at once, until the new connection is admitted.
+/// After a loss there is no ready peer, and calls fail at once, until the new connection is admitted. (Reconnect 1)
 #[test]
 fn the_ready_state_does_not_pass_to_the_next_connection() {
     let mut scene = Scene::at_client(1);
@@ -179,7 +179,7 @@ fn the_ready_state_does_not_pass_to_the_next_connection() {
     assert!(scene.is_ready(0));
 }
 
-/// The new connection has a new deadline. An ACK with the old connection's id does not extend it.
+/// The new connection has a new deadline. An ACK with the old connection's id does not extend it. (Reconnect 1)
 #[test]
 fn the_pending_probe_does_not_pass_to_the_next_connection() {
     for kind in KINDS {
@@ -197,7 +197,7 @@ fn the_pending_probe_does_not_pass_to_the_next_connection() {
     }
 }
 
-/// A pending request ends with its connection. A reply on the new connection is counted and dropped.
+/// A pending request ends with its connection. A reply on the new connection is counted and dropped. (Reconnect 1)
 #[test]
 fn a_pending_request_does_not_pass_to_the_next_connection() {
     for kind in KINDS {
@@ -219,6 +219,7 @@ fn a_pending_request_does_not_pass_to_the_next_connection() {
 }
 
 /// A reply token is void once its request's connection has ended. The peer's next connection gets no reply.
+/// (Reconnect 1)
 #[test]
 fn a_reply_token_does_not_pass_to_the_next_connection() {
     for kind in KINDS {
@@ -238,7 +239,7 @@ fn a_reply_token_does_not_pass_to_the_next_connection() {
 }
 
 /// ACKs, probes, messages and requests on a judged connection are dropped. They do not affect the peer's next
-/// connection.
+/// connection. (Reconnect 1)
 #[test]
 fn records_of_an_ended_connection_do_not_affect_its_successor() {
     transport::only_libzmq("a fenced connection exists only there");
@@ -265,7 +266,7 @@ fn records_of_an_ended_connection_do_not_affect_its_successor() {
 }
 
 /// A peer's second connection waits for the end of the first. The engine probes the first at once, with its
-/// only pending id. The second is admitted in the same turn in which the first ends.
+/// only pending id. The second is admitted in the same turn in which the first ends. (Reconnect 1; contract §5)
 #[test]
 fn a_newer_connection_waits_for_the_end_of_the_older_one() {
     for kind in KINDS {
@@ -289,7 +290,7 @@ fn a_newer_connection_waits_for_the_end_of_the_older_one() {
     }
 }
 
-/// If the older connection answers, it stays, and the newer one is refused.
+/// If the older connection answers, it stays, and the newer one is refused. (Reconnect 1)
 #[test]
 fn an_older_connection_that_answers_stays() {
     for kind in KINDS {
@@ -305,7 +306,7 @@ fn an_older_connection_that_answers_stays() {
 
 // ---- Nothing is sent again ----
 
-/// Messages and requests that were sent on a lost connection are not sent again on the next one.
+/// Messages and requests that were sent on a lost connection are not sent again on the next one. (Reconnect 3)
 #[test]
 fn nothing_is_sent_again_on_the_next_connection() {
     let mut scene = Scene::at_client(1);
@@ -328,6 +329,7 @@ fn nothing_is_sent_again_on_the_next_connection() {
 }
 
 /// Requests on a lost connection are not sent to another server of the channel either, although one is ready.
+/// (Reconnect 3)
 #[test]
 fn nothing_is_sent_again_to_another_server() {
     for kind in KINDS {
@@ -376,7 +378,7 @@ fn send_to_node(scene: &mut MeshScene) -> Result<(), SendError> {
 // ---- The new pair repeats the whole opening ----
 
 /// A node that lost a pair opens two new physical connections. It sends a complete hello on each, with a new
-/// pair number.
+/// pair number. (Reconnect 1)
 #[test]
 fn a_lost_pair_redoes_both_handshakes_on_new_lanes() {
     let mut scene = MeshScene::dialling(1);
@@ -405,7 +407,7 @@ fn a_lost_pair_redoes_both_handshakes_on_new_lanes() {
 }
 
 /// The dialler verifies its peer again, by the descriptor. It refuses another RID, generation, security
-/// identity or mesh, and then accepts the right node.
+/// identity or mesh, and then accepts the right node. (Reconnect 1)
 #[test]
 fn a_reconnect_of_a_pair_redoes_the_verification_of_identity() {
     let mut raw = RawNode::listening(&name(0));
@@ -420,7 +422,7 @@ fn a_reconnect_of_a_pair_redoes_the_verification_of_identity() {
     verifies_again(&mut Scene::accepted(node, vec![Peer::Mesh(raw)]));
 }
 
-/// The listener verifies a returning node, too, although the same node was ready before.
+/// The listener verifies a returning node, too, although the same node was ready before. (Reconnect 1)
 #[test]
 fn a_node_that_comes_back_is_verified_by_the_listener() {
     type Change = (fn(&mut Admission), u32);
@@ -457,7 +459,7 @@ fn a_node_that_comes_back_is_verified_by_the_listener() {
 // ---- The new pair takes over nothing ----
 
 /// After a loss there is no ready peer, and calls fail at once, until both lanes of the new pair are
-/// admitted.
+/// admitted. (Reconnect 1)
 #[test]
 fn the_ready_state_does_not_pass_to_the_next_pair() {
     let mut scene = MeshScene::dialling(1);
@@ -488,7 +490,7 @@ fn the_ready_state_does_not_pass_to_the_next_pair() {
 }
 
 /// ACKs, probes, messages, requests, replies and updates on either lane of a judged pair are dropped. They do
-/// not affect the node's next pair.
+/// not affect the node's next pair. (Reconnect 1)
 #[test]
 fn records_of_an_ended_pair_do_not_affect_its_successor() {
     transport::only_libzmq("a fenced connection exists only there");
@@ -526,7 +528,7 @@ fn records_of_an_ended_pair_do_not_affect_its_successor() {
     assert_eq!(ends, [&OwnedEvent::Unanswered { request, why: Unanswered::RouteLost }]);
 }
 
-/// Messages and requests that were sent on a lost pair are not sent again on the next one.
+/// Messages and requests that were sent on a lost pair are not sent again on the next one. (Reconnect 3)
 #[test]
 fn nothing_is_sent_again_on_the_next_pair() {
     let mut scene = MeshScene::dialling(1);

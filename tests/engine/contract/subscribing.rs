@@ -16,7 +16,7 @@ use wakeful_testkit::{Node, generation, ms, rid, s, until};
 const NO_RECORD: LostReason = LostReason::Silence(Silence::NoRecord);
 
 /// The engine opens a socket for each publisher. Each socket subscribes once to the beacon's topic and to
-/// each filter. The end of one publisher closes only its own socket.
+/// each filter. The end of one publisher closes only its own socket. (Fanout 1)
 #[test]
 fn each_publisher_gets_its_own_sub_socket() {
     let mut stage = Stage::ready(3, &[b"a", b"b", b"a"]);
@@ -34,7 +34,7 @@ fn each_publisher_gets_its_own_sub_socket() {
     assert_eq!(stage.published().len(), 2);
 }
 
-/// A connection alone does not make a publisher ready, even if it stays up for 19 s.
+/// A connection alone does not make a publisher ready, even if it stays up for 19 s. (Fanout 1; contract §5)
 #[test]
 fn a_connection_alone_makes_no_publisher_ready() {
     let mut stage = Stage::connected(1, &[b""]);
@@ -45,7 +45,7 @@ fn a_connection_alone_makes_no_publisher_ready() {
 }
 
 /// The first record makes a publisher ready at once: a beacon, a record that a filter matches, or one that no
-/// filter matches.
+/// filter matches. (Fanout 1)
 #[test]
 fn the_first_record_or_beacon_makes_a_publisher_ready() {
     for (record, delivered) in
@@ -63,7 +63,7 @@ fn the_first_record_or_beacon_makes_a_publisher_ready() {
     }
 }
 
-/// A beacon causes no event, no count and no answer.
+/// A beacon causes no event, no count and no answer. (Fanout 2)
 #[test]
 fn a_beacon_reaches_no_handler_and_no_metric_and_is_not_answered() {
     let mut stage = Stage::ready(1, &[b""]);
@@ -95,7 +95,7 @@ fn malformed() -> Vec<Vec<&'static [u8]>> {
 }
 
 /// A malformed record on the reserved topic is a protocol error. Only its publisher is lost, at once, and its
-/// socket is closed. Records before it are delivered. The malformed record and later ones are not.
+/// socket is closed. Records before it are delivered. The malformed record and later ones are not. (Fanout 3)
 #[test]
 fn a_malformed_record_ends_only_its_publisher_at_once() {
     for record in malformed() {
@@ -116,7 +116,7 @@ fn a_malformed_record_ends_only_its_publisher_at_once() {
     }
 }
 
-/// A malformed record does not count as received, so it makes no publisher ready.
+/// A malformed record does not count as received, so it makes no publisher ready. (Fanout 3; contract §4)
 #[test]
 fn a_malformed_record_makes_no_publisher_ready() {
     let mut stage = Stage::connected(1, &[b""]);
@@ -127,6 +127,7 @@ fn a_malformed_record_makes_no_publisher_ready() {
 
 /// A longer topic that begins with the five reserved bytes belongs to the application. It is delivered if a
 /// filter matches, and otherwise counted and dropped. It is evidence of its publisher in both cases.
+/// (Fanout 3; contract §4)
 #[test]
 fn a_longer_topic_that_begins_with_the_reserved_bytes_is_not_reserved() {
     let longer = &b"\x01ZLF1 and more"[..];
@@ -142,7 +143,7 @@ fn a_longer_topic_that_begins_with_the_reserved_bytes_is_not_reserved() {
 }
 
 /// A publisher that sends nothing for 15 s of watched time is lost exactly then. The other publishers stay
-/// ready, and the host's state does not change.
+/// ready, and the host's state does not change. (Failure isolation 1)
 #[test]
 fn a_silent_publisher_alone_is_lost_after_15_s() {
     let mut stage = Stage::ready(3, &[]);
@@ -155,7 +156,7 @@ fn a_silent_publisher_alone_is_lost_after_15_s() {
 }
 
 /// Each valid record gives its publisher another 15 s: a beacon, and a record with or without a matching
-/// filter.
+/// filter. (Fanout 1; contract §4)
 #[test]
 fn each_valid_record_moves_the_deadline() {
     for record in [&[TOPIC, PAYLOAD][..], &[b"EUR", b"1.1"], &[b"\x01ZLF1+"]] {
@@ -168,7 +169,7 @@ fn each_valid_record_moves_the_deadline() {
 }
 
 /// If no first record comes within 20 s of watched time, the engine dials the publisher again. The host gets
-/// `Failed`, not a loss.
+/// `Failed`, not a loss. (Fanout 1)
 #[test]
 fn a_publisher_without_a_first_record_is_dialled_again_after_20_s() {
     let mut stage = Stage::connected(1, &[]);
@@ -184,7 +185,7 @@ fn a_publisher_without_a_first_record_is_dialled_again_after_20_s() {
     assert!(stage.is_ready(0));
 }
 
-/// A publisher that disconnects is lost at once, without waiting for the deadline.
+/// A publisher that disconnects is lost at once, without waiting for the deadline. (Fanout 1; contract §5)
 #[test]
 fn a_publisher_that_disconnects_is_lost_at_once() {
     let mut stage = Stage::ready(2, &[b""]);
@@ -200,7 +201,7 @@ fn a_publisher_that_disconnects_is_lost_at_once() {
 }
 
 /// After a loss the engine dials a new socket. The publisher is ready again only with the first record on
-/// that socket.
+/// that socket. (Fanout 1; contract §6)
 #[test]
 fn a_lost_publisher_is_ready_again_only_on_the_first_record_of_a_new_socket() {
     let mut stage = Stage::ready(1, &[b"a"]);
@@ -217,7 +218,7 @@ fn a_lost_publisher_is_ready_again_only_on_the_first_record_of_a_new_socket() {
 }
 
 /// The host can add and remove filters at any time. The change applies to present publishers and to later
-/// ones.
+/// ones. (Fanout 1)
 #[test]
 fn filter_changes_apply_to_present_and_future_publishers() {
     let mut stage = Stage::ready(2, &[b"old"]);
@@ -242,7 +243,7 @@ fn filter_changes_apply_to_present_and_future_publishers() {
     assert_eq!(stage.published(), [(0, new.clone()), (1, new)]);
 }
 
-/// Every record that is published after `PublisherReady` arrives whole and in order.
+/// Every record that is published after `PublisherReady` arrives whole and in order. (Fanout 1)
 #[test]
 fn records_arrive_whole_and_in_order_after_ready() {
     let mut stage = Stage::ready(1, &[b""]);
@@ -284,7 +285,7 @@ fn retired(stage: &Stage) -> Vec<(String, Option<Generation>, LostReason)> {
 }
 
 /// A new snapshot of descriptors ends the publishers that it leaves out and dials the new ones. The others
-/// are not disturbed.
+/// are not disturbed. (Fanout 1)
 #[test]
 fn replaced_descriptors_leave_the_others_alone() {
     let (mut stage, mut descriptors) = described_stage(2);
@@ -316,7 +317,7 @@ fn replaced_descriptors_leave_the_others_alone() {
 }
 
 /// A publisher with another generation at the same endpoint is another publisher, whether the number is
-/// higher or lower. The old one is lost. The new one becomes ready with its own first record.
+/// higher or lower. The old one is lost. The new one becomes ready with its own first record. (Fanout 1; contract §6)
 #[test]
 fn another_generation_is_another_publisher() {
     let (mut stage, _) = described_stage(1);
@@ -348,7 +349,7 @@ enum First<'a> {
 /// A new socket for the same endpoint or the same publisher waits until the old socket is physically closed
 /// (contract §5). The cases: the publisher has another generation or another endpoint; the host removes the
 /// publisher, or its whole subscriber, and names it again at once; a publisher moves to or from another one's
-/// endpoint.
+/// endpoint. (Fanout 1; contract §5)
 #[test]
 fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -426,7 +427,7 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
 }
 
 /// The snapshot shows each publisher's state and last failure. It distinguishes silence, a transport loss, a
-/// protocol error, and failed attempts.
+/// protocol error, and failed attempts. (Failure isolation 1; contract §9)
 #[test]
 fn the_snapshot_shows_each_publishers_state_and_last_failure() {
     let mut node = Node::new();
@@ -473,7 +474,7 @@ fn the_snapshot_shows_each_publishers_state_and_last_failure() {
 }
 
 /// A channel has fixed endpoints or descriptors, never both. A call that would mix them is refused and
-/// changes nothing.
+/// changes nothing. (Fanout 1; contract §4)
 #[test]
 fn fixed_endpoints_and_descriptors_do_not_mix() {
     let mixed = Err(RegisterError::MixedSources { channel: ticks() });

@@ -1,15 +1,13 @@
 //! Tests lists of allowed keys. A list decides which keys may connect, and which RID and security identity
 //! their owners may use. A new list ends the connections that it does not allow.
 
-use std::time::Instant;
-
 use wakeful::{
     AllowedKey, Client, Endpoint, Failure, KeyPair, LastFailure, LostReason, OwnedEvent, Pressure, PublicKey,
     Publisher, RegisterError, Registration, RejectReason, SecurityId, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, node_descriptor, plain};
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, channel, generation, ms, rid, s, settle, until};
+use wakeful_testkit::{Node, Stopwatch, arrive, channel, generation, ms, rid, s, settle, until};
 
 use super::{any, pair};
 
@@ -461,7 +459,8 @@ fn an_authentication_request_wakes_the_host_and_waits_for_its_turn() {
         assert!(seen.connections.is_empty() && seen.intents[0].last_failure.is_none());
     }
     while server.ready_peers() == 0 {
-        let begin = Instant::now();
+        arrive();
+        let begin = Stopwatch::start();
         server.engine.wait(Some(s(5))).unwrap();
         assert!(begin.elapsed() < s(1), "the request must wake the host");
         let _ = server.turn();

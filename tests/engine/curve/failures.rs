@@ -58,6 +58,7 @@ fn client(own: Option<KeyPair>, at: Endpoint) -> Node {
     node
 }
 
+/// Reported in zeromq/libzmq#882, #883, #990.
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
 fn a_client_whose_key_is_not_allowed_reports_key_refused() {
@@ -69,6 +70,7 @@ fn a_client_whose_key_is_not_allowed_reports_key_refused() {
     assert!(counters.keys_refused >= 3 && counters.failed_handshakes == 0, "{counters:?}");
 }
 
+/// Reported in zeromq/libzmq#2227.
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
 fn a_client_with_a_wrong_key_for_its_server_reports_wrong_key() {

@@ -9,7 +9,6 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Instant;
 
 use wakeful::{
     ChannelName, Client, Endpoint, Lanes, LostReason, NodeEndpoint, Publisher, RegisterError, Server,
@@ -17,7 +16,7 @@ use wakeful::{
 };
 use wakeful_testkit::keys::{connect_dealer, pair};
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor, plain};
-use wakeful_testkit::{Node, any, channel, ms, rid, s, until, until_ready};
+use wakeful_testkit::{Node, Stopwatch, any, arrive, channel, ms, rid, s, until, until_ready};
 
 const SECRET_WORDS: &[u8] = b"no wire shall show these words";
 
@@ -184,9 +183,9 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
         publisher.engine.serve(Server::new(channel(), rid("server"), any()).keys(own.clone())).unwrap();
     let context = zmq::Context::new();
     let _waiting = connect_dealer(&context, &Endpoint::try_from(&bound).unwrap(), &own, &own);
-    thread::park_timeout(ms(100));
+    arrive();
 
-    let begin = Instant::now();
+    let begin = Stopwatch::start();
     drop(publisher);
     assert!(begin.elapsed() < ms(900), "the sockets did not close: {:?}", begin.elapsed());
     until(&mut [&mut subscriber], "the publisher is lost", |nodes| {

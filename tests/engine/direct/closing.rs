@@ -7,7 +7,7 @@ use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, chan
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
 use wakeful_testkit::stream::{ALL, pass, run};
 use wakeful_testkit::zmtp::{large, record};
-use wakeful_testkit::{CHANNEL, Node, ms, s, seeded, settle, transport, until, until_lost};
+use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s, seeded, settle, transport, until, until_lost};
 
 use super::{Wire, hello, server, server_with};
 
@@ -44,7 +44,7 @@ fn a_host_that_only_waits_and_turns_frees_the_file_descriptor_of_a_peer_that_say
     close(&mut node);
     let begin = Instant::now();
     while node.engine.turn(&mut node.inbox).next.is_some() {
-        assert!(begin.elapsed() < s(30), "a turn stays due");
+        assert!(begin.elapsed() < WATCHDOG, "a turn stays due");
         node.engine.wait(Some(s(1))).unwrap();
     }
     // No turn reads these bytes. So only a closed socket ends this wait.

@@ -128,8 +128,7 @@ fn the_only_record_of_a_publisher_arrives_although_its_connection_has_ended_befo
     raw.subscribed(&mut node, 1, ms(0));
     raw.send(&[b"t", b"only"]);
     raw.close();
-    // The subscriber's libzmq gets time to see the end. Without it the test passes for less reason.
-    std::thread::sleep(ms(50));
+    arrive();
     until(&mut [&mut node], "the end", |nodes| nodes[0].engine.snapshot().intents[0].last_failure.is_some());
     let heard = heard(&mut node);
     assert_eq!((heard.topics, heard.lost), (vec![b"t".to_vec()], vec![(at, LostReason::Transport)]));

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::FILTER_BYTES_MAX;
+use wakeful_testkit::Stopwatch;
 use wakeful_testkit::fanout::{publisher_node, ticks};
 use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
 
@@ -27,10 +28,10 @@ fn storm(bytes: usize) -> Duration {
     let mut longest = Duration::ZERO;
     let begin = Instant::now();
     while begin.elapsed() < SPAN {
-        let call = Instant::now();
+        let call = Stopwatch::start();
         node.engine.outbox().publish(&ticks(), b"EUR", &[b"1.1"]).unwrap();
         longest = longest.max(call.elapsed());
-        let call = Instant::now();
+        let call = Stopwatch::start();
         let _ = node.turn();
         longest = longest.max(call.elapsed());
         thread::yield_now();
@@ -40,7 +41,7 @@ fn storm(bytes: usize) -> Duration {
     longest
 }
 
-/// On a busy machine the scheduler adds to the time of a call. So the bound is far above the measured 0.1 s.
+/// A slow machine adds to the time of a call. So the bound is far above the measured 0.1 s.
 /// It is still below the times of a publisher that queued 1,000 filters: 1.5 s with filters of 128 bytes, and
 /// 38 s with filters of 255 bytes.
 #[test]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use wakeful::{Config, Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{Node, ms, s};
+use wakeful_testkit::{Node, WATCHDOG, ms, s};
 
 /// The records in one batch of the quiet publisher. They are more than one share.
 const BATCH: usize = 70;
@@ -81,7 +81,7 @@ impl Field {
         let begin = Instant::now();
         while !done(&self.host) {
             let _ = self.node.engine.turn_at(self.node.now, &mut self.host);
-            assert!(begin.elapsed() < s(10), "not in 10 s: {what}");
+            assert!(begin.elapsed() < WATCHDOG, "hangs: {what}");
         }
     }
 

@@ -7,7 +7,7 @@ use wakeful::{
     Subscriber,
 };
 use wakeful_testkit::fanout::{RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
-use wakeful_testkit::{Node, generation, ms, rid, settle, until};
+use wakeful_testkit::{Node, arrive, generation, ms, rid, settle, until};
 
 fn described(raw: &RawPublisher) -> PublisherDescriptor {
     PublisherDescriptor { endpoint: raw.endpoint.clone(), rid: rid("p"), generation: generation(1) }
@@ -217,7 +217,6 @@ fn a_paused_host_still_gets_published_records() {
 
 /// The subscriber's queue holds two records. ZeroMQ sends each record on at once, so the queue is never full.
 #[test]
-#[ignore = "takes long in real time"]
 fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
     let mut publisher = Node::with(Config { published_records_max: 2, seed: Some(1), ..Config::default() });
     let any = "tcp://127.0.0.1:0".parse().unwrap();
@@ -231,16 +230,12 @@ fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
         nodes[1].inbox.events.iter().any(ready)
     });
     let is_record = |event: &&OwnedEvent| matches!(event, OwnedEvent::Published { .. });
-    // On a busy machine, ZeroMQ's thread can be late. Then the queue is really full.
-    let mut rounds = (0..50).map(|_| {
-        let mut outbox = publisher.engine.outbox();
-        for _ in 0..20 {
-            outbox.publish(&ticks(), b"t", &[b"record"]).unwrap();
-            std::thread::sleep(ms(1) / 5);
-        }
-        drop(outbox);
-        settle(&mut [&mut publisher, &mut subscriber]);
-        subscriber.events().iter().filter(is_record).count()
-    });
-    assert!(rounds.any(|arrived| arrived == 20));
+    let mut outbox = publisher.engine.outbox();
+    for _ in 0..20 {
+        outbox.publish(&ticks(), b"t", &[b"record"]).unwrap();
+        arrive();
+    }
+    drop(outbox);
+    settle(&mut [&mut publisher, &mut subscriber]);
+    assert_eq!(subscriber.events().iter().filter(is_record).count(), 20);
 }

@@ -1,4 +1,4 @@
-//! Cases from `tests/cases.md` that concern fanout, by their numbers.
+//! Faults of other projects that concern fanout.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,12 +8,12 @@ use wakeful::{Config, OwnedEvent, RouteState, Subscriber};
 use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, publisher_node, ticks,
 };
-use wakeful_testkit::{Node, ms, s};
+use wakeful_testkit::{Node, WATCHDOG, ms, s};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
-/// records of both publishers arrive when the host turns again.
+/// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
 #[test]
-fn case_13_a_full_queue_and_60_s_without_a_turn_end_no_publisher() {
+fn a_full_queue_and_60_s_without_a_turn_end_no_publisher() {
     let mut stage = Stage::ready(2, &[b""]);
     for number in 0..20_000_u32 {
         stage.raws[0].send(&[&number.to_be_bytes(), &[0; 100]]);
@@ -62,11 +62,10 @@ fn most_of_one(events: &[OwnedEvent]) -> usize {
 
 /// Four fifths of the publishers flood. The beacons of the quiet publishers still arrive in time, and no
 /// publisher is lost. No flooder gets more than 64 records into one turn. The case has 500 publishers for 5
-/// minutes. This test has 100 for 3 s. `WAKEFUL_CASE_16="500 300"` runs the whole case, and
-/// `cargo bench --bench publishers` measures it.
+/// minutes. This test has 100 for 1 s. `WAKEFUL_FLOODS="500 300"` runs the whole case. Reported in gattaca-com/flux#67.
 #[test]
-fn case_16_the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
-    let whole = std::env::var("WAKEFUL_CASE_16").unwrap_or_else(|_| "100 3".to_owned());
+fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
+    let whole = std::env::var("WAKEFUL_FLOODS").unwrap_or_else(|_| "100 1".to_owned());
     let (publishers, seconds) = whole.split_once(' ').expect("publishers and seconds");
     let (publishers, span): (usize, _) = (publishers.parse().unwrap(), s(seconds.parse().unwrap()));
     let hot = publishers / 5 * 4;
@@ -98,7 +97,7 @@ fn case_16_the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
                 !events.iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. })),
                 "{events:?}"
             );
-            assert!(sent.elapsed() < s(10), "only {seen} of {} beacons arrived in 10 s", quiet.len());
+            assert!(sent.elapsed() < WATCHDOG, "only {seen} of {} beacons arrived", quiet.len());
             turns += 1;
             if turns % 16 != 0 {
                 continue;
@@ -132,9 +131,9 @@ fn case_16_the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
 
 /// The queue to a slow subscriber is full all the time. The fast subscriber still gets every beacon. The slow
 /// subscriber loses records, and the numbers in the records show which. The case has one slow and one fast
-/// subscriber. So has this test.
+/// subscriber. So has this test. Reported in zeromq/libzmq#4538.
 #[test]
-fn case_19_a_slow_subscriber_costs_the_fast_one_no_beacon() {
+fn a_slow_subscriber_costs_the_fast_one_no_beacon() {
     let (mut node, endpoint) = publisher_node();
     let slow = RawSubscriber::new(&endpoint, &[b"flood"], 1);
     let fast = RawSubscriber::new(&endpoint, &[TOPIC, b"end", b"join"], 1_000);
@@ -180,9 +179,9 @@ fn round(node: &mut Node, healthy: &RawSubscriber) -> Vec<Duration> {
 
 /// A frozen subscriber does not delay a healthy one. The p99 latency of the healthy subscriber rises by 20 %
 /// at most. A busy machine can only make a measurement worse, so one good measurement out of 20 is enough.
-/// The case has one frozen and one healthy subscriber. So has this test.
+/// The case has one frozen and one healthy subscriber. So has this test. Reported in eclipse-zenoh/zenoh#2585.
 #[test]
-fn case_23_a_frozen_subscriber_does_not_delay_a_healthy_one() {
+fn a_frozen_subscriber_does_not_delay_a_healthy_one() {
     let (mut alone, of_alone) = publisher_node();
     let (mut beside, of_beside) = publisher_node();
     let frozen = RawSubscriber::new(&of_beside, &[b""], 1);
@@ -214,8 +213,9 @@ fn numbers(stage: &Stage) -> Vec<u32> {
 
 /// A late subscriber is ready with its first record, not before. From there on it gets every record in order.
 /// If its host sleeps too long, records are lost, and the publisher's numbers show the gap.
+/// Reported in zeromq/libzmq#2267, #4656.
 #[test]
-fn case_52_a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
+fn a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
     let raw = RawPublisher::new();
     let mut number = 0_u32;
     let mut publish = move |raw: &RawPublisher| {

@@ -2,19 +2,13 @@
 
 use wakeful::{LostReason, OwnedEvent, PublisherDescriptor, PublisherInfo, Subscriber};
 use wakeful_testkit::fanout::{RawPublisher, Stage, TOPIC, ticks};
-use wakeful_testkit::{generation, ms, rid};
+use wakeful_testkit::{Dice, generation, ms, rid};
 
 const PUBLISHERS: usize = 12;
 const SWAPS: u64 = 100;
 const FILTERS: u32 = 10_000;
 const ACCEPTED: u16 = zmq::SocketEvent::ACCEPTED as u16;
 const DISCONNECTED: u16 = zmq::SocketEvent::DISCONNECTED as u16;
-
-/// Returns a pseudo-random number.
-fn draw(state: &mut u64) -> u64 {
-    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    *state >> 33
-}
 
 fn described(raws: &[RawPublisher], number: usize, run: u64) -> PublisherDescriptor {
     let endpoint = raws[number].endpoint.clone();
@@ -50,13 +44,13 @@ fn descriptors_swapped_under_load_leave_one_socket_for_each_listed_publisher() {
     let all = (0..PUBLISHERS).map(|number| described(&raws, number, 1));
     let options = all.fold(Subscriber::new(ticks()).filter(b"t"), Subscriber::described_publisher);
     let mut stage = Stage::of(raws, options);
-    let (mut seed, mut delivered) = (1, 0);
+    let (mut dice, mut delivered) = (Dice(1), 0);
     let mut ready: Vec<PublisherDescriptor> = Vec::new();
     let mut wanted = Vec::new();
     for swap in 1..=SWAPS {
         wanted.clear();
         for number in 0..PUBLISHERS {
-            let (is_wanted, run) = (draw(&mut seed) % 3 != 0, 1 + u64::from(draw(&mut seed) % 8 == 0));
+            let (is_wanted, run) = (dice.roll(3) != 0, 1 + u64::from(dice.roll(8) == 0));
             if is_wanted || swap == SWAPS {
                 wanted.push(described(&stage.raws, number, run));
             }

@@ -2,7 +2,7 @@
 
 use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, channel, ms, rid, seeded, transport};
+use wakeful_testkit::{CHANNEL, WATCHDOG, channel, ms, rid, seeded, transport};
 
 use super::raw::{self, Stranger, hello};
 use super::server::ExposedServer;
@@ -212,7 +212,7 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
     }
     let begin = std::time::Instant::now();
     while seen < sent {
-        assert!(begin.elapsed() < ms(10_000), "{seen} of {sent}");
+        assert!(begin.elapsed() < WATCHDOG, "{seen} of {sent}");
         // The neighbour's messages show that the lane is shared.
         scene.neighbour.send("still here");
         let _ = scene.neighbour.turn();

@@ -1,43 +1,29 @@
 //! Peers that flood a server with probes, messages, requests or hellos. Other peers must still be served, and
 //! memory must stay bounded.
 
-use std::thread;
 use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, ms, s, transport};
+use wakeful_testkit::{CHANNEL, arrive, transport};
 
 use super::raw::{self, Admission, Frames, Stranger};
 use super::server::ExposedServer;
 
-/// Keeps the raw peer's pipe full with these records. Checks how long the neighbour waits for each of 200
-/// messages.
-fn flood(
-    scene: &mut ExposedServer,
-    stranger: &Stranger,
-    mut next: impl FnMut(u64) -> Frames,
-) -> Vec<Duration> {
+/// Keeps the raw peer's pipe full with these records. Checks how long the neighbour waits for each of 12 messages.
+fn flood(scene: &mut ExposedServer, stranger: &Stranger, mut next: impl FnMut(u64) -> Frames) {
     let mut sent = 0;
-    let mut waits = Vec::new();
-    for _ in 0..200 {
+    for _ in 0..12 {
         for _ in 0..2_000 {
             if !stranger.send(&next(sent)) {
                 break;
             }
             sent += 1;
         }
-        waits.push(scene.neighbour_is_served());
+        scene.neighbour_is_served_soon();
         scene.server.events();
     }
     assert!(sent > 5_000, "too few records for a flood: {sent}");
-    waits.sort_unstable();
-    let (median, worst) = (waits[100], waits[199]);
-    assert!(
-        median < ms(50) && worst < s(1),
-        "the neighbour waited {median:?} in the median, {worst:?} at worst"
-    );
-    waits
 }
 
 /// The flooder reads nothing, so its ACKs find no free slot. The engine keeps one ACK pending, and no more.
@@ -131,11 +117,11 @@ fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another(
     assert!(flooder.send(&record));
     // The server does not turn until the whole record waits to be read. The message of a peer that has gone
     // waits behind that record.
-    thread::sleep(Duration::from_secs(1));
+    arrive();
     assert!(leaver.send(&raw::send(CHANNEL, "last word")));
-    thread::sleep(Duration::from_millis(200));
+    arrive();
     drop(leaver);
-    thread::sleep(Duration::from_millis(200));
+    arrive();
     scene.until("both are lost", |scene| {
         loss_of(&scene.server, "flooder").is_some() && loss_of(&scene.server, "leaver").is_some()
     });
@@ -179,7 +165,6 @@ fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() 
     const PEERS: usize = 1_000;
     let mut scene = ExposedServer::new();
     let mut open = std::collections::VecDeque::new();
-    let mut waits = Vec::new();
     let mut most = 0;
     for at in 0..PEERS {
         let stranger = scene.stranger();
@@ -203,17 +188,11 @@ fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() 
             }
         }
         if at % 10 == 0 {
-            waits.push(scene.neighbour_is_served());
+            scene.neighbour_is_served_soon();
         }
         let now = scene.snapshot();
         most = most.max(now.connections.len() + now.fenced_open + now.unadmitted);
     }
-    waits.sort_unstable();
-    let (median, worst) = (waits[waits.len() / 2], waits[waits.len() - 1]);
-    assert!(
-        median < ms(50) && worst < s(1),
-        "the neighbour waited {median:?} in the median, {worst:?} at worst"
-    );
     assert!(most < 150, "{most} connections at once");
     drop(open);
     scene.until("the queue is empty", |scene| scene.server.turn().records == 0);

@@ -1,10 +1,10 @@
 //! A server, a healthy neighbour that uses it all the while, and raw peers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, Node, any, channel, rid, seeded};
+use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, rid, seeded};
 
 use super::raw::{self, Admission, Frames, Stranger};
 
@@ -61,20 +61,34 @@ impl ExposedServer {
         }
     }
 
-    /// Sends a message from the neighbour to the server, and returns how long it took. Its arrival shows that
-    /// neither node was harmed.
-    pub fn neighbour_is_served(&mut self) -> Duration {
+    /// Checks that at most four shares of other records come before a message of the neighbour that has arrived.
+    pub fn neighbour_is_served_soon(&mut self) {
+        let read = self.read_until_the_neighbour(arrive);
+        assert!(read <= 4 * 64, "the neighbour waited for {read} records");
+    }
+
+    /// Sends a message from the neighbour to the server. Its arrival shows that neither node was harmed.
+    pub fn neighbour_is_served(&mut self) {
+        self.read_until_the_neighbour(|| ());
+    }
+
+    /// Returns how many records the server has read from its present connections and from fenced ones.
+    fn read(&self) -> u64 {
+        let seen = self.snapshot();
+        seen.counters.unadmitted + seen.connections.iter().map(|each| each.received.records).sum::<u64>()
+    }
+
+    fn read_until_the_neighbour(&mut self, before_the_turns: fn()) -> u64 {
         self.said += 1;
-        let text = format!("message {}", self.said);
-        let begin = Instant::now();
+        let (text, before) = (format!("message {}", self.said), self.read());
         self.neighbour.send(&text);
+        before_the_turns();
         self.until("the neighbour's message", |scene| {
             scene.server.inbox.events.iter().any(|event| {
                 matches!(event, OwnedEvent::Message { peer, parts, .. }
                     if peer.rid() == &rid("neighbour") && parts[0] == text.as_bytes())
             })
         });
-        let took = begin.elapsed();
         let lost = |node: &Node, name| {
             let is = |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { peer, .. } if peer.rid() == &rid(name));
             node.inbox.events.iter().any(is)
@@ -83,7 +97,7 @@ impl ExposedServer {
             !lost(&self.server, "neighbour") && !lost(&self.neighbour, "server"),
             "the neighbour was harmed"
         );
-        took
+        self.read().saturating_sub(before)
     }
 
     pub fn stranger(&self) -> Stranger {
@@ -118,19 +132,7 @@ impl ExposedServer {
 
     /// Waits until the tables hold only the neighbour. The sockets of all raw peers must be closed.
     pub fn all_gone(&mut self) {
-        // After a flood, the kernel holds more than a loaded machine reads in one wait. So progress renews the wait.
-        let read = |scene: &Self| {
-            let seen = scene.snapshot();
-            seen.counters.unadmitted + seen.connections.iter().map(|each| each.received.records).sum::<u64>()
-        };
-        let mut is_clean = false;
-        while !is_clean {
-            let before = read(self);
-            self.until("nothing is left of the raw peers", |scene| {
-                is_clean = scene.is_clean();
-                is_clean || read(scene) > before + 5_000
-            });
-        }
+        self.until("nothing is left of the raw peers", |scene| scene.is_clean());
     }
 }
 

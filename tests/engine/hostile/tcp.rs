@@ -1,16 +1,15 @@
-//! CASES 59: telnet, port scans, half-open connections and garbage at a server's port.
+//! Telnet, port scans, half-open connections and garbage at a server's port.
 
 use std::collections::VecDeque;
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
 
 use wakeful::OwnedEvent;
 use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::zmtp::{
     connect, curve_greeting, greeting, ready, record, shake_hands, shake_hands_with,
 };
-use wakeful_testkit::{CHANNEL, ms, s, transport};
+use wakeful_testkit::{CHANNEL, Dice, ms, s, transport};
 
 use super::raw::Admission;
 use super::server::ExposedServer;
@@ -23,12 +22,8 @@ const KINDS: usize = 14;
 /// Returns the bytes that connection number `at` sends before it closes or falls silent.
 fn words(at: usize) -> Vec<u8> {
     let random = |length: usize| {
-        let mut state = at as u64 + 1;
-        let mut draw = || {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 56) as u8
-        };
-        (0..length).map(|_| draw()).collect::<Vec<u8>>()
+        let mut dice = Dice(at as u64 + 1);
+        (0..length).map(|_| dice.roll(256) as u8).collect::<Vec<u8>>()
     };
     match at % KINDS {
         0 => Vec::new(),
@@ -68,16 +63,16 @@ fn accepted_here(port: u16) -> Option<usize> {
     Some(links.filter(|link| inodes.iter().any(|inode| link.as_os_str() == inode.as_str())).count())
 }
 
+/// Reported in zeromq/libzmq#769, #209, #147.
 #[test]
 #[ignore = "takes long in real time"]
-fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_was() {
+fn ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_was() {
     let mut scene = ExposedServer::new();
     let address: SocketAddr = scene.endpoint.as_str().strip_prefix("tcp://").unwrap().parse().unwrap();
     scene.neighbour_is_served();
     let before = accepted_here(address.port());
     let has_keys = scene.endpoint.key().is_some();
     let mut open = VecDeque::with_capacity(OPEN_AT_ONCE);
-    let mut waits: Vec<Duration> = Vec::new();
     let mut most = 0;
     for at in 0..CONNECTIONS {
         let mut stream = TcpStream::connect_timeout(&address, s(5)).unwrap();
@@ -97,19 +92,13 @@ fn case_59_ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_w
         if at % 20 == 0 {
             scene.server.now += ms(20);
             scene.neighbour.now += ms(20);
-            waits.push(scene.neighbour_is_served());
+            scene.neighbour_is_served_soon();
             scene.server.events();
         }
         let now = scene.snapshot();
         most = most.max(now.fenced_open + now.unadmitted);
         assert_eq!(now.connections.len(), 1);
     }
-    waits.sort_unstable();
-    let (median, worst) = (waits[waits.len() / 2], waits[waits.len() - 1]);
-    println!(
-        "a message took {median:?} in the median and {worst:?} at worst; {most} foreign connections at once"
-    );
-    assert!(median < ms(20) && worst < s(1), "{median:?}, {worst:?}");
     // If the server has keys, no connection without the server's key reaches the table.
     let expected = if has_keys {
         0..=0

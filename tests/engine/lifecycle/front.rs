@@ -7,7 +7,7 @@ use wakeful::{
     SendError, Server, host_fn,
 };
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
-use wakeful_testkit::{Node, any, channel, ms, rid, s, until_ready};
+use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, rid, s, until_ready};
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
     let of = |event: &OwnedEvent| match event {
@@ -35,7 +35,7 @@ fn a_gateway_forwards_all_accepted_orders_while_its_front_drains() {
 
         let (begin, mut has_stopped) = (Instant::now(), false);
         while !has_stopped {
-            assert!(begin.elapsed() < s(60));
+            assert!(begin.elapsed() < WATCHDOG);
             let mut host = host_fn(|event, outbox| match event {
                 Event::Message { parts, .. } => outbox.send(&back, &parts.slices()).unwrap(),
                 Event::Drained { is_complete, .. } => {

@@ -9,7 +9,10 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self, REPLY, Raw, channel_request, channel_send};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, pass_all, rid, s, seeded, settle, token_in, until};
+use wakeful_testkit::{
+    CHANNEL, Node, Stopwatch, WATCHDOG, arrive, channel, ms, pair, pass_all, rid, s, seeded, settle,
+    token_in, until,
+};
 
 const SHUTTING_DOWN: u8 = 1 + 8;
 const RELOCATING: u8 = 2;
@@ -53,8 +56,9 @@ fn two_servers() -> [Node; 3] {
     nodes
 }
 
+/// Reported in smg-project/smg#1744, #1172.
 #[test]
-fn case_63_a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones() {
+fn a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones() {
     let [mut a, mut b, mut client] = two_servers();
     for _ in 0..100 {
         client.engine.request(&channel(), &[b"?"], s(30)).unwrap();
@@ -277,16 +281,16 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     wakeful_testkit::raw::dial(&slow, &(&at).try_into().unwrap());
     let begin = Instant::now();
     while slow.recv_multipart(zmq::DONTWAIT).is_err() {
-        assert!(begin.elapsed() < s(10), "the subscriber did not join in 10 s");
+        assert!(begin.elapsed() < WATCHDOG, "the subscriber did not join");
         node.engine.publish(&ticks, b"t", &[b"joined?"]).unwrap();
         let _ = node.turn();
-        std::thread::sleep(ms(1));
+        arrive();
     }
     for _ in 0..RECORDS {
         node.engine.publish(&ticks, b"t", &[&body]).unwrap();
     }
     node.engine.drain(Instant::now() + s(8)).unwrap();
-    let drained = Instant::now();
+    let drained = Stopwatch::start();
     while node.engine.snapshot().host != HostState::Stopped {
         node.engine.wait(None).unwrap();
         let _ = node.engine.turn(&mut node.inbox);
@@ -297,7 +301,7 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     let mut came = 0;
     let begin = Instant::now();
     while came < RECORDS {
-        assert!(begin.elapsed() < s(10), "only {came} of {RECORDS} records arrived");
+        assert!(begin.elapsed() < WATCHDOG, "only {came} of {RECORDS} records arrived");
         if node.is_direct() {
             // Without a thread, bytes move only in turns, or while the engine is dropped.
             let _ = node.engine.turn(&mut node.inbox);
@@ -323,7 +327,7 @@ fn dropping_an_engine_takes_little_more_than_a_second_in_any_state() {
             4 => node.engine.fail().unwrap(),
             _ => node.engine.stop(&mut node.inbox),
         }
-        let begin = Instant::now();
+        let begin = Stopwatch::start();
         drop(node.engine);
         assert!(begin.elapsed() < ms(1_300), "state {state}: the drop took {:?}", begin.elapsed());
     }

@@ -8,7 +8,9 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, Seen, channel_request};
-use wakeful_testkit::{CHANNEL, Node, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready};
+use wakeful_testkit::{
+    CHANNEL, Node, WATCHDOG, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready,
+};
 
 /// Returns the reasons of all lost connections that the host got events for.
 fn ends(events: &[OwnedEvent]) -> Vec<LostReason> {
@@ -31,7 +33,7 @@ fn nothing_is_left(node: &mut Node) {
     assert_eq!((lists, more, counts), ([0; 3], [0; 4], [0; 5]));
     let begin = Instant::now();
     while let Some(due) = node.engine.next_due() {
-        assert!(begin.elapsed() < s(2), "still due after 2 s: {due:?}");
+        assert!(begin.elapsed() < WATCHDOG, "still due: {due:?}");
         until(&mut [node], "a turn", |_| true);
         let _ = node.pass(ms(100));
     }

@@ -12,9 +12,9 @@ use wakeful_testkit::*;
 /// A transfer without credit outlasts the deadline. In each second of virtual time, the cable passes a twentieth
 /// of 1 MB. This stands for 200 MB at 10 MB/s. Contract §3 requires a verdict here, because traffic never
 /// refreshes a deadline. A host avoids such transfers with `message_bytes_max`, as the documentation of that
-/// setting says.
+/// setting says. Reported in zeromq/libzmq#2709 and grpc/grpc#22963.
 #[test]
-fn case_25_a_transfer_longer_than_the_deadline_causes_a_verdict_and_its_request_ends_once() {
+fn a_transfer_longer_than_the_deadline_causes_a_verdict_and_its_request_ends_once() {
     const BYTES: usize = 1 << 20;
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
@@ -57,8 +57,9 @@ fn case_25_a_transfer_longer_than_the_deadline_causes_a_verdict_and_its_request_
     });
 }
 
+/// Reported in zeromq/libzmq#2709 and grpc/grpc#22963.
 #[test]
-fn case_25_the_same_bytes_in_small_requests_end_no_connection() {
+fn the_same_bytes_in_small_requests_end_no_connection() {
     const PIECE: usize = (1 << 20) / 20;
     let (mut server, endpoint) = Node::server("server");
     server.inbox.echo = true;
@@ -93,8 +94,9 @@ fn is_end(event: &&OwnedEvent) -> bool {
 }
 
 /// This test covers ClientServer. `tests/engine/mesh/pairs.rs` covers a minute of probes in a mesh.
+/// Reported in zeromq/libzmq#3060.
 #[test]
-fn case_26_ten_minutes_of_probes_alone_end_no_connection_and_cause_no_event() {
+fn ten_minutes_of_probes_alone_end_no_connection_and_cause_no_event() {
     let (mut server, mut client) = pair();
     let count = |node: &Node| node.engine.snapshot().connections[0].received.records;
     until(&mut [&mut server, &mut client], "the first answers", |nodes| {
@@ -121,8 +123,9 @@ fn case_26_ten_minutes_of_probes_alone_end_no_connection_and_cause_no_event() {
     }
 }
 
+/// Reported in eclipse-zenoh/zenoh-pico#1275, #1013.
 #[test]
-fn case_28_a_peer_with_other_intervals_is_judged_by_our_interval_without_reconnects() {
+fn a_peer_with_other_intervals_is_judged_by_our_interval_without_reconnects() {
     let (mut server, endpoint) = Node::server("server");
     let [eager, mut lazy] = ["eager", "lazy"].map(|name| Raw::join(name, &endpoint, &mut server));
     let (mut asked_lazy, mut id) = (0, 1);
@@ -153,8 +156,9 @@ fn case_28_a_peer_with_other_intervals_is_judged_by_our_interval_without_reconne
     assert!((6..=13).contains(&asked_lazy), "probed at our interval, not at its own: {asked_lazy}");
 }
 
+/// Reported in eclipse-zenoh/zenoh-pico#369.
 #[test]
-fn case_29_after_total_packet_loss_a_verdict_closes_the_socket_and_the_next_send_fails() {
+fn after_total_packet_loss_a_verdict_closes_the_socket_and_the_next_send_fails() {
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
     let mut client = Node::client("client", &cable.endpoint);
@@ -178,9 +182,9 @@ fn case_29_after_total_packet_loss_a_verdict_closes_the_socket_and_the_next_send
 }
 
 /// One end still receives everything that the other sends. That end must notice the failure, too: the answers
-/// to its own probes are missing.
+/// to its own probes are missing. Reported in eclipse-zenoh/zenoh-pico#369.
 #[test]
-fn case_29_when_only_one_direction_fails_both_ends_pass_a_verdict_and_reconnect() {
+fn when_only_one_direction_fails_both_ends_pass_a_verdict_and_reconnect() {
     for way in [Way::ToListener, Way::ToDialler] {
         let (mut server, endpoint) = Node::server("server");
         let cable = Proxy::to(&endpoint);
@@ -209,8 +213,9 @@ fn case_29_when_only_one_direction_fails_both_ends_pass_a_verdict_and_reconnect(
     }
 }
 
+/// Reported in booksbyus/zguide#91.
 #[test]
-fn case_31_two_dead_peers_around_a_live_one_are_judged_in_the_same_turn() {
+fn two_dead_peers_around_a_live_one_are_judged_in_the_same_turn() {
     let (mut server, endpoint) = Node::server("server");
     let mut nodes = ["p1", "p2", "p3"].map(|name| Node::client(name, &endpoint));
     let [p1, p2, p3] = &mut nodes;
@@ -235,8 +240,9 @@ fn case_31_two_dead_peers_around_a_live_one_are_judged_in_the_same_turn() {
     assert_eq!(server.ready_peers(), 1);
 }
 
+/// Reported in zeromq/libzmq#1890.
 #[test]
-fn case_32_a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
+fn a_lost_ack_repeats_the_probe_id_and_a_new_connection_has_a_new_id() {
     let mut server = Raw::server("server");
     let mut client = Node::client("client", &server.endpoint);
     server.hello(&mut client);

@@ -7,7 +7,7 @@ use wakeful::{CHECK_INTERVAL, Client, OwnedEvent, PEER_DEADLINE, SECOND_LOOK, Su
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, TOPIC, ticks};
 use wakeful_testkit::peer::{Kind, Peer, listening};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{Node, channel, ms, rid, s, seeded, settle, until};
+use wakeful_testkit::{Dice, Node, channel, ms, rid, s, seeded, settle, until};
 
 /// The time until a host's next turn.
 #[derive(Debug, Clone, Copy)]
@@ -150,37 +150,24 @@ fn a_host_that_follows_next_due_judges_a_silent_peer_at_exactly_15_s() {
 
 #[test]
 fn at_any_pace_of_turns_only_the_silent_peer_is_judged() {
-    let mut draws = Draws(7);
+    let mut dice = Dice(7);
     for round in 0..16 {
         let mut paces = Vec::new();
         while paces.len() < 4_000 {
-            let pace = match draws.below(8) {
+            let pace = match dice.roll(8) {
                 0 => Pace::Gap(s(5)),
                 1 => Pace::Gap(ms(1_500)),
                 2 => Pace::Gap(ms(30)),
                 3 => Pace::Gap(ms(3_600_100)),
-                4 => Pace::Gap(ms(1 + draws.below(3_000))),
-                5 => Pace::Gap(ms(1 + draws.below(60))),
+                4 => Pace::Gap(ms(1 + dice.roll(3_000))),
+                5 => Pace::Gap(ms(1 + dice.roll(60))),
                 6 => Pace::Follow(Duration::ZERO),
-                _ => Pace::Follow(ms(draws.below(8_000))),
+                _ => Pace::Follow(ms(dice.roll(8_000))),
             };
-            let turns = if draws.below(2) == 0 { 1 } else { 1 + draws.below(50) };
+            let turns = if dice.roll(2) == 0 { 1 } else { 1 + dice.roll(50) };
             paces.extend((0..turns).map(|_| pace));
         }
         let (watched, _) = SCENES[round % 4]().judged(paces);
         assert!(watched >= PEER_DEADLINE, "round {round}: {watched:?}");
-    }
-}
-
-/// A seeded random generator, SplitMix64.
-struct Draws(u64);
-
-impl Draws {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ mixed >> 31) % bound
     }
 }

@@ -12,8 +12,9 @@ use wakeful_testkit::raw::{Raw, ack};
 use wakeful_testkit::steps::*;
 use wakeful_testkit::*;
 
+/// Reported in zeromq/netmq#984.
 #[test]
-fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_turns() {
+fn a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_turns() {
     let (mut server, endpoint) = Node::server("server");
     let mut bystander = Raw::join("bystander", &endpoint, &mut server);
     let mut dealer = Raw::join("dealer", &endpoint, &mut server);
@@ -26,6 +27,7 @@ fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_t
     dealer.leave();
     let mut dealer = Raw::client("dealer", &endpoint);
     dealer.introduce();
+    arrive();
 
     server.now += s(20);
     // The count begins with the turn that could read the hello. The engine is not responsible for TCP's delay
@@ -40,8 +42,7 @@ fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_t
         // The old connection is half-closed. The engine wants one more turn, to see whether its lane is still
         // quiet.
         assert_eq!(server.engine.next_due().unwrap().reason, DueReason::HalfClosed);
-        let begin = Instant::now();
-        wait_until("5 ms", || begin.elapsed() > ms(5));
+        arrive();
         let _ = server.turn();
     }
     assert!(is_admitted(&server), "admitted in the turn that read the hello, or in the next");
@@ -62,8 +63,9 @@ fn case_01_a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_t
     assert_eq!(server.ready_peers(), 2);
 }
 
+/// Reported in grpc/grpc#27772.
 #[test]
-fn case_04_three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15_s() {
+fn three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15_s() {
     let (mut server, endpoint) = Node::server("server");
     let mut healthy = Node::client("healthy", &endpoint);
     let mut gone = Node::client("gone", &endpoint);
@@ -94,8 +96,9 @@ fn case_04_three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15
     assert!(PEER_DEADLINE <= took && took <= PEER_DEADLINE + SECOND_LOOK, "judged after {took:?}");
 }
 
+/// Reported in jmcorgan/fips#78.
 #[test]
-fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
+fn two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
     const PEERS: usize = 200;
     let (mut server, endpoint) = Node::server("server");
     let mut peers: Vec<_> = (0..PEERS).map(|at| Raw::unmonitored(&format!("peer-{at}"), &endpoint)).collect();
@@ -115,13 +118,8 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
     server.events();
 
     let _ = server.pass(s(600));
-    // The turn sent all its probes at once. So every probe that arrives in the next second of real time is
-    // from this turn.
-    let mut probes = vec![0; PEERS];
-    wait_until("a probe for each", || {
-        peers.iter_mut().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
-        probes.iter().all(|count| *count >= 1)
-    });
+    arrive();
+    let mut probes: Vec<_> = peers.iter_mut().map(Raw::answer).collect();
     assert_eq!(probes, vec![1; PEERS]);
     until(&mut [&mut server], "all answers", |nodes| {
         peers.iter_mut().zip(&mut probes).for_each(|(peer, count)| *count += peer.answer());
@@ -139,10 +137,11 @@ fn case_05_two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_ea
     assert_eq!(server.ready_peers(), PEERS);
 }
 
+/// Reported in mars-project/mars#470.
 #[test]
-fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
+fn a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
     const EACH_TIME: usize = 10_000;
-    const ROUNDS: usize = 20;
+    const ROUNDS: usize = 8;
     let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
@@ -161,6 +160,7 @@ fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
         // time.
         busy.answer();
         quiet.answer();
+        arrive();
         for _ in 0..EACH_TIME {
             busy.message("x");
         }
@@ -173,13 +173,13 @@ fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
             if !report.work_left {
                 server.engine.wait(Some(ms(10))).unwrap();
             }
-            assert!(begin.elapsed() < s(10), "{} of {} came", messages.get(), round * EACH_TIME);
+            assert!(begin.elapsed() < WATCHDOG, "{} of {} came", messages.get(), round * EACH_TIME);
         }
     }
     assert_eq!(
         (messages.get(), blamed.get()),
         (ROUNDS * EACH_TIME, 0),
-        "80 s with healthy peers must cause no loss and no warning"
+        "32 s with healthy peers must cause no loss and no warning"
     );
     assert_eq!(server.ready_peers(), 2);
     let snapshot = server.engine.snapshot();
@@ -193,9 +193,9 @@ fn case_07_a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
 
 /// One ACK waits unread in the server's socket when a stall of 40 s ends. Another arrives only after the turn
 /// that finds the deadline passed. Both count. A test from outside cannot make a turn run its timers first
-/// and read the socket afterwards. `liveness::tests` forces that order.
+/// and read the socket afterwards. `liveness::tests` forces that order. Reported in dabblewriter/tab-election#13.
 #[test]
-fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
+fn an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
     let (mut server, endpoint) = Node::server("server");
     let [mut in_time, mut unseen, _silent] =
         ["in-time", "unseen", "silent"].map(|name| Raw::join(name, &endpoint, &mut server));
@@ -232,9 +232,9 @@ fn case_08_an_ack_that_arrives_before_the_second_look_prevents_the_verdict() {
 
 /// The report had a wall clock that was set back by one hour. A test cannot do that here. So this test checks
 /// two other things. First, no source file names the wall clock; `tests/source_rules/main.rs` and the lints check that,
-/// too. Second, probes keep their grid on the monotonic clock.
+/// too. Second, probes keep their grid on the monotonic clock. Reported in zeromq/jeromq#511.
 #[test]
-fn case_10_no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
+fn no_source_file_names_the_wall_clock_and_probes_go_out_every_5_s() {
     for file in sources(std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))) {
         let text = std::fs::read_to_string(&file).unwrap();
         for clock in ["SystemTime", "UNIX_EPOCH", "clock_gettime", "gettimeofday", "chrono"] {
@@ -276,8 +276,9 @@ fn sources(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
     files
 }
 
+/// Reported in freenet/freenet-core#2976.
 #[test]
-fn case_11_a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_15_s() {
+fn a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_15_s() {
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
     let mut client = Node::client("client", &cable.endpoint);

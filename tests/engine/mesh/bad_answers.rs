@@ -2,8 +2,6 @@
 //! the attempt or the pair with the right reason and close both lanes. A healthy pair on the same node must
 //! not notice.
 
-use std::time::Instant;
-
 use wakeful::{Failure, LostReason, NodeEndpoint, OwnedEvent, RejectReason};
 use wakeful_testkit::mesh::{mesh, named, plain};
 use wakeful_testkit::raw::{
@@ -65,11 +63,6 @@ fn let_dial(answers: &[Answer]) {
         };
         node.inbox.events.iter().filter_map(fits).collect::<Vec<_>>()
     };
-    let begin = Instant::now();
-    while (0..answers.len()).any(|at| failed(&node, at).is_empty()) && begin.elapsed() < s(10) {
-        let _ = node.turn();
-        node.pause();
-    }
     settle(&mut [&mut node, &mut neighbour]);
     for (at, answer) in answers.iter().enumerate() {
         assert_eq!(failed(&node, at), [answer.failure], "lane {}: {}", answer.leg, answer.what);

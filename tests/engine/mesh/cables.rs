@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
@@ -12,7 +11,7 @@ use wakeful::{
     NodeEndpoint, Outbox, OwnedEvent, Report, RouteState, SendError,
 };
 use wakeful_testkit::mesh::{application, mesh, node_descriptor};
-use wakeful_testkit::{ms, rid, s, seeded, transport};
+use wakeful_testkit::{WATCHDOG, ms, pause, rid, s, seeded, transport};
 
 /// An engine with one node. Its host sends to each peer from the moment that the peer is ready.
 pub struct Talker {
@@ -117,9 +116,9 @@ impl Talker {
         self.host.said.values().map(|said| said.1).sum()
     }
 
-    /// Waits 1 ms of real time, runs one turn `span` later, then sends a message to each ready peer.
+    /// Waits for input that is on its way, runs one turn `span` later, then sends a message to each ready peer.
     pub fn step(&mut self, span: Duration) -> Report {
-        self.engine.wait(Some(ms(1))).unwrap();
+        pause([&mut self.engine]);
         self.now += span;
         let report = self.engine.turn_at(self.now, &mut self.host);
         for peer in self.ready() {
@@ -285,7 +284,7 @@ fn find_rest(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talk
         for (_, node) in nodes.iter_mut() {
             let _ = node.step(ms(20));
         }
-        assert!(begin.elapsed() < s(10), "{case}: no rest in 10 s\n{}", stories(nodes));
+        assert!(begin.elapsed() < WATCHDOG, "{case}: no rest\n{}", stories(nodes));
     }
     panic!("{case}: no rest in a minute of virtual time\n{}", stories(nodes));
 }
@@ -309,9 +308,9 @@ fn listen(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker)
         if unheard.is_empty() || !nodes.iter().all(|(_, node)| rests(node)) {
             return;
         }
-        assert!(begin.elapsed() < s(5), "{case}: {unheard:?}\n{}", stories(nodes));
+        assert!(begin.elapsed() < WATCHDOG, "{case}: {unheard:?}\n{}", stories(nodes));
         for (_, node) in nodes.iter_mut() {
-            node.engine.wait(Some(ms(1))).unwrap();
+            pause([&mut node.engine]);
             let _ = node.engine.turn_at(node.now, &mut node.host);
         }
     }
@@ -320,9 +319,4 @@ fn listen(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker)
 /// Returns the descriptor of a node that has no object role and serves no channel.
 pub fn described_as(name: &str, run: u64, endpoint: &Endpoint) -> NodeDescriptor {
     node_descriptor(name, run, Some(endpoint.clone()))
-}
-
-/// Drops nodes on another thread. Each drop may take 200 ms, until its last records have left.
-pub fn drop_in_background(nodes: impl Send + 'static) {
-    thread::spawn(move || drop(nodes));
 }

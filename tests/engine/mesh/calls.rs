@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::{Node, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{Node, arrive, ms, pass_all, rid, s, until, until_ready};
 
 #[test]
 fn a_message_event_names_the_channel_only_if_the_message_was_sent_to_one() {
@@ -168,7 +168,7 @@ fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
     // A record of 5,000 bytes is never packed, so the records arrive one by one.
     for _ in 0..5 {
         a.outbox().send((&mesh(), &rid("a")), &[b"slow"]).unwrap();
-        a.engine.wait(Some(s(1))).unwrap();
+        arrive();
         let _ = a.engine.turn_at(a.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
             if let Event::Message { parts, .. } = event {
                 if parts.iter().map(<[u8]>::len).sum::<usize>() == 4 {

@@ -12,7 +12,8 @@ use wakeful_testkit::raw::{
     channel_send, head, node_request, node_send, probe, reject, reply,
 };
 
-use wakeful_testkit::{Dice, Node, ms, rid, s};
+use wakeful_testkit::steps::Neighbours;
+use wakeful_testkit::{Dice, Node, WATCHDOG, ms, rid};
 
 use super::strangers::ExposedNode;
 
@@ -241,14 +242,14 @@ fn turmoil(seed: u64) -> [usize; 3] {
         for node in [&mut scene.node, &mut scene.neighbour] {
             let _ = node.pass(ms(100));
         }
-        scene.settle_briefly();
+        scene.settle();
         let ends = hear(&mut scene.node);
         let now = scene.node.engine.snapshot();
         let left = (now.connections.len(), now.unadmitted, now.fenced_open, now.requests, now.replies);
         if left == (1, 0, 0, 0, 0) && ends == begun.len() {
             break;
         }
-        assert!(since.elapsed() < s(10), "seed {seed}: left: {left:?}, {ends} of {} ended", begun.len());
+        assert!(since.elapsed() < WATCHDOG, "seed {seed}: left: {left:?}, {ends} of {} ended", begun.len());
     }
     assert_eq!(scene.node.peers(), ["neighbour"], "seed {seed}");
     assert_eq!(scene.node.engine.snapshot().meshes[0].nodes.len(), 1, "seed {seed}");

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use wakeful::{LostReason, NodeDescriptor, NodeEndpoint, OwnedEvent};
 use wakeful_testkit::mesh::{listening, mesh};
-use wakeful_testkit::{Node, generation, ms, s};
+use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, drop_in_background, generation, ms, s, settle};
 
-use super::cables::{described_as, drop_in_background};
+use super::cables::described_as;
 
 const NODES: usize = 16;
 const SEED: u64 = 2025;
@@ -15,14 +15,13 @@ const SEED: u64 = 2025;
 struct Crowd {
     nodes: Vec<Node>,
     described: Vec<NodeDescriptor>,
-    draws: u64,
 }
 
 impl Crowd {
     /// Creates all nodes, not connected yet.
     fn new() -> Self {
         let (nodes, described) = (0..NODES).map(|number| run(number, 1)).unzip();
-        Self { nodes, described, draws: SEED }
+        Self { nodes, described }
     }
 
     /// Lets every node dial every other node, from a plain list of endpoints. So both ends of each pair dial.
@@ -46,30 +45,10 @@ impl Crowd {
         }
     }
 
-    /// Returns a number below `bound`, from a seeded sequence.
-    fn draw(&mut self, bound: u64) -> u64 {
-        self.draws =
-            self.draws.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.draws >> 33) % bound
-    }
-
-    /// Turns all awake nodes, without virtual time, until two rounds in a row bring no record. Each awake
-    /// node must also have received from each awake peer within the last 6 s. A busy machine may deliver
-    /// probes late, and this test is not about that.
+    /// Settles all awake nodes.
     fn exchange(&mut self, is_awake: impl Fn(usize) -> bool) {
-        let begin = Instant::now();
-        let mut quiet = 0;
-        while quiet < 2
-            || self.nodes.iter().enumerate().any(|(at, node)| is_awake(at) && is_late(node, &is_awake))
-        {
-            assert!(begin.elapsed() < s(10), "still not quiet after 10 s");
-            let mut records = 0;
-            for (_, node) in self.nodes.iter_mut().enumerate().filter(|(number, _)| is_awake(*number)) {
-                records += node.turn().records;
-            }
-            quiet = if records == 0 { quiet + 1 } else { 0 };
-            self.nodes[0].engine.wait(Some(ms(1))).unwrap();
-        }
+        let awake = self.nodes.iter_mut().enumerate().filter(|(number, _)| is_awake(*number));
+        settle(&mut awake.map(|(_, node)| node).collect::<Vec<_>>());
     }
 
     /// Turns all nodes, 50 ms of virtual time a round, until every node has all others and nothing else.
@@ -81,11 +60,11 @@ impl Crowd {
                 && (snapshot.connections.len(), snapshot.unadmitted) == (NODES - 1, 0)
         };
         while !self.nodes.iter().all(is_whole) {
-            assert!(begin.elapsed() < s(15), "{what}: {:?}", self.ready());
+            assert!(begin.elapsed() < WATCHDOG, "{what}: {:?}", self.ready());
             for node in &mut self.nodes {
                 let _ = node.pass(ms(50));
             }
-            self.nodes[0].engine.wait(Some(ms(1))).unwrap();
+            arrive();
         }
     }
 
@@ -115,16 +94,6 @@ impl Crowd {
     }
 }
 
-/// Returns whether a node has received nothing from an awake peer for more than 6 s.
-fn is_late(node: &Node, is_awake: impl Fn(usize) -> bool) -> bool {
-    let snapshot = node.engine.snapshot();
-    snapshot.connections.iter().any(|each| {
-        let name = each.peer.rid().to_string();
-        let number = name.trim_start_matches("node-").parse().unwrap();
-        is_awake(number) && each.last_received.is_some_and(|since| since > s(6))
-    })
-}
-
 /// Returns one run of the node with this number, and its descriptor.
 fn run(number: usize, run: u64) -> (Node, NodeDescriptor) {
     let name = format!("node-{number:02}");
@@ -141,15 +110,15 @@ fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts()
 
     // Two minutes pass. A stalled node is away for 1 to 6 s. Now and then the whole machine sleeps for a
     // minute.
-    let mut awake_at = [0; NODES];
+    let (mut dice, mut awake_at) = (Dice(SEED), [0; NODES]);
     let (mut stalls, mut sleeps) = (0, 0);
     for second in 0..120 {
-        let stalled = crowd.draw(NODES as u64) as usize;
-        if awake_at[stalled] + 10 <= second && crowd.draw(2) == 0 {
-            awake_at[stalled] = second + 1 + crowd.draw(6) as usize;
+        let stalled = dice.roll(NODES as u64) as usize;
+        if awake_at[stalled] + 10 <= second && dice.roll(2) == 0 {
+            awake_at[stalled] = second + 1 + dice.roll(6) as usize;
             stalls += 1;
         }
-        let slept = if crowd.draw(40) == 0 { s(60) } else { s(0) };
+        let slept = if dice.roll(40) == 0 { s(60) } else { s(0) };
         sleeps += usize::from(!slept.is_zero());
         let is_awake = |number: usize| awake_at[number] <= second;
         for (number, node) in crowd.nodes.iter_mut().enumerate() {

@@ -7,9 +7,9 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, Admission, RawNode, head};
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{Node, drop_in_background, generation, ms, pass_all, rid, s, until, until_ready};
 
-use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, described_as};
 
 /// Returns which node dials, as this node sees its only peer.
 fn dialler(node: &Talker) -> Option<Dialler> {

@@ -1,4 +1,4 @@
-//! Tests of mutual dials (contract §5, CASES 37). Two nodes that dial each other keep one connection, the same at
+//! Tests of mutual dials (contract §5). Two nodes that dial each other keep one connection, the same at
 //! both ends, in whatever order they act.
 
 use std::net::TcpListener;
@@ -7,9 +7,9 @@ use wakeful::{Endpoint, Failure, Lanes, LostReason, NodeEndpoint, OwnedEvent, Re
 use wakeful_testkit::mesh::{kinds, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{ADMIT, APPLICATION, COMPLETION, HELLO, PROBE, RawNode, ack, head};
-use wakeful_testkit::{Node, generation, ms, rid, s, settle, until};
+use wakeful_testkit::{Node, arrive, drop_in_background, generation, ms, rid, s, settle, until};
 
-use super::cables::{Talker, come_to_rest, come_to_terms, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, come_to_terms, described_as};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -395,8 +395,8 @@ fn the_smaller_rid_keeps_its_dial_if_the_larger_rids_dial_ends_in_the_same_turn(
     dials.wait(&mut node, COMPLETION, ADMIT);
     admit(&dialled, APPLICATION);
     dials.kill();
-    // Both must have arrived before the node's next turn. Only that turn could show it, so real time has to pass.
-    std::thread::sleep(ms(20));
+    // Both must have arrived before the node's next turn.
+    arrive();
     dialled.hello(&mut node, COMPLETION);
     admit(&dialled, COMPLETION);
     dialled.sync(&mut node);

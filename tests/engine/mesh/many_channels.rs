@@ -1,11 +1,11 @@
 //! Peers that serve 1,000 channels or more.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use wakeful::{Failure, OwnedEvent, RejectReason, SERVES_MAX};
 use wakeful_testkit::mesh::{listening, mesh, named, plain};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, HELLO, REJECT, RawNode, SERVING, head};
-use wakeful_testkit::{Node, ms, s, until};
+use wakeful_testkit::{Node, Stopwatch, WATCHDOG, arrive, s, settle, until};
 
 /// Returns a raw node that serves this many channels.
 fn rich(name: &str, at: &wakeful::Endpoint, channels: usize) -> RawNode {
@@ -40,7 +40,6 @@ fn a_peer_that_serves_more_than_1000_channels_is_refused() {
 #[test]
 fn forty_lost_peers_with_1000_channels_each_are_closed_a_few_a_turn() {
     let (mut node, at) = Node::listens(listening("node"));
-    let mut longest = [Duration::ZERO; 2];
     let mut peers: Vec<RawNode> = (0..40)
         .map(|number| {
             let mut peer = rich(&format!("peer-{number}"), &at, SERVES_MAX);
@@ -52,26 +51,18 @@ fn forty_lost_peers_with_1000_channels_each_are_closed_a_few_a_turn() {
         peer.admission.channels.iter_mut().for_each(|channel| channel.1 = 7);
         peer.update(SERVING);
     }
-    let timed = |node: &mut Node| {
-        let begin = Instant::now();
-        let _ = node.turn();
-        begin.elapsed()
-    };
-    let begin = Instant::now();
-    while begin.elapsed() < ms(500) {
-        longest[0] = longest[0].max(timed(&mut node));
-    }
+    settle(&mut [&mut node]);
     node.events();
     peers.iter_mut().for_each(RawNode::kill);
+    arrive();
     let (mut gone, mut most) = (0, 0);
     let begin = Instant::now();
     while gone < 40 {
-        longest[1] = longest[1].max(timed(&mut node));
+        let _ = node.turn();
         let lost = node.events().iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).count();
         (gone, most) = (gone + lost, most.max(lost));
-        assert!(begin.elapsed() < s(10), "{gone} of 40 gone");
+        assert!(begin.elapsed() < WATCHDOG, "{gone} of 40 gone");
     }
-    println!("longest turn with their updates {:?}, with their ends {:?}", longest[0], longest[1]);
     // Each connection counts towards a limit of 256. A turn closes connections until their total reaches this
     // limit. Each of these peers counts as 63.
     assert!(most <= 5, "{most} in one turn");
@@ -82,7 +73,7 @@ fn ten_weight_updates_of_1000_channels_take_less_than_2_s() {
     let (mut node, at) = Node::listens(listening("node"));
     let mut peer = rich("peer", &at, SERVES_MAX);
     peer.open(&mut node);
-    let begin = Instant::now();
+    let begin = Stopwatch::start();
     for round in 2..12 {
         for channel in &mut peer.admission.channels {
             channel.1 = round;

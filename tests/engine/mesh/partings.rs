@@ -10,9 +10,9 @@ use wakeful_testkit::raw::{
     ADMIT, APPLICATION, COMPLETION, RawNode, STOPPED, UPDATE, head, node_send, probe,
 };
 use wakeful_testkit::steps::{is_lost, losses};
-use wakeful_testkit::{Node, ms, rid, settle, until, until_ready, wait_until};
+use wakeful_testkit::{Node, arrive, drop_in_background, ms, rid, settle, until, until_ready, wait_until};
 
-use super::cables::{Talker, come_to_rest, drop_in_background};
+use super::cables::{Talker, come_to_rest};
 use super::replacement::{dialled, second, served};
 
 #[test]
@@ -155,6 +155,7 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
             heard.push(peer.rid().to_string());
             if peer.rid() == &rid("other") {
                 leaving.send(APPLICATION, &node_send(), &[b"last"]);
+                arrive();
                 std::thread::sleep(ms(250));
             }
         }

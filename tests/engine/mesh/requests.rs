@@ -10,7 +10,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{application, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{self, APPLICATION, COMPLETION, RawNode, host, node_request, node_send, reply};
 use wakeful_testkit::steps::{next_token, replied};
-use wakeful_testkit::{Dice, Node, ms, rid, s, seeded, settle, until};
+use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, ms, rid, s, seeded, settle, until};
 
 fn request(node: &mut Node, text: &[u8], timeout: Duration) -> Result<RequestId, SendError> {
     node.outbox().request((&mesh(), &rid("raw")), &[text], timeout)
@@ -190,7 +190,7 @@ fn a_pair_that_a_handler_closes_delivers_nothing_more_on_either_lane() {
         let begin = Instant::now();
         let mut is_answered = false;
         while !host.log.iter().any(|event| matches!(event, OwnedEvent::Lost { .. })) {
-            assert!(begin.elapsed() < s(10), "not in 10 s: the end");
+            assert!(begin.elapsed() < WATCHDOG, "hangs: the end");
             let _ = node.engine.turn_at(node.now, &mut host);
             if !host.log.is_empty() && !is_answered {
                 is_answered = true;
@@ -261,13 +261,13 @@ fn a_peer_that_keeps_sending_after_its_stop_is_lost_after_15_s_of_watched_time()
         };
         let talk = |raw: &RawNode| {
             (0..1_000).for_each(|_| raw.send(APPLICATION, &node_send(), &[b"still here"]));
+            arrive();
         };
         raw.update(raw::STOPPED);
         talk(&raw);
         until(&mut [&mut node], "not ready", |nodes| nodes[0].ready_peers() == 0);
-        let begin = Instant::now();
         for second in 0..15 {
-            assert!(!lost(&node), "lost after {second} s and {:?}", begin.elapsed());
+            assert!(!lost(&node), "lost after {second} s");
             talk(&raw);
             let _ = node.pass(s(1));
         }

@@ -1,4 +1,4 @@
-//! Cases from `tests/cases.md` that concern pairs of mesh nodes, by their numbers.
+//! Faults of other projects that concern pairs of mesh nodes.
 
 use std::net::{Ipv6Addr, TcpListener};
 use std::time::Instant;
@@ -6,20 +6,23 @@ use std::time::Instant;
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{
+    Node, WATCHDOG, drop_in_background, generation, ms, pass_all, rid, s, until, until_ready,
+};
 
-use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, described_as};
 
 /// Both nodes bind and dial each other. In another project, half the messages were lost in this situation.
+/// Reported in zeromq/libzmq#3846.
 #[test]
-fn case_37_ten_thousand_messages_each_way_after_ready_all_arrive() {
+fn ten_thousand_messages_each_way_after_ready_all_arrive() {
     let nodes = ["a", "b"].map(|name| Talker::listens(listening(name)));
     let [(mut a, at_a), (mut b, at_b)] = nodes;
     a.dials(&[(&at_b, None)]);
     b.dials(&[(&at_a, None)]);
     let begin = Instant::now();
     while [&a, &b].iter().any(|node| node.said_to_all() < 10_000) {
-        assert!(begin.elapsed() < s(10), "{} and {}", a.said_to_all(), b.said_to_all());
+        assert!(begin.elapsed() < WATCHDOG, "{} and {}", a.said_to_all(), b.said_to_all());
         for node in [&mut a, &mut b] {
             let _ = node.step(ms(1));
             while node.said_to_all() < 10_000 && node.say_to_all() {}
@@ -34,9 +37,9 @@ fn case_37_ten_thousand_messages_each_way_after_ready_all_arrive() {
     drop_in_background((a, b));
 }
 
-/// A peer restarts at the same endpoint under another RID.
+/// A peer restarts at the same endpoint under another RID. Reported in zeromq/libzmq#1575.
 #[test]
-fn case_38_a_new_rid_at_an_endpoint_never_receives_messages_for_the_old_rid() {
+fn a_new_rid_at_an_endpoint_never_receives_messages_for_the_old_rid() {
     let not = |why| Err(SendError::RouteNotConnected(why));
     for (expected, described) in [(None, false), (Some("b"), false), (None, true)] {
         let cable = Proxy::new();
@@ -96,9 +99,9 @@ fn half_open(frozen: &'static str) -> (Node, Endpoint, Node, Node, Endpoint) {
 }
 
 /// A device reboots while its old connection is half-open. The new run's descriptor ends the old connection
-/// at once, without its deadline.
+/// at once, without its deadline. Reported in zeromq/libzmq#4340.
 #[test]
-fn case_40_a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
+fn a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
     for frozen in ["b", "z"] {
         let (mut a, at_a, old, mut new, at_new) = half_open(frozen);
         let m_dials = frozen == "z";
@@ -125,9 +128,9 @@ fn case_40_a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
     }
 }
 
-/// Without a descriptor, the new run waits until the old connection has ended.
+/// Without a descriptor, the new run waits until the old connection has ended. Reported in zeromq/libzmq#4340.
 #[test]
-fn case_40_without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict() {
+fn without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict() {
     for frozen in ["b", "z"] {
         let (mut a, at_a, old, mut new, _) = half_open(frozen);
         a.outbox().set_descriptors(&mesh(), &[]).unwrap();
@@ -166,10 +169,10 @@ fn case_40_without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict
     }
 }
 
-/// The host's address changes from IPv4 to IPv6.
+/// The host's address changes from IPv4 to IPv6. Reported in zeromq/zyre#614.
 #[test]
 #[ignore = "needs IPv6 on loopback"]
-fn case_41_a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one_opens() {
+fn a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one_opens() {
     assert!(TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok(), "this test needs IPv6 on loopback");
     let (mut b, at) = Talker::listens(listening("b").generation(generation(1)));
     let (mut a, _) = Talker::join(listening("a"));
@@ -197,9 +200,9 @@ fn case_41_a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one
     drop_in_background((a, b, cables));
 }
 
-/// In another project, each restart of one node added a connection at the others.
+/// In another project, each restart of one node added a connection at the others. Reported in zeromq/zyre#168.
 #[test]
-fn case_44_each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
+fn each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
     let cables = [Proxy::new(), Proxy::new()];
     let [application, completion] = cables.each_ref().map(|cable| cable.endpoint.clone());
     let (mut a, at_a) = Talker::listens(listening("a"));

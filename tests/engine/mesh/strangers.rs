@@ -1,8 +1,6 @@
 //! Helpers for tests with malformed and misplaced records. Raw nodes send such records to an engine's node,
 //! while a healthy neighbour keeps using it.
 
-use std::time::Instant;
-
 use wakeful::{BindEndpoint, Config, Endpoint, Lanes, LostReason, OwnedEvent};
 use wakeful_testkit::mesh::{application, mesh, plain};
 use wakeful_testkit::raw::{
@@ -10,7 +8,7 @@ use wakeful_testkit::raw::{
     host, node_request, node_send, pair_of, probe, says,
 };
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{Node, ms, rid, seeded};
+use wakeful_testkit::{Node, rid, seeded};
 
 use Stage::{Admitted, Ready, Stranger};
 
@@ -78,12 +76,6 @@ impl ExposedNode {
         });
         scene.node.events();
         scene
-    }
-
-    /// Turns both nodes for 3 ms of real time, so that real sockets can deliver.
-    pub fn settle_briefly(&mut self) {
-        let begin = Instant::now();
-        self.until("time", |_| begin.elapsed() > ms(3));
     }
 
     pub fn at(&self) -> Endpoint {

@@ -5,9 +5,9 @@
 use wakeful::{Endpoint, Lanes, NodeDescriptor};
 use wakeful_testkit::mesh::{enter_state, listening, mesh, named, weight};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Dice, generation, ms};
+use wakeful_testkit::{Dice, drop_in_background, generation, ms};
 
-use super::cables::{Talker, come_to_rest, described_as, drop_in_background};
+use super::cables::{Talker, come_to_rest, described_as};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: u32 = 60;

@@ -2,7 +2,7 @@
 
 use wakeful::{Event, OwnedEvent, SendError, TOPIC_BYTES_MAX, TOPICS_MAX, host_fn};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{channel, ms, s, until, wait_until};
+use wakeful_testkit::{arrive, channel, ms, s, until, wait_until};
 
 use super::wire::{STATUS, counts, raw_pair, records};
 use super::{
@@ -18,9 +18,9 @@ fn each_record_of_ten_large_bursts_is_delivered_or_reported_in_its_place() {
         publish(&mut source, topic, "");
         expect(&mut source, &mut sink, &[line]);
     }
-    for number in 0..100_000 {
-        publish(&mut source, ["t0", "t1"][number % 2], &format!("{:0100}", number / 2));
-        if number % 10_000 == 0 {
+    for number in 0..20_000 {
+        publish(&mut source, ["t0", "t1"][number % 2], &format!("{:0500}", number / 2));
+        if number % 2_000 == 0 {
             let _ = (source.turn(), sink.turn());
         }
     }
@@ -30,7 +30,7 @@ fn each_record_of_ten_large_bursts_is_delivered_or_reported_in_its_place() {
             match event {
                 OwnedEvent::Published { topic, parts, .. } => {
                     let next = &mut next[usize::from(topic == b"t1")];
-                    assert_eq!(parts, [format!("{next:0100}").into_bytes()]);
+                    assert_eq!(parts, [format!("{next:0500}").into_bytes()]);
                     *next += 1;
                 }
                 OwnedEvent::Gap { topic, missed, .. } => {
@@ -40,7 +40,7 @@ fn each_record_of_ten_large_bursts_is_delivered_or_reported_in_its_place() {
                 other => panic!("{other:?}"),
             }
         }
-        next == [50_000; 2]
+        next == [10_000; 2]
     });
     assert!(lost > 0);
     assert_eq!(sink.engine.snapshot().counters.published_missed, lost);
@@ -192,14 +192,12 @@ fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
 
 /// Returns a publisher and its subscriber, whose socket has three frames with 30 records each.
 fn with_unread_frames() -> (wakeful_testkit::Node, wakeful_testkit::Node) {
-    let (mut source, mut sink) = pair(publisher(true), subscriber(true));
+    let (mut source, sink) = pair(publisher(true), subscriber(true));
     for topic in ["t0", "t1", "t0"] {
         publish_together(&mut source, (0..30).map(|_| (topic, [0; 8])));
     }
     let _ = source.turn();
-    sink.engine.wait(Some(s(30))).unwrap();
-    // Only a turn could show that libzmq's threads have brought the later frames, and it would read them.
-    std::thread::sleep(ms(300));
+    arrive();
     (source, sink)
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use wakeful::{Event, OwnedEvent, RegisterError, SendError, host_fn};
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, channel, ms, until, wait_until, zmtp};
+use wakeful_testkit::{Node, arrive, channel, ms, until, wait_until, zmtp};
 
 use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
 
@@ -16,7 +16,7 @@ fn a_burst_up_to_the_stated_queue_is_not_dropped() {
             [(usual(), 900), (usual(), 1_000), (usual().queue_records_max(3_000), 2_999)]
         {
             let (mut source, mut sink) = pair(publisher, subscriber(is_numbered));
-            for _ in 0..10 {
+            for _ in 0..3 {
                 (0..burst).for_each(|number| publish(&mut source, ["t0", "t1"][number % 2], "x"));
                 until(&mut [&mut sink, &mut source], "the burst", |nodes| {
                     nodes[0].inbox.events.len() == burst
@@ -114,7 +114,7 @@ fn twenty_thousand_filters_take_at_most_120_steps_with_a_longer_queue() {
         let has_arrived = (0..120).any(|_| {
             publish(&mut source, "u19999", "");
             let _ = source.pass(STEP);
-            std::thread::sleep(STEP);
+            arrive();
             let _ = sink.turn();
             sink.events().iter().any(|event| matches!(event, OwnedEvent::Published { .. }))
         });

@@ -10,7 +10,7 @@ use wakeful::{LostReason, Silence, Snapshot, Whom};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, PROBE, Seen, channel_send, head};
 use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
-use wakeful_testkit::{CHANNEL, Node, ms, s, unhurried};
+use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s, unhurried};
 
 const PEERS: usize = 1_000;
 const FROZEN: usize = 20;
@@ -117,7 +117,7 @@ impl Crowd {
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let begin = Instant::now();
         while !done(self) {
-            assert!(begin.elapsed() < s(30), "not in 30 s: {what}");
+            assert!(begin.elapsed() < WATCHDOG, "hangs: {what}");
             self.step();
         }
     }

@@ -91,10 +91,11 @@ fn for_each_yields_the_same_samples_as_the_text() {
 }
 
 /// No label is an endpoint, a RID or a connection id (contract §9). So the number of series does not grow with the
-/// number of peers (CASES 64).
+/// number of peers.
+/// Reported in tendermint/tendermint#2600, ZcashFoundation/zebra#10551, EmbarkStudios/quilkin#263.
 #[test]
 #[ignore = "takes long in real time"]
-fn case_64_peers_that_come_and_go_add_no_series_and_appear_in_no_label() {
+fn peers_that_come_and_go_add_no_series_and_appear_in_no_label() {
     let (mut node, at) = Node::server("server");
     let before = exposed(&node).series();
     for round in 0..40 {

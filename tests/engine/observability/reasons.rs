@@ -17,7 +17,7 @@ use wakeful_testkit::raw::{
     self, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, head, reject, reply,
 };
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{CHANNEL, Node, channel, ms, pair, settle, until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, pair, settle, until};
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
 const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused notAskable noRecord protocol rejected \
@@ -110,8 +110,7 @@ fn a_silent_server_with_unread_input_is_lost_as_no_answer_unread() {
         for _ in 0..300 {
             raw.try_send(&reply(1, 0), &[]);
         }
-        // libzmq's threads need a moment to deliver the replies, also on a busy machine.
-        std::thread::sleep(ms(20));
+        arrive();
         let _ = nodes[0].pass(ms(250));
         told = losses(nodes[0]).first().copied();
         told.is_some()

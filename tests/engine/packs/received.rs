@@ -7,7 +7,7 @@ use wakeful_testkit::raw::{
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, token_in, unhurried, until,
+    self, CHANNEL, Node, WATCHDOG, arrive, channel, ms, rid, s, seeded, settle, token_in, unhurried, until,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -298,7 +298,7 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
     let mut host = Bouncer(Vec::new());
     let begin = std::time::Instant::now();
     while node.engine.snapshot().connections.len() == 1 {
-        assert!(begin.elapsed() < s(10));
+        assert!(begin.elapsed() < WATCHDOG);
         node.pause();
         let _ = node.engine.turn_at(node.now, &mut host);
     }
@@ -436,7 +436,7 @@ fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
     let mut host = SlowToAdmit { inbox: wakeful_testkit::Log::default(), slow: rid("raw") };
     let begin = std::time::Instant::now();
     while heard(&host.inbox.events).len() < 3 {
-        assert!(begin.elapsed() < s(10), "{:?}", host.inbox.events);
+        assert!(begin.elapsed() < WATCHDOG, "{:?}", host.inbox.events);
         let _ = node.engine.turn_at(node.now, &mut host);
         node.pause();
     }

@@ -13,8 +13,8 @@ use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
 use wakeful_testkit::{
-    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, unhurried, until, until_lost,
-    until_ready,
+    CHANNEL, Node, WATCHDOG, any_path, arrive, channel, fill_by, ms, rid, s, seeded, settle, transport,
+    unhurried, until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -96,7 +96,7 @@ fn frames(seen: &[Seen]) -> Vec<Vec<String>> {
 fn without_a_turn(raw: &mut Raw, count: usize) -> Vec<Vec<String>> {
     let begin = Instant::now();
     while raw.seen.len() < count {
-        assert!(begin.elapsed() < s(10), "{} of {count} frames", raw.seen.len());
+        assert!(begin.elapsed() < WATCHDOG, "{} of {count} frames", raw.seen.len());
         raw.poll();
         std::thread::yield_now();
     }
@@ -161,7 +161,7 @@ fn no_pack_is_larger_than_its_peer_accepts() {
                 assert!(frame.len() <= (bytes as usize).min(8 << 10), "{} of {bytes}", frame.len());
                 came += unpack(frame).len();
             }
-            assert!(begin.elapsed() < s(10), "{came}");
+            assert!(begin.elapsed() < WATCHDOG, "{came}");
         }
     }
 }
@@ -383,7 +383,8 @@ const LARGE: usize = 5_000;
 /// Creates a client whose pipe to a server is full, because the server is not turned. Each record is a number
 /// with at least `digits` digits. Returns the server, the client and the number of accepted records.
 fn full(digits: usize) -> (Node, Node, usize) {
-    let (mut server, at) = Node::server("server");
+    let mut server = Node::new();
+    let at = server.serve(wakeful::Server::new(channel(), rid("server"), any_path()));
     let mut client = Node::without_credit().dialling("client", &at);
     until_ready(&mut [&mut server, &mut client], 1);
     settle(&mut [&mut server, &mut client]);
@@ -397,19 +398,18 @@ fn full(digits: usize) -> (Node, Node, usize) {
 /// accepted records.
 fn fill(node: &mut Node, to: Target<'_>, digits: usize) -> usize {
     let mut sent = 0;
-    let mut quiet_since = Instant::now();
-    while quiet_since.elapsed() < ms(250) {
-        let mut outbox = node.outbox();
+    fill_by(|| {
+        let (mut outbox, before) = (node.outbox(), sent);
         loop {
             match outbox.send(to, &[format!("{sent:0digits$}").as_bytes()]) {
-                Ok(()) => (sent, quiet_since) = (sent + 1, Instant::now()),
+                Ok(()) => sent += 1,
                 Err(error) => break assert_eq!(error, SendError::WouldBlock),
             }
         }
         drop(outbox);
         let _ = node.turn();
-    }
-    sent
+        sent - before
+    })
 }
 
 /// The last accepted pack found no slot. It leaves in order as soon as a slot is free, although the host

@@ -5,7 +5,7 @@ use wakeful_testkit::{s, settle};
 
 use super::kit::*;
 
-/// After a reconnect, the ids, the reply route and the requests of the earlier session reach nothing.
+/// After a reconnect, the ids, the reply route and the requests of the earlier session reach nothing. (Reconnect 1)
 #[test]
 fn nothing_of_a_session_is_reused_after_a_reconnect() {
     let mut server = Rig::new();

@@ -79,9 +79,10 @@ impl Foreign {
 }
 
 /// Virtual time stands still, so neither a probe nor another timer can rescue a stranded record.
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
 #[ignore = "takes long in real time"]
-fn case_53_no_order_of_sends_and_turns_strands_a_record() {
+fn no_order_of_sends_and_turns_strands_a_record() {
     for seed in 0..40 {
         let mut draw = Dice(seed);
         let (mut server, mut client) = pair();
@@ -126,8 +127,9 @@ fn case_53_no_order_of_sends_and_turns_strands_a_record() {
     }
 }
 
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
-fn case_53_a_call_between_turns_keeps_the_file_descriptor_readable_while_a_record_waits() {
+fn a_call_between_turns_keeps_the_file_descriptor_readable_while_a_record_waits() {
     let (mut server, mut client) = pair();
     for round in 0..50 {
         quieten(&mut server);
@@ -148,7 +150,7 @@ fn case_53_a_call_between_turns_keeps_the_file_descriptor_readable_while_a_recor
 fn quieten(node: &mut Node) {
     let begin = Instant::now();
     while node.turn().work_left || is_readable(node) {
-        assert!(begin.elapsed() < s(10), "the descriptor stays readable without any work");
+        assert!(begin.elapsed() < WATCHDOG, "the descriptor stays readable without any work");
     }
 }
 
@@ -165,8 +167,9 @@ fn is_readable(node: &Node) -> bool {
 }
 
 /// The cable is cut, so the server's monitor never reports the end of the old connection.
+/// Reported in zeromq/libzmq#3998.
 #[test]
-fn case_55_a_held_hello_is_admitted_at_the_deadline_without_any_monitor_event() {
+fn a_held_hello_is_admitted_at_the_deadline_without_any_monitor_event() {
     let (mut server, endpoint) = Node::server("server");
     let cable = Proxy::to(&endpoint);
     let mut old = Raw::join("peer", &cable.endpoint, &mut server);
@@ -193,8 +196,9 @@ fn case_55_a_held_hello_is_admitted_at_the_deadline_without_any_monitor_event() 
     assert_eq!(server.ready_peers(), 1);
 }
 
+/// Reported in zeromq/libzmq#3998.
 #[test]
-fn case_55_a_missing_close_event_delays_neither_the_redial_nor_the_stop() {
+fn a_missing_close_event_delays_neither_the_redial_nor_the_stop() {
     let (mut server, mut client) = pair();
     let connection = peer_of(&client);
     assert!(client.engine.outbox().close(connection));
@@ -213,7 +217,7 @@ fn case_55_a_missing_close_event_delays_neither_the_redial_nor_the_stop() {
     let connection = peer_of(&client);
     client.events();
     client.engine.outbox().close(connection);
-    let begin = Instant::now();
+    let begin = Stopwatch::start();
     client.engine.stop(&mut client.inbox);
     assert_eq!(lost(&client.events()).len(), 1);
     assert_eq!(client.engine.next_due(), None);
@@ -239,8 +243,9 @@ impl Host for Closer {
     }
 }
 
+/// Reported in zeromq/czmq#1634.
 #[test]
-fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
+fn a_peer_that_a_handler_closes_delivers_nothing_more() {
     for other_speaks_first in [false, true] {
         let (mut server, endpoint) = Node::server("server");
         let [closed, other] = ["closed", "other"].map(|name| Raw::join(name, &endpoint, &mut server));
@@ -257,12 +262,12 @@ fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
         let begin = Instant::now();
         while !host.told.iter().any(|event| matches!(event, OwnedEvent::Lost { .. })) {
             let _ = server.engine.turn_at(server.now, &mut host);
-            assert!(begin.elapsed() < s(10), "no lost event in 10 s");
+            assert!(begin.elapsed() < WATCHDOG, "no lost event");
         }
         // On a shared lane, the engine reads the closed peer's other records and drops them.
         while !server.is_direct() && server.engine.snapshot().counters.unadmitted < 99 {
             let _ = server.engine.turn_at(server.now, &mut host);
-            assert!(begin.elapsed() < s(10), "the closed peer's other records did not arrive");
+            assert!(begin.elapsed() < WATCHDOG, "the closed peer's other records did not arrive");
         }
         assert_eq!(lost(&host.told), [("closed".to_owned(), LostReason::Closed)]);
         let end = position(&host.told, |event| matches!(event, OwnedEvent::Lost { .. }));
@@ -274,9 +279,9 @@ fn case_56_a_peer_that_a_handler_closes_delivers_nothing_more() {
 }
 
 /// A timer and data are due in the same turn. The deadline passes, the peer's message is read, and its
-/// handler closes the peer. There must be one end, and no event after it.
+/// handler closes the peer. There must be one end, and no event after it. Reported in zeromq/czmq#1634.
 #[test]
-fn case_56_a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
+fn a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
     let (mut server, endpoint) = Node::server("server");
     let peer = Raw::join("peer", &endpoint, &mut server);
     settle(&mut [&mut server]);
@@ -300,8 +305,9 @@ fn case_56_a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
 
 /// A small port scan. `tests/engine/hostile` has ten thousand connections of more kinds. Here, each connection that
 /// speaks ZeroMQ waits for its refusal, and a healthy client's requests are answered meanwhile.
+/// Reported in zeromq/libzmq#769, #209, #147.
 #[test]
-fn case_59_foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
+fn foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
     const STRANGERS: usize = 1_200;
     let (mut server, endpoint) = Node::server("server");
     server.inbox.echo = true;

@@ -123,8 +123,8 @@ impl<H: Host> Follower<H> {
     }
 }
 
-/// Follows every node until `done`. Panics if no node had a reason to turn for 2 s, because a record is then
-/// stranded.
+/// Follows every node until `done`. Panics if no node has a reason to turn until the watchdog ends the wait,
+/// because a record is then stranded.
 pub fn follow_until<H: Host>(
     nodes: &mut [Follower<H>],
     what: &str,
@@ -136,18 +136,13 @@ pub fn follow_until<H: Host>(
             last = Instant::now();
         }
         let due = nodes.iter().map(|node| node.last?.next.map(|next| (next.reason, next.at - node.now)));
-        assert!(last.elapsed() < s(2), "stranded: {what}; due: {:?}", due.collect::<Vec<_>>());
+        assert!(last.elapsed() < WATCHDOG, "stranded: {what}; due: {:?}", due.collect::<Vec<_>>());
     }
 }
 
-/// Follows every node until none has had a reason to turn for 60 ms.
+/// Follows every node until none has a reason to turn, and nothing is on its way.
 pub fn rest<H: Host>(nodes: &mut [Follower<H>]) {
-    let mut last = Instant::now();
-    while last.elapsed() < ms(60) {
-        if follow_each(nodes) {
-            last = Instant::now();
-        }
-    }
+    settle_by(|| follow_each(nodes) || nodes.iter_mut().any(Follower::look));
 }
 
 fn follow_each<H: Host>(nodes: &mut [Follower<H>]) -> bool {
@@ -159,8 +154,8 @@ fn follow_each<H: Host>(nodes: &mut [Follower<H>]) -> bool {
         for node in &mut *nodes {
             node.wait_for_room();
         }
-        // Some node may have input soon. Waiting on the first node only lets real time pass.
-        nodes[0].wait(ms(1));
+        // The engines stay out of this wait, because their own poll would consume the edge.
+        pause([]);
     }
     turned
 }

@@ -1,4 +1,4 @@
-//! Case 53 of `tests/cases.md`: a send, or a query of the event flags, consumes the edge, and the socket
+//! A send, or a query of the event flags, consumes the edge, and the socket
 //! hangs.
 //!
 //! These tests run seeded random interleavings of everything that a host can do. Each host has only the one
@@ -164,18 +164,21 @@ fn strands_nothing(trigger: Trigger, queue_frames_max: u16, seed: u64) {
     );
 }
 
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
-fn case_53_no_interleaving_strands_a_record_on_an_edge_triggered_file_descriptor() {
+fn no_interleaving_strands_a_record_on_an_edge_triggered_file_descriptor() {
     strands_nothing(Trigger::Edge, 1_000, 0x5EED_0001);
 }
 
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
-fn case_53_no_interleaving_strands_a_record_on_a_level_triggered_file_descriptor() {
+fn no_interleaving_strands_a_record_on_a_level_triggered_file_descriptor() {
     strands_nothing(Trigger::Level, 1_000, 0x5EED_0002);
 }
 
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
-fn case_53_no_interleaving_strands_a_record_when_every_queue_is_nearly_full() {
+fn no_interleaving_strands_a_record_when_every_queue_is_nearly_full() {
     strands_nothing(Trigger::Edge, 2, 0x5EED_0003);
     strands_nothing(Trigger::Level, 3, 0x5EED_0004);
 }
@@ -203,8 +206,9 @@ impl Host for Busy {
     }
 }
 
+/// Reported in zeromq/libzmq#3641, pyzmq#199, oxen-io/oxen-mq#88.
 #[test]
-fn case_53_a_send_on_a_lane_does_not_strand_input_that_arrived_during_a_handler() {
+fn a_send_on_a_lane_does_not_strand_input_that_arrived_during_a_handler() {
     let mut nodes: Vec<_> =
         (0..3).map(|_| Follower::new(Config::default(), Trigger::Edge, Busy::default())).collect();
     let servers = [nodes[0].serve("server-0"), nodes[1].serve("server-1")];

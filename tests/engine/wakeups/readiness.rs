@@ -1,6 +1,6 @@
 //! After a lost wake-up, a record would wait for ever.
 //!
-//! Case 17 of `tests/cases.md`: a loop that reads one socket until it is empty starves other sockets. A loop
+//! A loop that reads one socket until it is empty starves other sockets. A loop
 //! that stops early may get no second event.
 
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ fn engine(config: Config, has_credit: bool) -> wakeful::Engine {
     transport::builder(config).flow_control(has_credit).build().unwrap()
 }
 
-fn case_17(trigger: Trigger) {
+fn burst_arrives(trigger: Trigger) {
     let mut nodes: Vec<_> =
         (0..3).map(|_| Follower::of(engine(roomy(), false), trigger, Counts::default())).collect();
     let servers = [nodes[0].serve("server")];
@@ -40,22 +40,22 @@ fn case_17(trigger: Trigger) {
             let begin = Instant::now();
             // On a busy machine, libzmq's own thread may not have made room yet.
             while let Err(error) = nodes[node].engine.outbox().send(&channel(), &[part]) {
-                assert!(error == SendError::WouldBlock && begin.elapsed() < s(10), "{error}");
+                assert!(error == SendError::WouldBlock && begin.elapsed() < WATCHDOG, "{error}");
                 std::thread::yield_now();
             }
         }
     }
-    // From here on neither client is turned, so both stay silent. Their records need a moment to arrive.
+    // From here on neither client is turned, so both stay silent.
+    arrive();
     let server = &mut nodes[0];
     let mut causes = Vec::new();
-    let mut last_arrival = Instant::now();
     let mut per_turn_max = 0;
-    while last_arrival.elapsed() < s(2) && server.host.from.len() < FLOOD + QUIET {
+    while server.host.from.len() < FLOOD + QUIET {
         let before = server.host.from.len();
-        let Some(cause) = server.follow(ms(50)) else { continue };
+        arrive();
+        let Some(cause) = server.follow(Duration::ZERO) else { break };
         let came = &server.host.from[before..];
         if !came.is_empty() {
-            last_arrival = Instant::now();
             causes.push(cause);
         }
         per_turn_max = per_turn_max.max(came.iter().filter(|from| **from == b"flooder").count());
@@ -76,14 +76,16 @@ fn case_17(trigger: Trigger) {
     assert!(last_quiet < FLOOD / 2, "the quiet peer must be served between batches, not at {last_quiet}");
 }
 
+/// Reported in tokio-rs/mio#45.
 #[test]
-fn case_17_a_level_triggered_host_gets_every_record_of_a_burst() {
-    case_17(Trigger::Level);
+fn a_level_triggered_host_gets_every_record_of_a_burst() {
+    burst_arrives(Trigger::Level);
 }
 
+/// Reported in tokio-rs/mio#45.
 #[test]
-fn case_17_an_edge_triggered_host_gets_every_record_of_a_burst() {
-    case_17(Trigger::Edge);
+fn an_edge_triggered_host_gets_every_record_of_a_burst() {
+    burst_arrives(Trigger::Edge);
 }
 
 /// Creates a connected server and client. Neither has anything to do before its next due time.
@@ -155,7 +157,7 @@ fn a_host_that_turns_only_when_due_gets_the_loss_of_a_peer() {
         drop(nodes);
         let begin = Instant::now();
         while server.host.events.is_empty() {
-            assert!(begin.elapsed() < s(5), "no loss in 5 s");
+            assert!(begin.elapsed() < WATCHDOG, "no loss");
             server.follow(ms(50));
             // Virtual time passes, as it does for a host that sleeps until the next due time.
             server.now += ms(1);
@@ -175,17 +177,14 @@ fn records_sent_by_a_handler_leave_without_another_wake_up() {
 
 /// Sends to the server until the queue stays full. Returns the number of accepted records.
 fn fill(client: &mut Follower<Log>, part: &[u8]) -> usize {
-    let (mut sent, mut quiet_since) = (0, Instant::now());
-    // The server makes no turn meanwhile. The kernel's buffers take some time to fill.
-    while quiet_since.elapsed() < ms(250) {
-        let mut outbox = client.engine.outbox();
-        while outbox.send(&channel(), &[part]).is_ok() {
-            (sent, quiet_since) = (sent + 1, Instant::now());
-        }
-        drop(outbox);
+    fill_by(|| {
+        let sent = {
+            let mut outbox = client.engine.outbox();
+            std::iter::from_fn(|| outbox.send(&channel(), &[part]).ok()).count()
+        };
         let _ = client.turn();
-    }
-    sent
+        sent
+    })
 }
 
 /// A slot that comes free may cause no wake-up, so a waiting control record needs a timer. Large records never

@@ -330,7 +330,7 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     }
 }
 
-/// CASES 2 in real time, with a freeze just longer than the deadline.
+/// akka/akka-core#20561 in real time, with a freeze just longer than the deadline.
 #[test]
 #[ignore = "takes long in real time"]
 fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnect() {
@@ -469,7 +469,7 @@ fn everyone<'a>(
     std::iter::once(server).chain(clients).collect()
 }
 
-/// CASES 2 in virtual time: the server's process stands still for 60 s while its peers go on.
+/// akka/akka-core#20561 in virtual time: the server's process stands still for 60 s while its peers go on.
 #[test]
 fn a_server_frozen_for_a_minute_passes_no_verdict_on_eight_healthy_peers() {
     let (mut server, endpoint) = wakeful_testkit::Node::server("server");

@@ -240,9 +240,8 @@ impl Raw {
             if let Some(seen) = self.take(&fits) {
                 return seen;
             }
-            watchdog.check(what);
             let _ = node.turn();
-            node.pause();
+            watchdog.nap(what);
         }
     }
 
