@@ -10,6 +10,7 @@ mod client_server;
 mod contract;
 mod curve;
 mod direct;
+mod earlier_names;
 mod fanout;
 mod hostile;
 mod invalid_calls;

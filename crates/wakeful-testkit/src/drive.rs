@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{DueReason, Engine};
+use wakeful::{Config, DueReason, Engine, Transport};
 
 use crate::{Node, ms, s, threads};
 
@@ -194,7 +194,21 @@ pub fn fill_by(mut round: impl FnMut() -> usize) -> usize {
     sum
 }
 
-/// Drops engines on another thread. Each drop may take 200 ms, until its last records have left.
-pub fn drop_in_background(engines: impl Send + 'static) {
-    std::thread::spawn(move || drop(engines));
+/// Returns an engine without registrations, which takes the place of one that is moved out.
+pub(crate) fn stand_in() -> Option<Engine> {
+    Engine::builder(Config::default()).transport(Transport::Direct).build().ok()
+}
+
+/// Drops an engine, and returns when its last records are out. It then waits 200 ms for peers that the test does not
+/// turn, but on another thread.
+pub fn drop_without_the_wait(engine: &mut Engine) {
+    if std::thread::panicking() {
+        return;
+    }
+    let snapshot = engine.snapshot();
+    let has_peers = !(snapshot.connections.is_empty() && snapshot.sessions.is_empty());
+    let Some(stand_in) = has_peers.then(stand_in).flatten() else { return };
+    let engine = std::mem::replace(engine, stand_in);
+    let dropping = std::thread::spawn(move || drop(engine));
+    wait_until("the engine stops", || dropping.is_finished() || threads::rest().is_some());
 }

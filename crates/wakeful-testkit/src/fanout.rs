@@ -25,9 +25,10 @@ pub fn ticks() -> ChannelName {
 /// Creates a publishing engine and returns its endpoint.
 pub fn publisher_node() -> (Node, Endpoint) {
     let mut node = Node::new();
-    // The beacon grid starts at the last turn before `broadcast`.
+    // The beacon grid starts at the last turn before `bind_publisher`.
     let _ = node.turn();
-    let bound = node.engine.broadcast(Publisher::new(ticks(), "tcp://127.0.0.1:0".parse().unwrap())).unwrap();
+    let bound =
+        node.engine.bind_publisher(Publisher::new(ticks(), "tcp://127.0.0.1:0".parse().unwrap())).unwrap();
     (node, Endpoint::try_from(&bound).unwrap())
 }
 

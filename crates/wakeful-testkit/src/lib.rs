@@ -64,6 +64,12 @@ pub struct Node {
     pub now: Instant,
 }
 
+impl Drop for Node {
+    fn drop(&mut self) {
+        drop_without_the_wait(&mut self.engine);
+    }
+}
+
 /// A host that records every event. With `echo` it answers each request with the request's own parts instead.
 #[derive(Default)]
 pub struct Log {
@@ -121,6 +127,11 @@ impl Node {
 
     pub fn of(engine: Engine) -> Self {
         Self { engine, inbox: Log::default(), now: Instant::now() }
+    }
+
+    /// Returns the engine, for a test that needs the whole wait of its drop.
+    pub fn into_engine(mut self) -> Engine {
+        std::mem::replace(&mut self.engine, stand_in().unwrap())
     }
 
     /// Registers this node as a client of one server.

@@ -96,6 +96,12 @@ pub struct End {
     way: Way,
 }
 
+impl Drop for End {
+    fn drop(&mut self) {
+        crate::drop_without_the_wait(&mut self.engine);
+    }
+}
+
 impl Way {
     pub fn end(self, engine: Engine) -> End {
         End { engine, host: Tally::default(), now: Instant::now(), sent: 0, way: self }
@@ -174,9 +180,9 @@ impl End {
     pub fn set_list(&mut self, to: &[Endpoint]) {
         let nodes: Vec<_> = to.iter().map(|at| NodeEndpoint { endpoint: at.clone(), rid: None }).collect();
         if self.way.is_mesh {
-            self.engine.set_endpoints(&mesh(), 0, &nodes)
+            self.engine.set_node_endpoints(&mesh(), 0, &nodes)
         } else {
-            self.engine.set_servers(&channel(), to)
+            self.engine.set_server_endpoints(&channel(), to)
         }
         .unwrap();
     }

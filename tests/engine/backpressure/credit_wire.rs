@@ -150,8 +150,8 @@ fn a_listener_can_refuse_peers_without_credit() {
 }
 
 /// Goes on with the engine of a node, whose host answers each request with this many bytes.
-fn answering(Node { engine, now, .. }: Node, bytes: usize) -> End {
-    let mut end = TCP[0].end(engine);
+fn answering(node: Node, bytes: usize) -> End {
+    let (now, mut end) = (node.now, TCP[0].end(node.into_engine()));
     (end.now, end.host.reply_bytes) = (now, Some(bytes));
     end
 }

@@ -7,7 +7,7 @@ use wakeful::{
     RegisterError, Registration, ReplyToken, RequestId, Server,
 };
 use wakeful_testkit::mesh::{mesh, plain, weight};
-use wakeful_testkit::stream::{End, TCP, Way, run};
+use wakeful_testkit::stream::{TCP, Way, run};
 use wakeful_testkit::{Node, any, channel, rid, s, transport};
 
 fn back() -> ChannelName {
@@ -52,7 +52,8 @@ fn a_gateway_that_pauses_its_front_still_gets_the_replies_of_its_back() {
         gateway.engine.connect(client).unwrap();
         let mut ends = [gateway, worker, way.sender(&[at])];
         run(&mut ends, |ends| ends.each_ref().map(|end| end.host.ready) == [2, 1, 1]);
-        let [End { mut engine, now, .. }, worker, mut caller] = ends;
+        let [mut gateway, worker, mut caller] = ends;
+        let (now, engine) = (gateway.now, &mut gateway.engine);
         let mut host = Forwarder { front: front(way), pending: HashMap::new(), pending_max: 0 };
         caller.ask(1_000);
         run(&mut [worker, caller], |[worker, caller]| {
@@ -103,7 +104,7 @@ fn the_pause_of_one_mesh_node_holds_only_its_own_calls_to_itself() {
 #[test]
 fn only_a_registration_that_carries_calls_can_be_paused() {
     let mut engine = transport::engine(Config::default());
-    engine.broadcast(Publisher::new(back(), any())).unwrap();
+    engine.bind_publisher(Publisher::new(back(), any())).unwrap();
     let mut pause = |end| engine.set_registration_pressure(&end, Pressure::Paused);
     assert_eq!(pause(Registration::Publisher(back())), Err(RegisterError::NotApplicable));
     assert_eq!(pause(front(TCP[0])), Err(RegisterError::UnknownChannel { channel: channel() }));

@@ -2,7 +2,7 @@
 
 use wakeful::{Config, Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{any, channel, drop_in_background, ms, rid, transport};
+use wakeful_testkit::{any, channel, ms, rid, transport};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -44,7 +44,6 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
         let windows = ends[0].engine.snapshot().connections.into_iter().map(|each| each.flow.receive_window);
         assert_eq!(windows.max(), Some(TCP_CEILING + if way.is_mesh { 64 << 10 } else { 0 }));
         assert_no_loss(&ends);
-        drop_in_background(ends);
     }
 }
 
@@ -59,7 +58,6 @@ fn a_job_that_sends_and_stops_loses_nothing_while_others_have_the_budget() {
         run(&mut ends[..1], |ends| !ends[0].host.lost.is_empty());
         stop.join().unwrap();
         assert_eq!(ends[0].host.messages - before, 1_000);
-        drop_in_background(ends);
     }
 }
 

@@ -114,7 +114,7 @@ fn replacing_a_clients_servers_leaves_the_remaining_connections_alone() {
     client.engine.connect(servers).unwrap();
     until(&mut [&mut one, &mut two, &mut client], "ready", |nodes| nodes[2].ready_peers() == 2);
     client.events();
-    client.engine.outbox().set_servers(&channel(), &[at_two.clone(), at_three.clone()]).unwrap();
+    client.engine.outbox().set_server_endpoints(&channel(), &[at_two.clone(), at_three.clone()]).unwrap();
     until(&mut [&mut one, &mut two, &mut three, &mut client], "replaced", |nodes| {
         nodes[2].ready_peers() == 1 && nodes[0].ready_peers() == 0 && nodes[3].ready_peers() == 2
     });
@@ -140,13 +140,13 @@ fn replacing_a_clients_servers_leaves_the_remaining_connections_alone() {
     });
 
     let refused = |client: &mut Node, endpoints: &[Endpoint]| {
-        client.engine.outbox().set_servers(&channel(), endpoints).unwrap_err()
+        client.engine.outbox().set_server_endpoints(&channel(), endpoints).unwrap_err()
     };
     assert_eq!(refused(&mut client, &[]), RegisterError::NoEndpoint { channel: channel() });
     let twice = refused(&mut client, &[at_three.clone(), at_three.clone()]);
     assert!(matches!(twice, RegisterError::EndpointTwice { .. }));
     let elsewhere: ChannelName = "elsewhere".parse().unwrap();
-    let unknown = client.engine.outbox().set_servers(&elsewhere, &[at_two]).unwrap_err();
+    let unknown = client.engine.outbox().set_server_endpoints(&elsewhere, &[at_two]).unwrap_err();
     assert_eq!(unknown, RegisterError::UnknownChannel { channel: elsewhere });
     assert_eq!(client.ready_peers(), 2, "the refused calls changed nothing");
     client.engine.stop(&mut client.inbox);

@@ -151,7 +151,7 @@ fn a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait
     for connection in server.engine.snapshot().connections {
         assert!(server.engine.close(connection.peer.connection()));
     }
-    drop(server.engine);
+    drop(server.into_engine());
     // A client that waits for its retry has also seen its old socket close.
     while clients.iter_mut().any(|client| client.seen.ready || client.is_under_way()) {
         clients.iter_mut().for_each(Crowded::turn);

@@ -39,7 +39,7 @@ fn checks_go_on_while_the_store_cannot_be_read() {
     let raw = RawNode::listening(&name(0));
     let node = node_descriptor(&name(0), raw.admission.generation, Some(raw.at()));
     let (mut engine, _) = Node::join(wakeful::MeshNode::new(mesh(), rid("node")));
-    engine.engine.set_descriptors(&mesh(), &[node]).unwrap();
+    engine.engine.set_node_descriptors(&mesh(), &[node]).unwrap();
     let mut raws = vec![raw];
     raws[0].admit(&mut engine);
     let scene = Scene::begin(engine, raws);
@@ -50,7 +50,7 @@ fn stays_ready<P: Probed>(mut scene: Scene<P>, topology: &TopologyName) {
     scene.answers = vec![true];
     scene.ack(0, scene.asked(0));
     for second in 1..=61 {
-        scene.node.engine.store_unavailable(topology).unwrap();
+        scene.node.engine.registry_unavailable(topology).unwrap();
         scene.follow(s(second));
     }
     assert!(scene.is_ready(0) && scene.lost().is_empty() && scene.missed().is_empty(), "{topology}");
@@ -70,7 +70,7 @@ fn publishers_stay_ready_while_the_store_cannot_be_read() {
     node.engine.subscribe(Subscriber::new(ticks()).described_publisher(publisher)).unwrap();
     raw.subscribed(&mut node, 1, s(0));
     for _ in 0..40 {
-        node.engine.store_unavailable(&TopologyName::Fanout(ticks())).unwrap();
+        node.engine.registry_unavailable(&TopologyName::Fanout(ticks())).unwrap();
         raw.beacon();
         wakeful_testkit::settle(&mut [&mut node]);
         let _ = node.pass(s(1));

@@ -94,7 +94,7 @@ fn a_publisher_is_ready_with_its_first_record() {
 fn the_beacon_has_two_frames_of_fixed_bytes_every_5_s() {
     let mut node = Node::new();
     let bind = "tcp://127.0.0.1:0".parse().unwrap();
-    let bound = node.engine.broadcast(Publisher::new(channel(), bind)).unwrap();
+    let bound = node.engine.bind_publisher(Publisher::new(channel(), bind)).unwrap();
     let mut raw = Raw::subscriber(&Endpoint::try_from(&bound).unwrap());
     // libzmq drops records until the subscription has arrived. The first record shows that it has.
     until(&mut [&mut node], "the subscription", |nodes| {
@@ -160,7 +160,7 @@ fn a_beacon_is_neither_answered_nor_delivered_nor_counted() {
 fn no_application_can_publish_the_reserved_topic() {
     let mut node = Node::new();
     let bind = "tcp://127.0.0.1:0".parse().unwrap();
-    node.engine.broadcast(Publisher::new(channel(), bind)).unwrap();
+    node.engine.bind_publisher(Publisher::new(channel(), bind)).unwrap();
     let mut publish = |topic: &[u8]| node.engine.outbox().publish(&channel(), topic, &[&PAYLOAD]);
     assert_eq!(publish(&TOPIC), Err(SendError::ReservedTopic));
     assert_eq!(publish(&[&TOPIC[..], b"!"].concat()), Ok(()));

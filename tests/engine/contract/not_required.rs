@@ -28,7 +28,7 @@ fn descriptors_leave_out_a_pair_of_object_clients() {
     let mut raw = RawNode::listening("raw");
     let (mut node, _) = Node::join(plain("node").role(ObjectRole::Client));
     let described = client("raw", Some(raw.at()));
-    node.outbox().set_descriptors(&mesh(), std::slice::from_ref(&described)).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), std::slice::from_ref(&described)).unwrap();
     nobody_dials(&mut node, &mut raw);
     let snapshot = node.engine.snapshot();
     let [known] = &snapshot.meshes[0].nodes[..] else { panic!("{snapshot:?}") };
@@ -43,7 +43,7 @@ fn descriptors_leave_out_a_pair_of_object_clients() {
         let mut raw = RawNode::listening("raw");
         let needed = NodeDescriptor { endpoint: Some(raw.at()), ..needed };
         let (mut node, _) = Node::join(plain("node").role(ObjectRole::Client));
-        node.outbox().set_descriptors(&mesh(), &[needed]).unwrap();
+        node.outbox().set_node_descriptors(&mesh(), &[needed]).unwrap();
         raw.hello(&mut node, APPLICATION);
         let snapshot = node.engine.snapshot();
         assert_eq!(snapshot.meshes[0].nodes[0].dialler, Some(Dialler::Here));
@@ -57,7 +57,7 @@ fn a_needed_node_is_dialled_again_after_another_process_said_not_required() {
     let mut raw = RawNode::listening("raw");
     let (mut node, _) = Node::join(plain("node").role(ObjectRole::Client));
     let needed = NodeDescriptor { serves: vec![(named("work"), weight(1))], ..client("raw", Some(raw.at())) };
-    node.outbox().set_descriptors(&mesh(), &[needed]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[needed]).unwrap();
     raw.hello(&mut node, APPLICATION);
     raw.send(APPLICATION, &reject(13), &[]);
     until(&mut [&mut node], "the refusal arrives", |nodes| {
@@ -137,7 +137,7 @@ fn only_a_changed_intent_retries_a_pair_that_was_not_required() {
     let (mut node, _) = Node::join(plain("node").role(ObjectRole::Client).peer(raw.at()));
     let options = |node: &mut Node, configuration: u64, endpoint: &Endpoint, expected: Option<&str>| {
         let options = NodeEndpoint { endpoint: endpoint.clone(), rid: expected.map(rid) };
-        node.outbox().set_endpoints(&mesh(), configuration, &[options]).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), configuration, &[options]).unwrap();
     };
     not_required(&mut raw, &mut node, true);
     let at = raw.at();

@@ -69,14 +69,14 @@ fn a_reconnect_redoes_the_verification_of_identity() {
     verifies_again(&mut scene);
 }
 
-/// If the new list of `set_servers` names a server again, the server is left alone. The connection stays, and
+/// If the new list of `set_server_endpoints` names a server again, the server is left alone. The connection stays, and
 /// the client still expects the same identity. (Reconnect 1)
 #[test]
 fn a_server_that_is_named_again_stays_connected_and_is_still_verified() {
     let mut scene = client_with_expectations();
     let another = Raw::server(&name(1));
     let servers = [scene.raws[0].endpoint(), another.endpoint.clone()];
-    scene.node.engine.set_servers(&channel(), &servers).unwrap();
+    scene.node.engine.set_server_endpoints(&channel(), &servers).unwrap();
     scene.hear();
     assert!(scene.is_ready(0) && scene.events.is_empty(), "{:?}", scene.events);
     verifies_again(&mut scene);
@@ -418,7 +418,7 @@ fn a_reconnect_of_a_pair_redoes_the_verification_of_identity() {
     let (role, serves) = (ObjectRole::None, Vec::new());
     let described =
         NodeDescriptor { rid: rid(&name(0)), generation: generation(5), security, role, serves, endpoint };
-    node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[described]).unwrap();
     verifies_again(&mut Scene::accepted(node, vec![Peer::Mesh(raw)]));
 }
 
@@ -443,7 +443,7 @@ fn a_node_that_comes_back_is_verified_by_the_listener() {
         serves,
         endpoint: None,
     };
-    scene.node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    scene.node.outbox().set_node_descriptors(&mesh(), &[described]).unwrap();
     scene.raws[0].kill();
     scene.until_lost(1);
     for (change, reason) in changes {

@@ -293,14 +293,14 @@ fn replaced_descriptors_leave_the_others_alone() {
     let OwnedEvent::PublisherReady { publisher } = &stage.diary[0].1 else { panic!("{:?}", stage.diary) };
     assert_eq!((publisher.rid(), publisher.generation()), (Some(&rid("p0")), Some(generation(1))));
 
-    stage.node.engine.outbox().set_publishers(&ticks(), &descriptors).unwrap();
+    stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &descriptors).unwrap();
     stage.follow(stage.elapsed() + s(1));
     assert_eq!(retired(&stage), [], "the same snapshot must change nothing");
 
     stage.raws.push(RawPublisher::new());
     stage.beats.push(false);
     descriptors[0] = described(&stage.raws[2], "p2", 1);
-    stage.node.engine.outbox().set_publishers(&ticks(), &descriptors).unwrap();
+    stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &descriptors).unwrap();
     let Stage { node, raws, .. } = &mut stage;
     raws[2].subscribed(node, 1, ms(5));
     stage.beacon(2);
@@ -325,7 +325,7 @@ fn another_generation_is_another_publisher() {
     for number in &numbers[1..] {
         let before = stage.raws[0].count(1, TOPIC);
         let descriptor = described(&stage.raws[0], "p0", *number);
-        stage.node.engine.outbox().set_publishers(&ticks(), &[descriptor]).unwrap();
+        stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &[descriptor]).unwrap();
         stage.until_later(ms(5), "another socket", |stage| stage.raws[0].count(1, TOPIC) > before);
         assert!(stage.snapshot().sources.is_empty());
         stage.beacon(0);
@@ -395,7 +395,7 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
             match first_step {
                 First::Nothing => {}
                 First::List(list, turns) => {
-                    node.engine.outbox().set_publishers(&ticks(), list).unwrap();
+                    node.engine.outbox().set_publisher_descriptors(&ticks(), list).unwrap();
                     (0..turns).for_each(|_| _ = node.turn());
                 }
                 First::RegisterAgain => {
@@ -403,7 +403,7 @@ fn a_new_socket_waits_for_the_physical_close_of_the_old_one() {
                     node.engine.subscribe(subscriber()).unwrap();
                 }
             }
-            node.engine.outbox().set_publishers(&ticks(), last_list).unwrap();
+            node.engine.outbox().set_publisher_descriptors(&ticks(), last_list).unwrap();
             // The first turn closes the old socket, if it is still open. The attempt is due in the second
             // turn at the latest.
             let _ = node.turn();
@@ -481,9 +481,9 @@ fn fixed_endpoints_and_descriptors_do_not_mix() {
     let mut stage = Stage::ready(1, &[]);
     let raw = RawPublisher::new();
     let descriptor = described(&raw, "p", 1);
-    let pushed = stage.node.engine.outbox().set_publishers(&ticks(), from_ref(&descriptor));
+    let pushed = stage.node.engine.outbox().set_publisher_descriptors(&ticks(), from_ref(&descriptor));
     assert_eq!(pushed, mixed);
-    assert_eq!(stage.node.engine.outbox().set_publishers(&ticks(), &[]), mixed);
+    assert_eq!(stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &[]), mixed);
     stage.turn();
     assert!(stage.is_ready(0));
 
@@ -501,9 +501,9 @@ fn fixed_endpoints_and_descriptors_do_not_mix() {
         let mut outbox = node.engine.outbox();
         if has_endpoints {
             outbox.set_publisher_endpoints(&ticks(), from_ref(&raw.endpoint)).unwrap();
-            assert_eq!(outbox.set_publishers(&ticks(), &[]), mixed);
+            assert_eq!(outbox.set_publisher_descriptors(&ticks(), &[]), mixed);
         } else {
-            outbox.set_publishers(&ticks(), &[]).unwrap();
+            outbox.set_publisher_descriptors(&ticks(), &[]).unwrap();
             assert_eq!(outbox.set_publisher_endpoints(&ticks(), from_ref(&raw.endpoint)), mixed);
         }
     }

@@ -269,7 +269,7 @@ fn a_mesh_nodes_key_list_applies_to_nodes_that_dial_it_and_to_nodes_that_it_dial
     let (mut thief, at) = Node::join(listening("b").keys(c.clone()));
     let at = application(&at.unwrap()).with_key(c.public);
     let to_thief = [wakeful::NodeEndpoint { endpoint: at, rid: None }];
-    node.outbox().set_endpoints(&mesh(), 0, &to_thief).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &to_thief).unwrap();
     until(&mut [&mut node, &mut thief], "the RID is refused", |nodes| {
         let mismatch = Failure::Unexpected(RejectReason::IdentityMismatch);
         last_failure(nodes[0]) == Some(LastFailure::Failed(mismatch))
@@ -311,7 +311,7 @@ fn a_rid_configured_with_an_endpoint_is_accepted_only_with_that_endpoints_key() 
         rid: Some(rid("0")),
     };
     let (mut node, bound) = Node::join(listening("a").keys(a.clone()));
-    node.outbox().set_endpoints(&mesh(), 0, std::slice::from_ref(&expected)).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, std::slice::from_ref(&expected)).unwrap();
     let at = application(&bound.unwrap()).with_key(a.public);
     let (mut thief, _) = Node::join(listening("0").keys(c).peer(at.clone()));
     is_refused(&mut node, &mut thief, Failure::Refused(RejectReason::IdentityMismatch));
@@ -320,7 +320,7 @@ fn a_rid_configured_with_an_endpoint_is_accepted_only_with_that_endpoints_key() 
     // A new key at the endpoint ends the connection that the old key has.
     node.events();
     let moved = wakeful::NodeEndpoint { endpoint: expected.endpoint.clone().with_key(a.public), ..expected };
-    assert_eq!(node.outbox().set_endpoints(&mesh(), 0, &[moved]), Ok(()));
+    assert_eq!(node.outbox().set_node_endpoints(&mesh(), 0, &[moved]), Ok(()));
     let _ = node.turn();
     assert_eq!(losses(&mut node), [LostReason::KeyRevoked]);
 }
@@ -356,7 +356,7 @@ fn a_described_node_is_accepted_only_with_the_key_in_its_descriptor() {
     let at = application(&bound.unwrap()).with_key(a.public);
     let described =
         node_descriptor("0", 1, Some("tcp://127.0.0.1:9".parse::<Endpoint>().unwrap().with_key(b.public)));
-    node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[described]).unwrap();
     let (mut thief, _) = Node::join(listening("0").generation(generation(1)).keys(c).peer(at.clone()));
     let mismatch = Failure::Refused(RejectReason::SecurityIdentityMismatch);
     is_refused(&mut node, &mut thief, mismatch);
@@ -379,13 +379,13 @@ fn invalid_key_lists_are_refused_and_change_nothing() {
     let doubled = serve(vec![listed.clone(), named()]).keys(own.clone());
     assert_eq!(engine.serve(doubled).err(), Some(twice.clone()));
     let publisher = || Publisher::new("ticks".parse().unwrap(), any()).keys(own.clone());
-    assert_eq!(engine.broadcast(publisher().allowed_keys([named()])).err(), Some(unbound.clone()));
+    assert_eq!(engine.bind_publisher(publisher().allowed_keys([named()])).err(), Some(unbound.clone()));
     let deaf = plain("a").keys(own.clone()).allowed_keys([known.public]);
     assert_eq!(engine.join(deaf).err(), Some(RegisterError::NotListening));
     assert!(engine.snapshot().topologies.is_empty());
 
     let at = engine.serve(serve(vec![listed.clone()]).keys(own.clone())).unwrap();
-    engine.broadcast(publisher()).unwrap();
+    engine.bind_publisher(publisher()).unwrap();
     let at = Endpoint::try_from(&at).unwrap().with_key(own.public);
     engine.connect(Client::new(channel(), rid("b")).server(at.clone())).unwrap();
     let set = |engine: &mut wakeful::Engine, end, list: &[AllowedKey]| {
@@ -421,7 +421,7 @@ fn a_revoked_key_cannot_subscribe_again_but_its_open_subscription_goes_on() {
     let ticks: wakeful::ChannelName = "ticks".parse().unwrap();
     let mut publisher = Node::new();
     let bound = Publisher::new(ticks.clone(), any()).keys(own.clone()).allowed_keys([known.public]);
-    let bound = publisher.engine.broadcast(bound).unwrap();
+    let bound = publisher.engine.bind_publisher(bound).unwrap();
     let at = Endpoint::try_from(&bound).unwrap().with_key(own.public);
     let subscribe = || {
         let mut node = Node::new();

@@ -92,7 +92,7 @@ fn a_server_whose_key_has_changed_must_still_have_the_expected_rid() {
     let expects = Client::new(channel(), rid("client"));
     let expects = expects.expected_server(at.clone().with_key(before.public), rid("another"), None, None);
     client.engine.connect(expects).unwrap();
-    client.engine.set_servers(&channel(), &[at.with_key(own.public)]).unwrap();
+    client.engine.set_server_endpoints(&channel(), &[at.with_key(own.public)]).unwrap();
     fails(&mut server, &mut client, Failure::Unexpected(RejectReason::IdentityMismatch));
 }
 
@@ -205,7 +205,7 @@ fn a_subscriber_whose_key_is_not_allowed_reports_key_refused() {
     let ticks: wakeful::ChannelName = "ticks".parse().unwrap();
     let bound = publisher
         .engine
-        .broadcast(
+        .bind_publisher(
             wakeful::Publisher::new(ticks.clone(), any()).keys(own.clone()).allowed_keys([known.public]),
         )
         .unwrap();

@@ -90,9 +90,9 @@ fn all_endpoints_of_a_topology_have_keys_or_none_has() {
     assert!(matches!(refused, Err(RegisterError::KeysOverIpc { .. })), "{refused:?}");
     assert!(engine.snapshot().topologies.is_empty(), "nothing was changed");
     engine.connect(client().server(keyed.clone())).unwrap();
-    assert_eq!(engine.set_servers(&channel(), &[at]), Err(missing));
+    assert_eq!(engine.set_server_endpoints(&channel(), &[at]), Err(missing));
     assert_eq!(engine.snapshot().intents.len(), 1);
-    engine.set_servers(&channel(), &[keyed]).unwrap();
+    engine.set_server_endpoints(&channel(), &[keyed]).unwrap();
 }
 
 /// After a node has joined, the host names further peers by descriptors or by a list of endpoints. The engine
@@ -106,13 +106,13 @@ fn peers_added_to_a_mesh_node_later_must_have_keys_if_and_only_if_the_node_has()
     let missing = |port| Err(RegisterError::PeerKeyMissing { endpoint: at(port) });
     // A node with keys dials no endpoint that has no key.
     let (mut keyed, _) = Node::join(listening("a").keys(own));
-    assert_eq!(keyed.outbox().set_descriptors(&mesh(), &[described(at(9))]), missing(9));
+    assert_eq!(keyed.outbox().set_node_descriptors(&mesh(), &[described(at(9))]), missing(9));
     let plain_peer = NodeEndpoint { endpoint: at(9), rid: None };
-    assert_eq!(keyed.outbox().set_endpoints(&mesh(), 0, &[plain_peer]), missing(9));
-    keyed.outbox().set_descriptors(&mesh(), &[described(at(9).with_key(other.public))]).unwrap();
+    assert_eq!(keyed.outbox().set_node_endpoints(&mesh(), 0, &[plain_peer]), missing(9));
+    keyed.outbox().set_node_descriptors(&mesh(), &[described(at(9).with_key(other.public))]).unwrap();
     // A node that already dials without a key accepts no descriptor with a key.
     let (mut open, _) = Node::join(plain("a").peer(at(9)));
-    let refused = open.outbox().set_descriptors(&mesh(), &[described(at(10).with_key(other.public))]);
+    let refused = open.outbox().set_node_descriptors(&mesh(), &[described(at(10).with_key(other.public))]);
     assert_eq!(refused, missing(9));
     assert_eq!(open.engine.snapshot().intents.len(), 1, "nothing was changed");
 }
@@ -151,7 +151,8 @@ fn a_proxy_between_a_publisher_and_a_subscriber_with_keys_sees_no_plain_text() {
     let a = pair();
     let ticks = ChannelName::new("ticks").unwrap();
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
-    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(a.clone())).unwrap();
+    let bound =
+        publisher.engine.bind_publisher(Publisher::new(ticks.clone(), any()).keys(a.clone())).unwrap();
     let (at, heard) = tap(&Endpoint::try_from(&bound).unwrap());
     subscriber
         .engine
@@ -171,7 +172,8 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
     let own = pair();
     let ticks = ChannelName::new("ticks").unwrap();
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
-    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any()).keys(own.clone())).unwrap();
+    let bound =
+        publisher.engine.bind_publisher(Publisher::new(ticks.clone(), any()).keys(own.clone())).unwrap();
     let at = Endpoint::try_from(&bound).unwrap().with_key(own.public);
     subscriber.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
     until(&mut [&mut publisher, &mut subscriber], "ready", |nodes| {

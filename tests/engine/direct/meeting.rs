@@ -54,7 +54,7 @@ fn published_records_pass_between_any_two_transports_in_both_kinds_with_and_with
         if kind & 2 == 2 {
             (publisher, subscriber) = (publisher.secret(secret.clone()), subscriber.secret(secret.clone()));
         }
-        let at = Endpoint::try_from(&source.engine.broadcast(publisher).unwrap()).unwrap();
+        let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         sink.engine.subscribe(subscriber.publisher(at)).unwrap();
         until(&mut [&mut source, &mut sink], "a first record", |nodes| {
             nodes[0].engine.publish(&ticks(), b"t", &[]).unwrap();
@@ -82,16 +82,16 @@ fn keys_are_refused_with_an_error_that_names_the_remedy() {
     };
     let plain: Endpoint = "tcp://127.0.0.1:1".parse().unwrap();
     let keyed = plain.clone().with_key(keys.public);
-    let mut engine = node_with(seeded()).engine;
+    let mut engine = node_with(seeded()).into_engine();
     let refusals = [
         engine.serve(Server::new(channel(), rid("a"), any()).keys(keys.clone())).err(),
-        engine.broadcast(Publisher::new(ticks(), any()).keys(keys.clone())).err(),
+        engine.bind_publisher(Publisher::new(ticks(), any()).keys(keys.clone())).err(),
         engine.join(listening("a").keys(keys)).err(),
         engine.subscribe(Subscriber::new(ticks()).publisher(keyed.clone())).err(),
         engine.connect(Client::new(channel(), rid("a")).server(keyed.clone())).err(),
         engine
             .connect(Client::new(channel(), rid("a")).server(plain))
-            .and_then(|()| engine.set_servers(&channel(), &[keyed]))
+            .and_then(|()| engine.set_server_endpoints(&channel(), &[keyed]))
             .err(),
     ];
     assert_eq!(refusals, [const { Some(RegisterError::KeysNeedLibzmq) }; 6]);

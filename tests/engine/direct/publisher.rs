@@ -10,7 +10,7 @@ use super::{Wire, node_with};
 
 fn publisher(with: impl FnOnce(Publisher) -> Publisher) -> (Node, Endpoint) {
     let mut node = node_with(seeded());
-    let bound = node.engine.broadcast(with(Publisher::new(ticks(), any()))).unwrap();
+    let bound = node.engine.bind_publisher(with(Publisher::new(ticks(), any()))).unwrap();
     (node, Endpoint::try_from(&bound).unwrap())
 }
 
@@ -163,7 +163,9 @@ fn a_subscriber_with_too_many_filters_is_closed_alone() {
     wires[1].stream.shutdown(std::net::Shutdown::Both).unwrap();
     until_filters(&mut node, &[]);
     assert_eq!(node.engine.snapshot().counters.protocol_errors, 1);
-    assert!(node.engine.broadcast(Publisher::new("other".parse().unwrap(), any()).filters_max(0)).is_err());
+    assert!(
+        node.engine.bind_publisher(Publisher::new("other".parse().unwrap(), any()).filters_max(0)).is_err()
+    );
 }
 
 fn many_filters(count: u32) -> Vec<u8> {

@@ -112,7 +112,7 @@ fn a_closed_publisher_is_lost_at_once_and_ready_again_when_it_returns() {
     });
     assert_eq!(lost, vec![(endpoint.clone(), LostReason::Transport)]);
     let mut again = Node::new();
-    again.engine.broadcast(Publisher::new(ticks(), endpoint.as_str().parse().unwrap())).unwrap();
+    again.engine.bind_publisher(Publisher::new(ticks(), endpoint.as_str().parse().unwrap())).unwrap();
     until(&mut [&mut subscriber, &mut again], "ready again", |nodes| {
         nodes[0].now += ms(100);
         nodes[1].now += ms(100);

@@ -25,7 +25,7 @@ fn publishers_named_between_turns_wake_a_waiting_host() {
     node.engine.subscribe(Subscriber::new(ticks())).unwrap();
     wakeful_testkit::until(&mut [&mut node], "no wake-up is pending", |nodes| !would_wake(nodes[0]));
     let mut raw = RawPublisher::new();
-    node.engine.outbox().set_publishers(&ticks(), &[described(&raw)]).unwrap();
+    node.engine.outbox().set_publisher_descriptors(&ticks(), &[described(&raw)]).unwrap();
     assert!(would_wake(&node));
     raw.subscribed(&mut node, 1, ms(0));
 }
@@ -40,7 +40,7 @@ impl Host for Fickle {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         if matches!(event, Event::PublisherReady { .. }) {
             if self.publisher {
-                outbox.set_publishers(&ticks(), &[]).unwrap();
+                outbox.set_publisher_descriptors(&ticks(), &[]).unwrap();
             } else {
                 outbox.remove_filter(&ticks(), b"a").unwrap();
             }
@@ -116,9 +116,14 @@ fn a_publisher_removed_and_named_again_at_once_is_dialled_once_more() {
     stage.beacon(0);
     for turns in [0, 1] {
         let before = stage.raws[0].count(1, TOPIC);
-        stage.node.engine.outbox().set_publishers(&ticks(), &[]).unwrap();
+        stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &[]).unwrap();
         (0..turns).for_each(|_| stage.turn());
-        stage.node.engine.outbox().set_publishers(&ticks(), std::slice::from_ref(&descriptor)).unwrap();
+        stage
+            .node
+            .engine
+            .outbox()
+            .set_publisher_descriptors(&ticks(), std::slice::from_ref(&descriptor))
+            .unwrap();
         stage.until_later(ms(5), "dialled again", |stage| stage.raws[0].count(1, TOPIC) > before);
         stage.beacon(0);
         assert_eq!(stage.snapshot().intents.len(), 1);
@@ -181,7 +186,7 @@ fn two_generations_of_one_rid_are_two_publishers() {
     let mut stage = Stage::of(raws, options);
     stage.beacon(0);
     stage.beacon(1);
-    stage.node.engine.outbox().set_publishers(&ticks(), &descriptors[1..]).unwrap();
+    stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &descriptors[1..]).unwrap();
     stage.turn();
     assert!(matches!(stage.lost()[..], [(_, 0, LostReason::Retired)]));
     assert!(stage.is_ready(1));
@@ -220,13 +225,13 @@ fn a_paused_host_still_gets_published_records() {
 fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
     let mut publisher = Node::with(Config { published_records_max: 2, seed: Some(1), ..Config::default() });
     let any = "tcp://127.0.0.1:0".parse().unwrap();
-    let bound = publisher.engine.broadcast(Publisher::new(ticks(), any)).unwrap();
+    let bound = publisher.engine.bind_publisher(Publisher::new(ticks(), any)).unwrap();
     let mut subscriber = Node::new();
     let options = Subscriber::new(ticks()).publisher(Endpoint::try_from(&bound).unwrap()).filter(b"");
     subscriber.engine.subscribe(options).unwrap();
     let ready = |event: &OwnedEvent| matches!(event, OwnedEvent::PublisherReady { .. });
     until(&mut [&mut publisher, &mut subscriber], "ready", |nodes| {
-        nodes[0].now += ms(1);
+        nodes[0].now += ms(500);
         nodes[1].inbox.events.iter().any(ready)
     });
     let is_record = |event: &&OwnedEvent| matches!(event, OwnedEvent::Published { .. });

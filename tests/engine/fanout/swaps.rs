@@ -55,7 +55,7 @@ fn descriptors_swapped_under_load_leave_one_socket_for_each_listed_publisher() {
                 wanted.push(described(&stage.raws, number, run));
             }
         }
-        stage.node.engine.outbox().set_publishers(&ticks(), &wanted).unwrap();
+        stage.node.engine.outbox().set_publisher_descriptors(&ticks(), &wanted).unwrap();
         for _ in 0..10 {
             stage.raws.iter().for_each(|raw| raw.send(&[b"t", &swap.to_be_bytes()]));
             stage.node.now += ms(20);

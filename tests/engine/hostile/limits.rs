@@ -40,8 +40,8 @@ fn closes_and_counts((mut node, at): (Node, Endpoint), bytes: &[u8]) {
 #[test]
 fn an_http_request_is_closed_at_once_and_counted() {
     let mut publisher = Node::new();
-    let at =
-        Endpoint::try_from(&publisher.engine.broadcast(Publisher::new(channel(), any())).unwrap()).unwrap();
+    let at = Endpoint::try_from(&publisher.engine.bind_publisher(Publisher::new(channel(), any())).unwrap())
+        .unwrap();
     for listener in
         [server(|it| it), server(|it| it.secret(secret())), Node::listens(listening("a")), (publisher, at)]
     {

@@ -41,7 +41,7 @@ fn a_second_publisher_or_subscriber_of_a_channel_is_refused() {
     let (mut node, _) = publisher_node();
     node.engine.subscribe(Subscriber::new(ticks())).unwrap();
     refused(&mut node, RegisterError::SecondPublisher { channel: ticks() }, |engine| {
-        engine.broadcast(Publisher::new(ticks(), any()))
+        engine.bind_publisher(Publisher::new(ticks(), any()))
     });
     refused(&mut node, RegisterError::SecondSubscriber { channel: ticks() }, |engine| {
         engine.subscribe(Subscriber::new(ticks()).publisher(endpoint(9)))
@@ -54,11 +54,11 @@ fn a_publisher_is_refused_a_port_in_use_and_can_still_take_a_free_port() {
     let mut node = Node::new();
     // The first socket creates a ZeroMQ context, and the context stays. Create it before the state is
     // compared.
-    node.engine.broadcast(Publisher::new(ChannelName::new("other").unwrap(), any())).unwrap();
+    node.engine.bind_publisher(Publisher::new(ChannelName::new("other").unwrap(), any())).unwrap();
     let bind: BindEndpoint = taken.as_str().parse().unwrap();
     let error = RegisterError::Io { endpoint: bind.clone(), error: IoError::AddressInUse };
-    refused(&mut node, error, |engine| engine.broadcast(Publisher::new(ticks(), bind)));
-    node.engine.broadcast(Publisher::new(ticks(), any())).unwrap();
+    refused(&mut node, error, |engine| engine.bind_publisher(Publisher::new(ticks(), bind)));
+    node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap();
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn an_endpoint_named_twice_is_refused() {
     });
     node.engine.subscribe(Subscriber::new(ticks()).described_publisher(descriptor(7, 1))).unwrap();
     refused(&mut node, twice(), |engine| {
-        engine.outbox().set_publishers(&ticks(), &[descriptor(9, 1), descriptor(9, 2)])
+        engine.outbox().set_publisher_descriptors(&ticks(), &[descriptor(9, 1), descriptor(9, 2)])
     });
 }
 
@@ -88,7 +88,7 @@ fn a_channel_that_is_not_registered_is_refused() {
     // This node publishes on the channel, but does not subscribe to it.
     refused(&mut node, unknown(), |engine| engine.outbox().add_filter(&ticks(), b"t"));
     refused(&mut node, unknown(), |engine| engine.outbox().remove_filter(&ticks(), b"t"));
-    refused(&mut node, unknown(), |engine| engine.outbox().set_publishers(&ticks(), &[]));
+    refused(&mut node, unknown(), |engine| engine.outbox().set_publisher_descriptors(&ticks(), &[]));
     let mut node = Node::new();
     node.engine.subscribe(Subscriber::new(ticks())).unwrap();
     refused(&mut node, SendError::UnknownChannel, |engine| engine.outbox().publish(&ticks(), b"t", &[]));
@@ -141,11 +141,13 @@ fn after_the_stop_every_call_is_refused() {
     node.engine.stop(&mut node.inbox);
     let _ = node.turn();
     let stopped = || RegisterError::ShuttingDown;
-    refused(&mut node, stopped(), |engine| engine.broadcast(Publisher::new(ticks(), any())));
+    refused(&mut node, stopped(), |engine| engine.bind_publisher(Publisher::new(ticks(), any())));
     refused(&mut node, stopped(), |engine| engine.subscribe(Subscriber::new(ticks())));
     refused(&mut node, stopped(), |engine| engine.outbox().add_filter(&ticks(), b"t"));
     refused(&mut node, stopped(), |engine| engine.outbox().remove_filter(&ticks(), b"t"));
-    refused(&mut node, stopped(), |engine| engine.outbox().set_publishers(&ticks(), &[descriptor(9, 1)]));
+    refused(&mut node, stopped(), |engine| {
+        engine.outbox().set_publisher_descriptors(&ticks(), &[descriptor(9, 1)])
+    });
     refused(&mut node, SendError::ShuttingDown, |engine| engine.outbox().publish(&ticks(), b"t", &[]));
     assert!(node.engine.next_due().is_none());
 }

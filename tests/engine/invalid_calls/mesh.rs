@@ -56,7 +56,7 @@ fn a_channel_belongs_to_one_topology_and_one_mesh() {
     let client = Client::new(named("work"), rid("x")).server(endpoint(7));
     assert_eq!(refused(&mut node, &words, |engine| engine.connect(client)), error);
     let publisher = Publisher::new(named("work"), any());
-    assert_eq!(refused(&mut node, &words, |engine| engine.broadcast(publisher)), error);
+    assert_eq!(refused(&mut node, &words, |engine| engine.bind_publisher(publisher)), error);
     assert_eq!(refused(&mut node, &words, |engine| engine.subscribe(Subscriber::new(named("work")))), error);
     let other = elsewhere().serve(named("other"), weight(1)).serve(named("work"), weight(1));
     assert_eq!(refused(&mut node, &words, |engine| engine.join(other)), error);
@@ -64,7 +64,7 @@ fn a_channel_belongs_to_one_topology_and_one_mesh() {
     // In the reverse order, too, the topology that registers a channel first keeps it.
     node.engine.serve(Server::new(named("served"), rid("x"), any())).unwrap();
     node.engine.connect(Client::new(named("called"), rid("x")).server(endpoint(7))).unwrap();
-    node.engine.broadcast(Publisher::new(named("told"), any())).unwrap();
+    node.engine.bind_publisher(Publisher::new(named("told"), any())).unwrap();
     node.engine.subscribe(Subscriber::new(named("heard"))).unwrap();
     node.events();
     for channel in ["served", "called", "told", "heard"] {
@@ -172,7 +172,7 @@ fn a_list_that_names_an_endpoint_or_a_node_twice_changes_nothing() {
     let options = |port: u16| NodeEndpoint { endpoint: endpoint(port), rid: None };
     let words = ["tcp://127.0.0.1:7", "twice", "lobby"];
     refused(&mut node, &words, |engine| {
-        engine.outbox().set_endpoints(&mesh(), 9, &[options(7), options(8), options(7)])
+        engine.outbox().set_node_endpoints(&mesh(), 9, &[options(7), options(8), options(7)])
     });
 
     let described = |name: &str, port: Option<u16>| NodeDescriptor {
@@ -185,12 +185,13 @@ fn a_list_that_names_an_endpoint_or_a_node_twice_changes_nothing() {
     };
     let (b, c) = (described("b", Some(7)), described("c", Some(8)));
     let again = [b.clone(), c.clone(), described("b", None)];
-    let error =
-        refused(&mut node, &["node b", "twice"], |engine| engine.outbox().set_descriptors(&mesh(), &again));
+    let error = refused(&mut node, &["node b", "twice"], |engine| {
+        engine.outbox().set_node_descriptors(&mesh(), &again)
+    });
     assert_eq!(error, RegisterError::NodeTwice { rid: rid("b") });
     let same_place = [b, described("c", Some(7))];
     let words = ["tcp://127.0.0.1:7", "twice"];
-    refused(&mut node, &words, |engine| engine.outbox().set_descriptors(&mesh(), &same_place));
+    refused(&mut node, &words, |engine| engine.outbox().set_node_descriptors(&mesh(), &same_place));
     let nobody = node.outbox().send((&mesh(), &named("play")), &[b"x"]);
     assert_eq!(
         nobody,
@@ -206,10 +207,10 @@ fn a_list_of_endpoints_that_was_emptied_can_be_filled_again() {
     for _ in 0..4 {
         let mut raw = RawNode::listening("raw");
         let options = [NodeEndpoint { endpoint: raw.at(), rid: None }];
-        node.outbox().set_endpoints(&mesh(), 0, &options).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), 0, &options).unwrap();
         raw.admit(&mut node);
         assert_eq!(node.peers(), ["raw"]);
-        node.outbox().set_endpoints(&mesh(), 0, &[]).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), 0, &[]).unwrap();
         assert_eq!(node.engine.snapshot().intents.len(), 0);
         until(&mut [&mut node], "both lanes' ends", |_| raw.disconnected() == 2);
         settle(&mut [&mut node]);
@@ -237,9 +238,9 @@ fn a_call_on_a_mesh_that_this_engine_has_not_joined_is_refused() {
         }
         let words = ["mesh hall", "no node here"];
         let unknown = RegisterError::UnknownMesh { mesh: hall.clone() };
-        let called = |engine: &mut Engine| engine.outbox().set_descriptors(&hall, &[]);
+        let called = |engine: &mut Engine| engine.outbox().set_node_descriptors(&hall, &[]);
         assert_eq!(refused(node, &words, called), unknown);
-        let called = |engine: &mut Engine| engine.outbox().set_endpoints(&hall, 1, &[]);
+        let called = |engine: &mut Engine| engine.outbox().set_node_endpoints(&hall, 1, &[]);
         assert_eq!(refused(node, &words, called), unknown);
         // The mesh serves a channel of this name. But a call that names only the channel needs a ClientServer
         // client.
@@ -334,8 +335,8 @@ fn every_mesh_call_fails_after_the_engine_has_stopped() {
         let joined = refused(node, &words, |engine| engine.join(elsewhere()));
         assert_eq!(joined, RegisterError::ShuttingDown);
         let options = [NodeEndpoint { endpoint: endpoint(7), rid: None }];
-        refused(node, &words, |engine| engine.outbox().set_endpoints(&mesh(), 1, &options));
-        refused(node, &words, |engine| engine.outbox().set_descriptors(&mesh(), &[]));
+        refused(node, &words, |engine| engine.outbox().set_node_endpoints(&mesh(), 1, &options));
+        refused(node, &words, |engine| engine.outbox().set_node_descriptors(&mesh(), &[]));
         for to in ["a", "b"] {
             let to = rid(to);
             let call = |engine: &mut Engine| engine.outbox().send((&mesh(), &to), &[b"x"]);

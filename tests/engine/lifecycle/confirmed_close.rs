@@ -30,7 +30,7 @@ fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
     for way in ALL {
         for (total, bytes, is_dropped) in [(127, 10_000, false), (200, 16, false), (127, 10_000, true)] {
             let [receiver, mut sender] = way.pair();
-            let End { host, .. } = beside_a_fixed_step(receiver, move || {
+            let End { host, .. } = &beside_a_fixed_step(receiver, move || {
                 sender.fill(total, bytes);
                 if !is_dropped {
                     sender.engine.stop(&mut sender.host);
@@ -245,7 +245,7 @@ fn a_drain_waits_for_the_earlier_messages_of_a_sender_that_stands_still() {
 fn a_record_of_many_windows_arrives_although_its_sender_stops_at_once() {
     for way in ALL {
         let [receiver, mut sender] = way.pair();
-        let End { host, .. } = beside_a_fixed_step(receiver, move || sender.send(2 << 20).unwrap());
+        let End { host, .. } = &beside_a_fixed_step(receiver, move || sender.send(2 << 20).unwrap());
         assert_eq!((host.bytes, host.lost[0].0), (2 << 20, LostReason::Orderly), "{way:?}");
     }
 }

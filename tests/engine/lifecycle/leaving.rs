@@ -273,7 +273,7 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     let mut node = Node::with(seeded());
     let ticks = named("ticks");
     let bind = || "tcp://127.0.0.1:0".parse().unwrap();
-    let at = node.engine.broadcast(Publisher::new(ticks.clone(), bind())).unwrap();
+    let at = node.engine.bind_publisher(Publisher::new(ticks.clone(), bind())).unwrap();
     let slow = zmq::Context::new().socket(zmq::SUB).unwrap();
     slow.set_rcvhwm(10).unwrap();
     slow.set_rcvbuf(16_384).unwrap();
@@ -328,7 +328,7 @@ fn dropping_an_engine_takes_little_more_than_a_second_in_any_state() {
             _ => node.engine.stop(&mut node.inbox),
         }
         let begin = Stopwatch::start();
-        drop(node.engine);
+        drop(node.into_engine());
         assert!(begin.elapsed() < ms(1_300), "state {state}: the drop took {:?}", begin.elapsed());
     }
 }

@@ -123,7 +123,7 @@ impl Race {
                 self.server.engine.unregister(&Registration::Server(channel())).unwrap();
                 self.at = serve(&mut self.server);
                 let at = self.at.clone();
-                self.client.engine.set_servers(&channel(), &[at]).unwrap();
+                self.client.engine.set_server_endpoints(&channel(), &[at]).unwrap();
             }
             16 if self.dice.roll(3) == 0 => {
                 self.client.engine.unregister(&Registration::Client(channel())).unwrap();

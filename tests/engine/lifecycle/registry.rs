@@ -98,7 +98,7 @@ fn a_new_server_does_not_inherit_the_weight_of_the_server_that_it_replaces() {
             let new = described("a", 2, nowhere.clone());
             client.engine.set_server_descriptors(&channel(), &[new]).unwrap();
         } else {
-            client.engine.set_servers(&channel(), from_ref(&nowhere)).unwrap();
+            client.engine.set_server_endpoints(&channel(), from_ref(&nowhere)).unwrap();
         }
         let unavailable = Err(SendError::RouteNotConnected(NoRoute::Unavailable));
         assert_eq!(call(&mut client), unavailable, "described: {is_described}");
@@ -144,11 +144,11 @@ fn an_older_or_conflicting_registry_revision_is_refused() {
     assert_eq!((client.ready_peers(), client.engine.snapshot().registries[0].revision), (1, Some(5)));
 
     let (mut node, _) = Node::join(listening("a"));
-    node.engine.set_descriptors(&mesh(), Descriptors::at(5, &[])).unwrap();
-    let older = node.engine.set_descriptors(&mesh(), Descriptors::at(4, &[]));
+    node.engine.set_node_descriptors(&mesh(), Descriptors::at(5, &[])).unwrap();
+    let older = node.engine.set_node_descriptors(&mesh(), Descriptors::at(4, &[]));
     assert_eq!(older, Err(RegisterError::RevisionOlder { revision: 4, newest: 5 }));
-    node.engine.set_descriptors(&mesh(), &[]).unwrap();
-    node.engine.set_descriptors(&mesh(), Descriptors::at(1, &[])).unwrap();
+    node.engine.set_node_descriptors(&mesh(), &[]).unwrap();
+    node.engine.set_node_descriptors(&mesh(), Descriptors::at(1, &[])).unwrap();
 }
 
 /// Contract §7: a registry that fails changes no connection and stops no check. The engine still dials the servers
@@ -166,7 +166,7 @@ fn a_registry_that_cannot_be_read_changes_no_connection_and_shows_its_age() {
     until(&mut [&mut a, &mut client], "a", |nodes| nodes[1].ready_peers() == 1);
     client.events();
     for _ in 0..30 {
-        client.engine.store_unavailable(&topology()).unwrap();
+        client.engine.registry_unavailable(&topology()).unwrap();
         pass_all(&mut [&mut a, &mut client], s(1), s(1));
     }
     let snapshot = client.engine.snapshot();
@@ -215,12 +215,12 @@ fn an_invalid_list_of_server_descriptors_changes_nothing() {
 
     let unknown = RegisterError::UnknownChannel { channel: named("other") };
     assert_eq!(client.engine.set_server_descriptors(&named("other"), &[]), Err(unknown.clone()));
-    assert_eq!(client.engine.store_unavailable(&TopologyName::Fanout(named("other"))), Err(unknown));
+    assert_eq!(client.engine.registry_unavailable(&TopologyName::Fanout(named("other"))), Err(unknown));
     let unknown = RegisterError::UnknownMesh { mesh: mesh() };
-    assert_eq!(client.engine.store_unavailable(&TopologyName::RouteMesh(mesh())), Err(unknown));
+    assert_eq!(client.engine.registry_unavailable(&TopologyName::RouteMesh(mesh())), Err(unknown));
     client.engine.stop(&mut client.inbox);
     assert_eq!(set(&mut client, &[of_a]), Err(RegisterError::ShuttingDown));
-    assert_eq!(client.engine.store_unavailable(&topology()), Err(RegisterError::ShuttingDown));
+    assert_eq!(client.engine.registry_unavailable(&topology()), Err(RegisterError::ShuttingDown));
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn a_client_has_fixed_endpoints_or_descriptors_and_never_both() {
     assert!(matches!(node.engine.connect(expected), Err(RegisterError::OwnRid { .. })));
     node.engine.connect(Client::new(channel(), rid("client")).server(of_a.endpoint.clone())).unwrap();
     assert_eq!(node.engine.set_server_descriptors(&channel(), &[]), mixed());
-    assert_eq!(node.engine.store_unavailable(&topology()), mixed());
+    assert_eq!(node.engine.registry_unavailable(&topology()), mixed());
     let mut described = client();
-    assert_eq!(described.engine.set_servers(&channel(), &[of_a.endpoint]), mixed());
+    assert_eq!(described.engine.set_server_endpoints(&channel(), &[of_a.endpoint]), mixed());
 }

@@ -144,7 +144,7 @@ fn publishers_and_subscribers_can_be_unregistered_and_registered_again() {
     let ticks = named("ticks");
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
     for round in 0..3 {
-        let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
+        let bound = publisher.engine.bind_publisher(Publisher::new(ticks.clone(), any())).unwrap();
         let at = Endpoint::try_from(&bound).unwrap();
         subscriber.engine.subscribe(Subscriber::new(ticks.clone()).publisher(at).filter(b"")).unwrap();
         pass_all(&mut [&mut publisher, &mut subscriber], s(6), s(1));
@@ -171,7 +171,7 @@ fn publishers_and_subscribers_can_be_unregistered_and_registered_again() {
 fn a_publishers_last_records_arrive_after_it_is_unregistered() {
     let ticks = named("ticks");
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
-    let bound = publisher.engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
+    let bound = publisher.engine.bind_publisher(Publisher::new(ticks.clone(), any())).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     subscriber.engine.subscribe(Subscriber::new(ticks.clone()).publisher(at).filter(b"t")).unwrap();
     pass_all(&mut [&mut publisher, &mut subscriber], s(6), s(1));

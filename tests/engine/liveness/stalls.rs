@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    CHECK_INTERVAL, Config, DueReason, Endpoint, Engine, Event, LostReason, Outbox, OwnedEvent,
-    PEER_DEADLINE, SECOND_LOOK, Server, Silence,
+    CHECK_INTERVAL, Config, DueReason, Endpoint, Event, LostReason, Outbox, OwnedEvent, PEER_DEADLINE,
+    SECOND_LOOK, Server, Silence,
 };
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{Raw, ack};
@@ -305,5 +305,4 @@ fn a_connection_lost_while_the_clock_stood_still_gets_its_verdict_after_15_s() {
     assert_eq!(retry.reason, DueReason::Retry);
     let wait = retry.at - client.now;
     assert!(wait >= ms(100) && wait < ms(250), "the first wait is 100 to 250 ms, not {wait:?}");
-    drop::<Engine>(client.engine);
 }

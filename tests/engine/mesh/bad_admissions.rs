@@ -375,7 +375,7 @@ fn described(name: &str, endpoint: Option<Endpoint>) -> NodeDescriptor {
 #[test]
 fn a_hello_that_contradicts_its_descriptor_is_refused_with_its_reason() {
     let mut scene = ExposedNode::new();
-    scene.node.outbox().set_descriptors(&mesh(), &[described("alice", None)]).unwrap();
+    scene.node.outbox().set_node_descriptors(&mesh(), &[described("alice", None)]).unwrap();
     let right = Admission { generation: 5, security: "alice".into(), ..says("alice") };
     let changes: [(&str, Change, u32); 5] = [
         ("another security identity", |it| it.security = "mallory".into(), SECURITY),
@@ -393,7 +393,7 @@ fn a_hello_that_contradicts_its_descriptor_is_refused_with_its_reason() {
     raw.admission = Admission { pair: 8, ..right };
     raw.open(&mut scene.node);
     assert_eq!(scene.node.peers(), ["alice", "neighbour"]);
-    scene.node.outbox().set_descriptors(&mesh(), &[]).unwrap();
+    scene.node.outbox().set_node_descriptors(&mesh(), &[]).unwrap();
     drop(raw);
     scene.all_gone();
 }

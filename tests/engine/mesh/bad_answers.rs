@@ -266,7 +266,7 @@ fn a_wrong_completion_endpoint_ends_the_attempt_and_does_not_disturb_the_node_th
     for (what, completion, failure) in cases {
         let mut raw = RawNode::listening("raw");
         let options = NodeEndpoint { endpoint: raw.at(), rid: None };
-        node.outbox().set_endpoints(&mesh(), 0, &[options]).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), 0, &[options]).unwrap();
         raw.hello(&mut node, APPLICATION);
         raw.admission.completion = completion;
         raw.send(APPLICATION, &head(ADMIT, &raw.body(APPLICATION)), &[]);
@@ -274,7 +274,7 @@ fn a_wrong_completion_endpoint_ends_the_attempt_and_does_not_disturb_the_node_th
         let events = node.events();
         let is = |event: &OwnedEvent| matches!(event, OwnedEvent::Failed { failure: told, .. } if *told == failure);
         assert!(events.len() == 1 && is(&events[0]), "{what}: {events:?}");
-        node.outbox().set_endpoints(&mesh(), 0, &[]).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), 0, &[]).unwrap();
         until(&mut [&mut node, &mut other], "nothing left", |nodes| {
             nodes.iter().all(|node| {
                 let now = node.engine.snapshot();

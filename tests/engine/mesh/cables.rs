@@ -20,6 +20,12 @@ pub struct Talker {
     pub now: Instant,
 }
 
+impl Drop for Talker {
+    fn drop(&mut self) {
+        wakeful_testkit::drop_without_the_wait(&mut self.engine);
+    }
+}
+
 /// Numbers every `Ready` event, across all nodes.
 static TIMES: AtomicU32 = AtomicU32::new(0);
 
@@ -95,12 +101,12 @@ impl Talker {
             .iter()
             .map(|&(endpoint, name)| NodeEndpoint { endpoint: endpoint.clone(), rid: name.map(rid) })
             .collect();
-        self.engine.outbox().set_endpoints(&mesh(), 0, &peers).unwrap();
+        self.engine.outbox().set_node_endpoints(&mesh(), 0, &peers).unwrap();
     }
 
     /// Replaces the node's descriptors.
     pub fn is_told_of(&mut self, nodes: &[NodeDescriptor]) {
-        self.engine.outbox().set_descriptors(&mesh(), nodes).unwrap();
+        self.engine.outbox().set_node_descriptors(&mesh(), nodes).unwrap();
     }
 
     /// Sends a message to each peer that was ever ready. Returns whether the engine took all of them.

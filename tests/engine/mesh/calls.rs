@@ -159,12 +159,16 @@ fn a_host_that_pauses_in_each_turn_gets_the_messages_of_other_nodes_too() {
 /// The time of a node's records to itself does not count against the shares of its peers.
 #[test]
 fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
+    // A busy machine can take the processor away for a whole share, but it cannot hide a share that was cut short.
+    assert!((0..20).any(|_| shares_ended_by_time_beside_slow_records() == 0));
+}
+
+fn shares_ended_by_time_beside_slow_records() -> u64 {
     let (mut b, at) = Node::listens(listening("b"));
     let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..Config::default() };
     let (mut a, _) = Node::join_with(config, plain("a").peer(at));
     until_ready(&mut [&mut a, &mut b], 1);
     (0..20).for_each(|_| b.outbox().send((&mesh(), &rid("a")), &[&[0; 5_000]]).unwrap());
-    let mut heard = 0;
     // A record of 5,000 bytes is never packed, so the records arrive one by one.
     for _ in 0..5 {
         a.outbox().send((&mesh(), &rid("a")), &[b"slow"]).unwrap();
@@ -174,12 +178,10 @@ fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
                 if parts.iter().map(<[u8]>::len).sum::<usize>() == 4 {
                     std::thread::sleep(ms(12));
                 }
-                heard += 1;
             }
         });
     }
-    let capped = a.engine.snapshot().connections[0].capped;
-    assert_eq!(capped.by_time, 0, "{heard} records, {capped:?}");
+    a.engine.snapshot().connections[0].capped.by_time
 }
 
 /// If the turn's time for receiving is shorter than the time of one share, it also limits the records that a

@@ -208,7 +208,7 @@ fn turmoil(seed: u64) -> [usize; 3] {
                     .filter(|_| dice.index(4) > 0)
                     .map(|actor| NodeEndpoint { endpoint: actor.raw.at(), rid: None })
                     .collect();
-                scene.node.outbox().set_endpoints(&mesh(), step, &wishes).unwrap();
+                scene.node.outbox().set_node_endpoints(&mesh(), step, &wishes).unwrap();
             }
             10 => {
                 let to = rid(&actor.name);
@@ -235,7 +235,7 @@ fn turmoil(seed: u64) -> [usize; 3] {
     }
     drop(actors);
     let _ = scene.node.engine.resume();
-    scene.node.outbox().set_endpoints(&mesh(), 1_000, &[]).unwrap();
+    scene.node.outbox().set_node_endpoints(&mesh(), 1_000, &[]).unwrap();
     // Requests that timed out or lost their pair have ended. The others end with their time-out.
     let since = Instant::now();
     loop {

@@ -13,10 +13,10 @@ use super::replacement::second;
 fn a_stopped_engine_has_no_retry_due_for_a_covered_endpoint() {
     let (mut b, at) = Node::listens(listening("b"));
     let (mut a, at_a) = Node::listens(listening("a"));
-    b.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at_a, rid: None }]).unwrap();
+    b.outbox().set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at_a, rid: None }]).unwrap();
     until_ready(&mut [&mut a, &mut b], 1);
     settle(&mut [&mut a, &mut b]);
-    a.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: Some(rid("b")) }]).unwrap();
+    a.outbox().set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: Some(rid("b")) }]).unwrap();
     until(&mut [&mut a, &mut b], "the other connection covers the endpoint", |nodes| {
         nodes[0].engine.snapshot().intents[0].state == RouteState::Ready
     });
@@ -33,7 +33,7 @@ fn an_endpoint_is_retried_as_in_a_new_outage_after_the_loss_of_a_peer_that_had_d
     drop(b);
     let (mut a, at_a) = Node::listens(listening("a"));
     let there = NodeEndpoint { endpoint: at, rid: Some(rid("b")) };
-    a.outbox().set_endpoints(&mesh(), 0, &[there]).unwrap();
+    a.outbox().set_node_endpoints(&mesh(), 0, &[there]).unwrap();
     let failures =
         |node: &mut Node| count(&node.events(), |event| matches!(event, OwnedEvent::Failed { .. }));
     let fail = |node: &mut Node, attempts: u32| {
@@ -74,7 +74,9 @@ fn an_endpoint_is_dialled_again_after_its_owner_has_gone_although_another_node_a
         peer.open(&mut node);
         peer
     });
-    node.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: there.at(), rid: None }]).unwrap();
+    node.outbox()
+        .set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: there.at(), rid: None }])
+        .unwrap();
     there.hello(&mut node, APPLICATION);
     there.send(APPLICATION, &reject(10), &[]);
     until(&mut [&mut node], "a connection covers the endpoint", |nodes| {
@@ -98,7 +100,9 @@ fn a_covered_endpoint_stays_covered_while_its_peer_dials_a_second_address() {
     let mut first = RawNode::dialling("peer", &at);
     first.admission = there.admission.clone();
     first.open(&mut node);
-    node.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: there.at(), rid: None }]).unwrap();
+    node.outbox()
+        .set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: there.at(), rid: None }])
+        .unwrap();
     there.hello(&mut node, APPLICATION);
     there.send(APPLICATION, &reject(10), &[]);
     let is_covered = |node: &Node| node.engine.snapshot().intents[0].state == RouteState::Ready;
@@ -121,14 +125,14 @@ fn a_lost_peer_that_the_endpoint_list_names_stays_known() {
     let (mut b, at_b) = Node::listens(listening("b").serve(named("work"), weight(1)).peer(at_a));
     until_ready(&mut [&mut a, &mut b], 1);
     let options = [NodeEndpoint { endpoint: at_b, rid: Some(rid("b")) }];
-    a.outbox().set_endpoints(&mesh(), 0, &options).unwrap();
+    a.outbox().set_node_endpoints(&mesh(), 0, &options).unwrap();
     settle(&mut [&mut a, &mut b]);
     drop(b);
     until(&mut [&mut a], "the lost event", |nodes| count(&nodes[0].inbox.events, is_lost) == 1);
     let unavailable = Err(SendError::RouteNotConnected(NoRoute::Unavailable));
     assert_eq!(a.outbox().send((&mesh(), &named("work")), &[b"?"]), unavailable);
     assert_eq!(a.outbox().send((&mesh(), &rid("b")), &[b"?"]), unavailable);
-    a.outbox().set_endpoints(&mesh(), 1, &[]).unwrap();
+    a.outbox().set_node_endpoints(&mesh(), 1, &[]).unwrap();
     let not_found = Err(SendError::RouteNotConnected(NoRoute::NotFound));
     assert_eq!(a.outbox().send((&mesh(), &named("work")), &[b"?"]), not_found);
 }
@@ -142,8 +146,8 @@ fn an_endpoint_that_moves_from_the_list_to_a_descriptor_never_has_two_connection
     until_ready(&mut [&mut a, &mut b], 1);
     let generation = a.engine.snapshot().connections[0].peer.generation();
     let described = wakeful::NodeDescriptor { generation, ..described_as("b", 1, &at) };
-    a.outbox().set_endpoints(&mesh(), 1, &[]).unwrap();
-    a.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    a.outbox().set_node_endpoints(&mesh(), 1, &[]).unwrap();
+    a.outbox().set_node_descriptors(&mesh(), &[described]).unwrap();
     // The new attempt is due in this turn, but the old connection is not closed yet.
     let _ = a.turn();
     let intents = a.engine.snapshot().intents;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use wakeful::{LostReason, NodeDescriptor, NodeEndpoint, OwnedEvent};
 use wakeful_testkit::mesh::{listening, mesh};
-use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, drop_in_background, generation, ms, s, settle};
+use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, generation, ms, s, settle};
 
 use super::cables::described_as;
 
@@ -35,13 +35,13 @@ impl Crowd {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             let mut others = all.clone();
             others.remove(number);
-            node.outbox().set_endpoints(&mesh(), 0, &others).unwrap();
+            node.outbox().set_node_endpoints(&mesh(), 0, &others).unwrap();
         }
     }
 
     fn describe(&mut self) {
         for node in &mut self.nodes {
-            node.outbox().set_descriptors(&mesh(), &self.described).unwrap();
+            node.outbox().set_node_descriptors(&mesh(), &self.described).unwrap();
         }
     }
 
@@ -141,7 +141,7 @@ fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts()
         let old = std::mem::replace(&mut crowd.nodes[number], node);
         crowd.described[number] = descriptor;
         crowd.nodes[number].now = crowd.nodes[(number + 1) % NODES].now;
-        if number % 2 == 0 { drop_in_background(old.engine) } else { std::mem::forget(old.engine) }
+        if number % 2 == 0 { drop(old) } else { std::mem::forget(old) }
     }
     crowd.describe();
     crowd.form("a third came back");
@@ -156,7 +156,6 @@ fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts()
         )),
         "{lost:?}"
     );
-    drop_in_background(crowd.nodes.into_iter().map(|node| node.engine).collect::<Vec<_>>());
 }
 
 #[test]
@@ -172,5 +171,4 @@ fn sixteen_nodes_that_all_dial_each_other_end_with_120_pairs() {
     }
     crowd.form("nothing changes");
     assert_eq!(crowd.told(), (NODES * (NODES - 1), vec![]), "120 pairs, each ready once at both ends");
-    drop_in_background(crowd.nodes.into_iter().map(|node| node.engine).collect::<Vec<_>>());
 }

@@ -7,7 +7,7 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, Admission, RawNode, head};
-use wakeful_testkit::{Node, drop_in_background, generation, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Talker, come_to_rest, described_as};
 
@@ -44,7 +44,6 @@ fn the_smaller_rid_dials_unless_only_it_listens() {
         let dialled = [&a, &b].map(|node| node.engine.snapshot().connections[0].is_dialled());
         assert_eq!(dialled, [a_dials, !a_dials]);
         assert_eq!([&a, &b].map(|node| node.engine.snapshot().intents.len()), dialled.map(usize::from));
-        drop_in_background((a, b));
     }
 }
 
@@ -61,7 +60,6 @@ fn two_nodes_that_do_not_listen_stay_apart_and_the_snapshot_says_why() {
     assert_eq!(unready, Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
     a.is_told_of(&[]);
     assert!(a.engine.snapshot().meshes[0].nodes.is_empty());
-    drop_in_background(a);
 }
 
 #[test]
@@ -75,7 +73,7 @@ fn two_object_clients_connect_only_after_one_serves_a_channel() {
     }
     assert_eq!(dialler(&a), Some(Dialler::NotRequired));
     assert!(a.engine.snapshot().intents.is_empty() && a.host.events.is_empty());
-    drop_in_background(b);
+    drop(b);
     // The same RID, in a run that serves a channel.
     let serving =
         listening("b").role(ObjectRole::Client).generation(generation(2)).serve(named("work"), weight(1));
@@ -84,7 +82,6 @@ fn two_object_clients_connect_only_after_one_serves_a_channel() {
     a.is_told_of(&[NodeDescriptor { serves, role: ObjectRole::Client, ..described_as("b", 2, &at) }]);
     assert_eq!(dialler(&a), Some(Dialler::Here));
     come_to_rest(&mut [("a", &mut a), ("b", &mut b)], 1, "one serves");
-    drop_in_background((a, b));
 }
 
 /// The host names an endpoint without a RID, and a descriptor names the node there. The node must still show
@@ -104,7 +101,7 @@ fn a_node_dialled_by_endpoint_alone_must_match_its_descriptor() {
     let (mut node, _) = Node::listens(listening("zebra").peer(raw.at()));
     let security = SecurityId::new("alice").unwrap();
     let described = NodeDescriptor { security, ..described_as("peer", 2, &raw.at()) };
-    node.outbox().set_descriptors(&mesh(), &[described]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[described]).unwrap();
     for (change, reason) in changes {
         let right = raw.admission.clone();
         raw.hello(&mut node, APPLICATION);
@@ -153,7 +150,6 @@ fn new_descriptors_under_load_disturb_only_the_peers_they_no_longer_name() {
     assert!(a.lost().iter().all(|reason| *reason == LostReason::Retired), "{}", a.story());
     assert!(b.lost().is_empty());
     assert_eq!(c.times_ready("a"), c.lost().len() + 1);
-    drop_in_background((a, b, c));
 }
 
 /// Returns three connected nodes that all serve "work", with these weights.
@@ -168,7 +164,7 @@ fn workers(weights: [u32; 3]) -> [Node; 3] {
         node
     });
     for node in &mut nodes {
-        node.outbox().set_descriptors(&mesh(), &of_all).unwrap();
+        node.outbox().set_node_descriptors(&mesh(), &of_all).unwrap();
     }
     let [a, b, c] = &mut nodes;
     until_ready(&mut [a, b, c], 2);
@@ -243,7 +239,7 @@ fn weight_zero_and_draining_end_selection_but_not_the_connection() {
     settled(&mut nodes);
     let call = nodes[0].outbox().send((&mesh(), &named("work")), &[b"?"]);
     assert_eq!(call, not(NoRoute::Unavailable));
-    nodes[0].outbox().set_descriptors(&mesh(), &[]).unwrap();
+    nodes[0].outbox().set_node_descriptors(&mesh(), &[]).unwrap();
     let _ = nodes[0].turn();
     let call = nodes[0].outbox().send((&mesh(), &named("work")), &[b"?"]);
     assert_eq!(call, not(NoRoute::NotFound));
@@ -255,10 +251,10 @@ fn the_order_of_a_nodes_channels_does_not_matter_to_a_registry_revision() {
     let mut other = described_as("other", 1, &at);
     other.endpoint = None;
     other.serves = vec![(named("work"), weight(1)), (named("play"), weight(2))];
-    node.outbox().set_descriptors(&mesh(), Descriptors::at(7, std::slice::from_ref(&other))).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), Descriptors::at(7, std::slice::from_ref(&other))).unwrap();
     other.serves.reverse();
-    node.outbox().set_descriptors(&mesh(), Descriptors::at(7, std::slice::from_ref(&other))).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), Descriptors::at(7, std::slice::from_ref(&other))).unwrap();
     other.serves.pop();
-    let fewer = node.outbox().set_descriptors(&mesh(), Descriptors::at(7, &[other]));
+    let fewer = node.outbox().set_node_descriptors(&mesh(), Descriptors::at(7, &[other]));
     assert_eq!(fewer, Err(RegisterError::RevisionConflicting { revision: 7 }));
 }

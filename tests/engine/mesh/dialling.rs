@@ -7,7 +7,7 @@ use wakeful::{Endpoint, Failure, Lanes, LostReason, NodeEndpoint, OwnedEvent, Re
 use wakeful_testkit::mesh::{kinds, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{ADMIT, APPLICATION, COMPLETION, HELLO, PROBE, RawNode, ack, head};
-use wakeful_testkit::{Node, arrive, drop_in_background, generation, ms, rid, s, settle, until};
+use wakeful_testkit::{Node, arrive, generation, ms, rid, s, settle, until};
 
 use super::cables::{Talker, come_to_rest, come_to_terms, described_as};
 
@@ -69,8 +69,7 @@ impl Couple {
 
     fn restart(&mut self, of: usize) {
         self.runs += 1;
-        let next = run(of, self.runs, self.knows[of], &self.cables);
-        drop_in_background(std::mem::replace(&mut self.nodes[of], next));
+        self.nodes[of] = run(of, self.runs, self.knows[of], &self.cables);
     }
 
     /// Waits until both nodes are at rest with one connection.
@@ -123,7 +122,6 @@ fn play(knows: [Knows; 2], word: &[usize], turns: usize) {
     let case = format!("{knows:?} {word:?} by {turns}");
     couple.rest(&case);
     couple.were_never_parted(&case);
-    drop_in_background(couple);
 }
 
 /// Returns every sequence of this many letters. Each letter is a node.
@@ -160,7 +158,6 @@ fn disturb_after(knows: [Knows; 2], first: usize, turns: usize, blow: Disturbanc
     }
     couple.disturb(blow);
     couple.rest(&format!("{knows:?}: {blow:?} after {turns} turns from {first}"));
-    drop_in_background(couple);
 }
 
 /// Applies each disturbance after 0 to 15 turns. The node that turns first changes each time.
@@ -206,7 +203,6 @@ fn mutual_dials_connect_even_if_only_the_larger_rid_can_complete_its_pair() {
         }
         assert!(is_ready(&couple), "{knows:?}: {}", couple.nodes[1].story());
         couple.rest("the larger RID has dialled");
-        drop_in_background(couple);
     }
 }
 
@@ -242,11 +238,10 @@ fn three_endpoints_of_one_node_lead_to_one_connection() {
         );
         come_to_rest(&mut [("a", &mut a), ("b", &mut b)], 1, &format!("{names:?}, one endpoint less"));
         assert_eq!(a.lost(), [LostReason::Retired], "{}", a.story());
-        drop_in_background(a);
+        drop(a);
         come_to_rest(&mut [("b", &mut b)], 0, "the end");
         b.host.events.clear();
     }
-    drop_in_background((b, cables));
 }
 
 #[test]
@@ -266,7 +261,6 @@ fn a_node_that_dials_itself_gets_one_failure_for_each_endpoint() {
     assert!(a.engine.snapshot().intents.iter().all(|intent| intent.attempts_failed >= 2));
     a.dials(&[]);
     come_to_rest(&mut [("a", &mut a)], 0, "no endpoint is dialled any more");
-    drop_in_background((a, cable));
 }
 
 #[test]
@@ -289,7 +283,6 @@ fn three_nodes_that_all_dial_each_other_form_three_pairs() {
         let [a, b, c] = &mut nodes;
         come_to_rest(&mut [("a", a), ("b", b), ("c", c)], 2, &format!("{order:?}"));
         assert!(nodes.iter().all(|node| node.lost().is_empty()));
-        drop_in_background(nodes);
     }
 }
 
@@ -317,7 +310,6 @@ fn an_endpoint_and_a_descriptor_of_the_same_node_leave_one_connection() {
             let case = format!("{described:?} {word:?}");
             come_to_rest(&mut [("a", small), ("b", large)], 1, &case);
             assert!(nodes.iter().all(|node| node.lost().is_empty()), "{case}");
-            drop_in_background(nodes);
         }
     }
 }
@@ -328,7 +320,7 @@ fn crossing(ours: &str, theirs: &str, expects: bool) -> (Node, RawNode, RawNode)
     let (mut node, at) = Node::listens(listening(ours));
     let mut dialled = RawNode::listening(theirs);
     let to = NodeEndpoint { endpoint: dialled.at(), rid: expects.then(|| rid(theirs)) };
-    node.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
     dialled.hello(&mut node, APPLICATION);
     let mut dials = RawNode::dialling(theirs, &at);
     dials.admission.endpoint.clone_from(&dialled.admission.endpoint);

@@ -54,7 +54,7 @@ fn two_nodes_that_dial_each_other_keep_one_connection() {
         let (mut other, bound) = Node::join(listening(second).peer(at_one));
         let at_other = application(&bound.unwrap());
         let dial = [wakeful::NodeEndpoint { endpoint: at_other, rid: None }];
-        one.outbox().set_endpoints(&wakeful_testkit::mesh::mesh(), 0, &dial).unwrap();
+        one.outbox().set_node_endpoints(&wakeful_testkit::mesh::mesh(), 0, &dial).unwrap();
         until_ready(&mut [&mut one, &mut other], 1);
         pass_all(&mut [&mut one, &mut other], s(30), ms(500));
         assert_eq!((one.ready_peers(), other.ready_peers()), (1, 1));

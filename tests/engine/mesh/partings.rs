@@ -10,7 +10,7 @@ use wakeful_testkit::raw::{
     ADMIT, APPLICATION, COMPLETION, RawNode, STOPPED, UPDATE, head, node_send, probe,
 };
 use wakeful_testkit::steps::{is_lost, losses};
-use wakeful_testkit::{Node, arrive, drop_in_background, ms, rid, settle, until, until_ready, wait_until};
+use wakeful_testkit::{Node, arrive, ms, rid, settle, until, until_ready, wait_until};
 
 use super::cables::{Talker, come_to_rest};
 use super::replacement::{dialled, second, served};
@@ -61,7 +61,6 @@ fn both_ends_report_a_transport_loss_when_a_pair_loses_one_lane() {
             for node in [&here, &there] {
                 assert_eq!(node.lost(), [LostReason::Transport], "{case}\n{}", node.story());
             }
-            drop_in_background((here, there, cables));
         }
     }
 }
@@ -177,7 +176,7 @@ fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
             let (mut other, at_other) = Node::listens(listening(stays));
             let (dialler, to) = if dials { (&mut one, at_other) } else { (&mut other, at_one) };
             let to = NodeEndpoint { endpoint: to, rid: None };
-            dialler.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+            dialler.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
             until_ready(&mut [&mut one, &mut other], 1);
             settle(&mut [&mut one, &mut other]);
             other.events();

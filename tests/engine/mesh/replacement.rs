@@ -62,7 +62,7 @@ fn descriptor(run: u64) -> NodeDescriptor {
 }
 
 fn describe(node: &mut Node, run: u64) {
-    node.outbox().set_descriptors(&mesh(), &[descriptor(run)]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[descriptor(run)]).unwrap();
 }
 
 /// Dials the node's completion lane.
@@ -279,13 +279,13 @@ fn a_held_hello_waits_at_most_5_s_for_the_close_of_a_connection_that_the_host_ga
     let mut first = RawNode::listening("peer");
     let (mut node, at) = Node::listens(listening("node"));
     let to = NodeEndpoint { endpoint: first.at(), rid: Some(rid("peer")) };
-    node.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
     first.admit(&mut node);
     answer(&mut first, &mut node);
     let mut newer = second(&at, &first, 2);
     say_hello(&newer);
     first.wait(&mut node, APPLICATION, PROBE);
-    node.outbox().set_endpoints(&mesh(), 0, &[]).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &[]).unwrap();
     is_admitted_5_s_after_the_close(&mut node, &mut newer);
 }
 
@@ -368,7 +368,7 @@ fn a_descriptor_with_another_security_identity_ends_the_connection() {
     let (mut node, at, mut first) = served();
     let mallory = SecurityId::new("mallory").unwrap();
     let other = NodeDescriptor { security: mallory, ..descriptor(1) };
-    node.outbox().set_descriptors(&mesh(), &[other]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[other]).unwrap();
     let _ = node.turn();
     assert_eq!(losses(&mut node), [LostReason::Unverified]);
     is_refused(&mut first, &mut node, 14);
@@ -472,7 +472,9 @@ fn the_host_gets_the_loss_of_a_peer_before_the_node_connects_to_its_next_run() {
     for expected in [None, Some(rid("peer"))] {
         let mut node = paused_with_a_lost_peer(1);
         let (mut next, at) = Node::listens(listening("peer"));
-        node.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: expected }]).unwrap();
+        node.outbox()
+            .set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: expected }])
+            .unwrap();
         settle(&mut [&mut node, &mut next]);
         pass_all(&mut [&mut node, &mut next], s(5), ms(100));
         assert_eq!((kinds(&node.events()), next.events()), (vec!["disconnected"], vec![]));
@@ -490,7 +492,7 @@ fn the_host_gets_the_loss_of_a_peer_before_the_node_connects_to_its_next_run() {
 fn a_node_connects_to_the_next_run_of_a_lost_peer_during_short_pauses() {
     let mut node = paused_with_a_lost_peer(100);
     let (mut next, at) = Node::listens(listening("peer"));
-    node.outbox().set_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: None }]).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &[NodeEndpoint { endpoint: at, rid: None }]).unwrap();
     settle(&mut [&mut node, &mut next]);
     for _ in 0..18 {
         node.engine.set_pressure(Pressure::Running);
@@ -528,7 +530,7 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         until_so(&mut node, &mut talk, |node| node.ready_peers() == 0);
         let mut third = RawNode::listening("peer");
         let to = NodeEndpoint { endpoint: third.at(), rid: None };
-        node.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+        node.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
         until_so(&mut node, &mut talk, |_| {
             third.lane(APPLICATION).poll();
             third.lane(APPLICATION).seen.iter().any(|seen| seen.command() == HELLO)
@@ -590,7 +592,7 @@ fn a_dialled_node_with_another_security_identity_does_not_disturb_the_first_peer
             let mut impostor = RawNode::listening("peer");
             impostor.admission.security = "mallory".to_owned();
             let to = NodeEndpoint { endpoint: impostor.at(), rid: None };
-            node.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+            node.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
             impostor.hello(&mut node, APPLICATION);
             impostor.send(APPLICATION, &head(ADMIT, &impostor.body(APPLICATION)), &[]);
             until(&mut [&mut node], "the impostor is refused", |nodes| !nodes[0].inbox.events.is_empty());

@@ -6,9 +6,7 @@ use std::time::Instant;
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{
-    Node, WATCHDOG, drop_in_background, generation, ms, pass_all, rid, s, until, until_ready,
-};
+use wakeful_testkit::{Node, WATCHDOG, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Talker, come_to_rest, described_as};
 
@@ -34,7 +32,6 @@ fn ten_thousand_messages_each_way_after_ready_all_arrive() {
     }
     let dialled = [&a, &b].map(|node| node.engine.snapshot().connections[0].is_dialled());
     assert_ne!(dialled[0], dialled[1], "both nodes keep the same connection");
-    drop_in_background((a, b));
 }
 
 /// A peer restarts at the same endpoint under another RID. Reported in zeromq/libzmq#1575.
@@ -55,7 +52,7 @@ fn a_new_rid_at_an_endpoint_never_receives_messages_for_the_old_rid() {
         let (mut c, at) = Talker::listens(listening("c").generation(generation(2)));
         cable.leads_to(&at);
         cable.tear();
-        drop_in_background(b);
+        drop(b);
         let is_refused = expected.is_some() || described;
         while a.lost().is_empty()
             || (is_refused && a.count(|event| matches!(event, OwnedEvent::Failed { .. })) == 0)
@@ -75,7 +72,6 @@ fn a_new_rid_at_an_endpoint_never_receives_messages_for_the_old_rid() {
         }
         come_to_rest(&mut [("a", &mut a), ("c", &mut c)], 1, "c");
         assert_eq!(a.engine.outbox().send((&mesh(), &rid("b")), &[b"?"]), not(NoRoute::NotFound));
-        drop_in_background((a, c, cable));
     }
 }
 
@@ -85,8 +81,8 @@ fn half_open(frozen: &'static str) -> (Node, Endpoint, Node, Node, Endpoint) {
     let (mut a, at_a) = Node::listens(listening("m").generation(generation(1)));
     let run = |run| Node::listens(listening(frozen).generation(generation(run)));
     let (mut old, at_old) = run(1);
-    a.outbox().set_descriptors(&mesh(), &[described_as(frozen, 1, &at_old)]).unwrap();
-    old.outbox().set_descriptors(&mesh(), &[described_as("m", 1, &at_a)]).unwrap();
+    a.outbox().set_node_descriptors(&mesh(), &[described_as(frozen, 1, &at_old)]).unwrap();
+    old.outbox().set_node_descriptors(&mesh(), &[described_as("m", 1, &at_a)]).unwrap();
     until_ready(&mut [&mut a, &mut old], 1);
     pass_all(&mut [&mut a, &mut old], s(5), s(1));
     // The frozen node has been silent for three seconds.
@@ -103,10 +99,10 @@ fn half_open(frozen: &'static str) -> (Node, Endpoint, Node, Node, Endpoint) {
 #[test]
 fn a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
     for frozen in ["b", "z"] {
-        let (mut a, at_a, old, mut new, at_new) = half_open(frozen);
+        let (mut a, at_a, _old, mut new, at_new) = half_open(frozen);
         let m_dials = frozen == "z";
-        a.outbox().set_descriptors(&mesh(), &[described_as(frozen, 2, &at_new)]).unwrap();
-        new.outbox().set_descriptors(&mesh(), &[described_as("m", 1, &at_a)]).unwrap();
+        a.outbox().set_node_descriptors(&mesh(), &[described_as(frozen, 2, &at_new)]).unwrap();
+        new.outbox().set_node_descriptors(&mesh(), &[described_as("m", 1, &at_a)]).unwrap();
         if m_dials {
             // The next attempt waits for its back-off, 250 ms at most.
             let _ = a.pass(ms(1));
@@ -124,7 +120,6 @@ fn a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
             panic!("{events:?}");
         };
         assert_eq!([lost.generation(), peer.generation()], [generation(1), generation(2)]);
-        drop_in_background((a.engine, old.engine, new.engine));
     }
 }
 
@@ -132,8 +127,8 @@ fn a_descriptor_of_the_new_run_replaces_the_old_connection_at_once() {
 #[test]
 fn without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict() {
     for frozen in ["b", "z"] {
-        let (mut a, at_a, old, mut new, _) = half_open(frozen);
-        a.outbox().set_descriptors(&mesh(), &[]).unwrap();
+        let (mut a, at_a, _old, mut new, _) = half_open(frozen);
+        a.outbox().set_node_descriptors(&mesh(), &[]).unwrap();
         let _ = a.turn();
         // A retired node has 2 s to name its last call.
         for _ in 0..if frozen == "z" { 2 } else { 0 } {
@@ -144,7 +139,7 @@ fn without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict() {
         // dialled stays until the verdict on the peer.
         assert_eq!(retired, usize::from(frozen == "z"));
         let dial = NodeEndpoint { endpoint: at_a, rid: None };
-        new.outbox().set_endpoints(&mesh(), 0, &[dial]).unwrap();
+        new.outbox().set_node_endpoints(&mesh(), 0, &[dial]).unwrap();
         if frozen == "b" {
             // The frozen node's last ACK came 5 s after the pair was ready, or on a busy machine 1 s after.
             // The node's deadline is 15 s after that ACK.
@@ -165,7 +160,6 @@ fn without_a_descriptor_a_new_run_is_admitted_after_the_old_runs_verdict() {
         };
         assert_eq!(count(&events, lost), usize::from(frozen == "b"), "{events:?}");
         assert_eq!(count(&events, |event| matches!(event, OwnedEvent::Ready { .. })), 1);
-        drop_in_background((a.engine, old.engine, new.engine));
     }
 }
 
@@ -197,7 +191,6 @@ fn a_move_from_ipv4_to_ipv6_closes_the_old_connection_before_the_new_one_opens()
     assert_eq!(dialled.as_ref(), Some(&cables[1].endpoint));
     assert_eq!((a.lost(), b.lost()), (vec![LostReason::Retired], vec![LostReason::Transport]));
     assert_eq!((a.times_ready("b"), b.times_ready("a")), (2, 2));
-    drop_in_background((a, b, cables));
 }
 
 /// In another project, each restart of one node added a connection at the others. Reported in zeromq/zyre#168.
@@ -219,11 +212,10 @@ fn each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
             cables.iter().for_each(Proxy::tear);
         }
         b.dials(&[(&at_a, (run % 2 == 0).then_some("a"))]);
-        drop_in_background(last.take());
+        drop(last.take());
         come_to_rest(&mut [("a", &mut a), ("b", &mut b)], 1, &format!("run {run}"));
         assert_eq!((a.times_ready("b"), b.times_ready("a")), (run as usize, 1), "run {run}\n{}", a.story());
         last = Some(b);
     }
     assert_eq!(a.lost().len(), 19);
-    drop_in_background((a, last, cables));
 }

@@ -5,7 +5,7 @@
 use wakeful::{Endpoint, Lanes, NodeDescriptor};
 use wakeful_testkit::mesh::{enter_state, listening, mesh, named, weight};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Dice, drop_in_background, generation, ms};
+use wakeful_testkit::{Dice, generation, ms};
 
 use super::cables::{Talker, come_to_rest, described_as};
 
@@ -107,14 +107,12 @@ impl Walk {
         let before = std::mem::replace(&mut self.nodes[who], next);
         if how == 2 {
             self.frozen.push(before);
-        } else {
-            drop_in_background(before);
         }
     }
 
     /// Ends all disturbances: each node knows the others, no run is frozen, and all hosts serve.
     fn heal(&mut self, is_described: bool) {
-        drop_in_background(std::mem::take(&mut self.frozen));
+        drop(std::mem::take(&mut self.frozen));
         for (who, name) in NAMES.iter().enumerate() {
             let _ = self.nodes[who].engine.resume();
             if self.nodes[who].host.is_lenient {
@@ -159,7 +157,6 @@ fn walk(seed: u64) {
             walk.nodes[who].engine.outbox().send((&mesh(), &named(NAMES[of])), &[b"to whom it concerns"]);
         assert_eq!(sent, Ok(()), "seed {seed}: {} does not know what {} serves", NAMES[who], NAMES[of]);
     }
-    drop_in_background(walk);
 }
 
 #[test]

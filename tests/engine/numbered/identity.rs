@@ -45,7 +45,7 @@ fn a_stop_is_orderly_and_a_restart_is_no_gap() {
     for (run, earlier) in [3, 0, 9].into_iter().enumerate() {
         let mut source = Node::new();
         wait_until("the address", || {
-            source.engine.broadcast(Publisher::new(channel(), bind.clone()).numbered()).is_ok()
+            source.engine.bind_publisher(Publisher::new(channel(), bind.clone()).numbered()).is_ok()
         });
         (0..earlier).for_each(|_| publish(&mut source, "t", "early"));
         let _ = (source.turn(), sink.pass(ms(500)));

@@ -92,7 +92,7 @@ fn a_setting_out_of_bounds_is_refused_by_its_name() {
         (publisher(false).filters_queued_max(0), "filters_queued_max"),
     ] {
         assert!(
-            matches!(node.engine.broadcast(publisher), Err(RegisterError::Setting(error)) if error.setting == name)
+            matches!(node.engine.bind_publisher(publisher), Err(RegisterError::Setting(error)) if error.setting == name)
         );
     }
     assert!(matches!(

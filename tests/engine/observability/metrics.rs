@@ -30,7 +30,8 @@ fn of(node: &Node, end: [(&'static str, &'static str); 3], name: &str, more: &[(
 fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
     let (mut server, mut client) = pair();
     let ticks = ChannelName::new("ticks").unwrap();
-    let bound = server.engine.broadcast(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
+    let bound =
+        server.engine.bind_publisher(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
     let at = wakeful::Endpoint::try_from(&bound.unwrap()).unwrap();
     client.engine.subscribe(Subscriber::new(ticks).publisher(at)).unwrap();
     settle(&mut [&mut server, &mut client]);
@@ -40,7 +41,7 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
         .unwrap();
     transport::pin(Transport::Direct);
     let mut direct = Node::new();
-    direct.engine.broadcast(Publisher::new(channel(), any())).unwrap();
+    direct.engine.bind_publisher(Publisher::new(channel(), any())).unwrap();
     let mut seen: Vec<String> = Vec::new();
     for node in [&server, &client, &direct] {
         let exposed = exposed(node);
@@ -210,7 +211,7 @@ fn published_records_are_counted_at_the_publisher_and_at_the_subscriber() {
     let ticks = ChannelName::new("ticks").unwrap();
     let (mut publisher, mut subscriber) = (Node::new(), Node::new());
     let bound =
-        publisher.engine.broadcast(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
+        publisher.engine.bind_publisher(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
     let at = wakeful::Endpoint::try_from(&bound.unwrap()).unwrap();
     subscriber.engine.subscribe(Subscriber::new(ticks.clone()).publisher(at).filter(b"")).unwrap();
     until(&mut [&mut publisher, &mut subscriber], "a record", |nodes| {

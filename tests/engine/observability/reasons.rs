@@ -157,7 +157,7 @@ fn a_descriptor_with_a_newer_generation_makes_a_connection_unverified() {
     let (mut node, at) = Node::listens(listening("a"));
     let raw = RawNode::enter("raw", &at, &mut node);
     let newer = node_descriptor("raw", raw.admission.generation + 1, None);
-    node.outbox().set_descriptors(&mesh(), &[newer]).unwrap();
+    node.outbox().set_node_descriptors(&mesh(), &[newer]).unwrap();
     ends_as(&mut node, LostReason::Unverified, 0);
 }
 
@@ -167,7 +167,7 @@ fn a_duplicate_connection_from_mutual_dials_is_lost_as_replaced() {
     let (mut node, at) = Node::listens(listening("a"));
     let mut dialled = RawNode::listening("raw");
     let to = NodeEndpoint { endpoint: dialled.at(), rid: None };
-    node.outbox().set_endpoints(&mesh(), 0, &[to]).unwrap();
+    node.outbox().set_node_endpoints(&mesh(), 0, &[to]).unwrap();
     dialled.hello(&mut node, APPLICATION);
     let mut dials = RawNode::dialling("raw", &at);
     dials.admission.endpoint.clone_from(&dialled.admission.endpoint);
@@ -191,7 +191,7 @@ fn a_connection_ended_by_the_host_reports_what_the_host_did() {
 
     let (_server, mut client) = pair();
     let another = Raw::server("another");
-    client.engine.set_servers(&channel(), std::slice::from_ref(&another.endpoint)).unwrap();
+    client.engine.set_server_endpoints(&channel(), std::slice::from_ref(&another.endpoint)).unwrap();
     ends_as(&mut client, LostReason::Retired, 0);
 
     let (mut server, _client) = pair();

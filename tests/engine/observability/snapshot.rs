@@ -94,7 +94,7 @@ fn a_topology_is_starting_while_its_host_prepares_and_degraded_without_its_regis
     node.engine.resume().unwrap();
     assert_eq!(topology(&node).state, TopologyState::Ready, "no endpoint is wanted");
     let name = node.engine.snapshot().registries[0].topology.clone();
-    node.engine.store_unavailable(&name).unwrap();
+    node.engine.registry_unavailable(&name).unwrap();
     assert_eq!(topology(&node).state, TopologyState::Degraded(Degraded::RegistryUnavailable));
     assert_eq!(node.engine.snapshot().host, HostState::Serving);
 }
@@ -145,7 +145,7 @@ fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     for _ in 0..5 {
         let mut node = Node::new();
         let bound =
-            node.engine.broadcast(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
+            node.engine.bind_publisher(Publisher::new(ticks.clone(), "tcp://127.0.0.1:0".parse().unwrap()));
         subscriber = subscriber.publisher(Endpoint::try_from(&bound.unwrap()).unwrap());
         publishers.push(node);
     }
@@ -161,7 +161,7 @@ fn each_list_of_a_snapshot_ends_at_its_bound_and_the_rest_is_counted() {
     let peers = (1..=5).map(|port| format!("tcp://127.0.0.1:{port}").parse().unwrap());
     client.engine.join(peers.fold(plain("node"), MeshNode::peer)).unwrap();
     let described = |number: u32| node_descriptor(&format!("node-{number}"), 1, None);
-    client.outbox().set_descriptors(&mesh(), &[1, 2, 3, 4, 5].map(described)).unwrap();
+    client.outbox().set_node_descriptors(&mesh(), &[1, 2, 3, 4, 5].map(described)).unwrap();
     let snapshot = client.engine.snapshot();
     let nodes: usize = snapshot.meshes.iter().map(|mesh| mesh.nodes.len()).sum();
     assert_eq!((nodes, snapshot.left_out.nodes), (2, 3));

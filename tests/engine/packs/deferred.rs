@@ -85,7 +85,7 @@ fn every_end_flushes() {
         |_| None,
         |mut node| (node.engine.stop(&mut node.inbox), Some(node)).1,
         |mut node| node.engine.unregister(&Registration::Client(channel())).ok().map(|()| node),
-        |mut node| node.engine.set_servers(&channel(), &[]).ok().map(|()| node),
+        |mut node| node.engine.set_server_endpoints(&channel(), &[]).ok().map(|()| node),
         |mut node| node.engine.close(node.engine.snapshot().connections[0].peer.connection()).then_some(node),
     ];
     for end in ends {
@@ -130,7 +130,7 @@ fn a_peer_without_packs_gets_each_call_at_once() {
 #[test]
 fn published_records_leave_with_a_flush_and_with_the_end_of_their_publisher() {
     let (mut source, mut sink) = (deferring(), Node::new());
-    let bound = source.engine.broadcast(Publisher::new(ticks(), any()).numbered()).unwrap();
+    let bound = source.engine.bind_publisher(Publisher::new(ticks(), any()).numbered()).unwrap();
     let at = Endpoint::try_from(&bound).unwrap();
     sink.engine.subscribe(Subscriber::new(ticks()).numbered().filter(b"").publisher(at)).unwrap();
     until(&mut [&mut source, &mut sink], "ready", |nodes| {

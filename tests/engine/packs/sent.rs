@@ -566,7 +566,7 @@ fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
     let (mut a, b) = wakeful_testkit::mesh::mesh_pair_with(Node::without_credit());
     let sent = fill(&mut a, Target::Node(&mesh(), &rid("b")), digits);
     check("removal from the list of endpoints", (b, a, sent), &|node| {
-        node.engine.set_endpoints(&mesh(), 0, &[]).unwrap();
+        node.engine.set_node_endpoints(&mesh(), 0, &[]).unwrap();
         let _ = node.pass(s(20));
     });
 }

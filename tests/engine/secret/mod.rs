@@ -36,7 +36,7 @@ impl Topology {
                 .engine
                 .serve(under!(text, Server::new(channel(), rid("a"), any()).message_bytes_max(4096))),
             Mesh => return Node::listens(under!(text, listening("a").serve(channel(), weight(1)))),
-            Fanout => node.engine.broadcast(under!(text, Publisher::new(channel(), any()))),
+            Fanout => node.engine.bind_publisher(under!(text, Publisher::new(channel(), any()))),
         };
         (node, Endpoint::try_from(&bound.unwrap()).unwrap())
     }
@@ -196,7 +196,7 @@ fn with_curve_keys_and_a_secret_exclude_each_other() {
     );
     let (_server, at) = ClientServer.listener("x");
     let mut client = ClientServer.dialler("b", "x", &at);
-    assert_eq!(client.engine.set_servers(&channel(), &[at.with_key(keys::pair().public)]), refused);
+    assert_eq!(client.engine.set_server_endpoints(&channel(), &[at.with_key(keys::pair().public)]), refused);
 }
 
 #[test]

@@ -187,7 +187,7 @@ fn a_call_that_is_not_valid_sends_nothing() {
 
 #[test]
 fn a_registration_that_is_not_valid_is_refused() {
-    let (mut rig, mut engine) = (Rig::new(), Node::new().engine);
+    let (mut rig, mut engine) = (Rig::new(), Node::new().into_engine());
     for (listener, name) in [
         (listener().sessions_max(0), "sessions_max"),
         (listener().payload_bytes_max(u32::MAX), "payload_bytes_max"),

@@ -247,7 +247,7 @@ fn a_dialler_speaks_websocket_and_learns_the_status_of_a_refusal() {
 
 #[test]
 fn only_sessions_take_a_websocket_endpoint_and_only_that_takes_a_path() {
-    let mut engine = Node::new().engine;
+    let mut engine = Node::new().into_engine();
     let server = Server::new(channel(), rid("a"), "ws://127.0.0.1:0".parse().unwrap());
     assert_eq!(engine.serve(server), Err(RegisterError::SchemeOfSessions));
     for (scheme, path) in [("tcp", "/a"), ("ws", "a"), ("ws", "/a b"), ("ws", "/a\r\nHost: b")] {

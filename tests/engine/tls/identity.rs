@@ -119,7 +119,7 @@ fn a_new_host_name_for_a_listed_address_counts_from_the_next_attempt() {
     let (mut server, at) = serving(under(&ours.issue(&["right"]).shown()));
     let mut client = client("client", &ours.trusted(), &at.clone().with_host_name("wrong"));
     assert_eq!(outcome(&mut server, &mut client), Err(Failure::Tls(WrongName)));
-    client.engine.set_servers(&channel(), &[at.with_host_name("right")]).unwrap();
+    client.engine.set_server_endpoints(&channel(), &[at.with_host_name("right")]).unwrap();
     client.events();
     let _ = client.pass(wakeful_testkit::s(1));
     assert_eq!(outcome(&mut server, &mut client), Ok(()));
@@ -215,8 +215,8 @@ fn a_mesh_node_checks_rids_whichever_side_dials() {
 fn a_publisher_and_its_subscriber_see_each_other_and_a_described_rid_is_checked() {
     let ours = Authority::new("ours");
     let mut publisher = under(&ours.member("feed"));
-    let at =
-        Endpoint::try_from(&publisher.engine.broadcast(Publisher::new(ticks(), any())).unwrap()).unwrap();
+    let at = Endpoint::try_from(&publisher.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap())
+        .unwrap();
     let mut subscribe = |name| {
         let described =
             PublisherDescriptor { endpoint: at.clone(), rid: rid(name), generation: generation(1) };
@@ -248,7 +248,7 @@ fn a_registration_that_could_not_verify_or_encrypt_is_refused() {
     let register = |engine: &mut Engine, tls: &Tls| {
         [
             engine.serve(server().tls(tls.clone())).err(),
-            engine.broadcast(Publisher::new(ticks(), any()).tls(tls.clone())).err(),
+            engine.bind_publisher(Publisher::new(ticks(), any()).tls(tls.clone())).err(),
             engine.connect(Client::new(channel(), rid("client")).server(at.clone()).tls(tls.clone())).err(),
             engine.subscribe(Subscriber::new(ticks()).tls(tls.clone())).err(),
             engine.join(listening("a").tls(tls.clone())).err(),

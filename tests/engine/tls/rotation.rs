@@ -117,7 +117,7 @@ fn a_mesh_pair_a_subscriber_and_a_publisher_each_end_once() {
     let (old, new) = (Authority::new("old"), Authority::new("new"));
     let (mut here, mut there) = (under(&old.member("here")), under(&old.member("there")));
     let publish = |node: &mut Node, name| {
-        Endpoint::try_from(&node.engine.broadcast(Publisher::new(named(name), any())).unwrap()).unwrap()
+        Endpoint::try_from(&node.engine.bind_publisher(Publisher::new(named(name), any())).unwrap()).unwrap()
     };
     let (outgoing, incoming) = (publish(&mut here, "out"), publish(&mut there, "in"));
     here.engine.subscribe(Subscriber::new(named("in")).publisher(incoming)).unwrap();

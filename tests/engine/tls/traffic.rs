@@ -48,8 +48,9 @@ fn records_of_all_sizes_arrive_whole_and_in_order_through_a_full_socket() {
 fn a_slow_subscriber_gets_whole_records_and_the_others_are_counted() {
     let tls = Authority::new("ours").member("any");
     let (mut publisher, mut subscriber) = (under(&tls), under(&tls));
-    let bound =
-        publisher.engine.broadcast(Publisher::new(ticks(), any()).queue_records_max(2).report_subscribers());
+    let bound = publisher
+        .engine
+        .bind_publisher(Publisher::new(ticks(), any()).queue_records_max(2).report_subscribers());
     let at = Endpoint::try_from(&bound.unwrap()).unwrap();
     subscriber.engine.subscribe(Subscriber::new(ticks()).publisher(at).filter(b"t")).unwrap();
     until(&mut [&mut publisher, &mut subscriber], "a subscriber", |nodes| {

@@ -273,7 +273,7 @@ fn a_host_that_turns_when_due_has_no_stall_however_rarely_it_is_due() {
     let mut node = Node::new();
     let any = || "tcp://127.0.0.1:0".parse().unwrap();
     node.engine.serve(wakeful::Server::new(channel(), rid("server"), any())).unwrap();
-    node.engine.broadcast(wakeful::Publisher::new("ticks".parse().unwrap(), any())).unwrap();
+    node.engine.bind_publisher(wakeful::Publisher::new("ticks".parse().unwrap(), any())).unwrap();
     let _ = node.turn();
     let stalls = |node: &Node| {
         let is_stall = |event: &&wakeful::OwnedEvent| matches!(event, wakeful::OwnedEvent::Stalled { .. });
