@@ -11,7 +11,7 @@ use wakeful_testkit::raw::{
     ack, head, node_send, probe, reject, reply,
 };
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until};
+use wakeful_testkit::{Node, arrive, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until};
 
 use super::cables::described_as;
 
@@ -524,8 +524,8 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         // The first connection stays half-closed while its peer still sends.
         let mut talk = |node: &mut Node| {
             first.send(APPLICATION, &node_send(), &[b"and another thing"]);
+            arrive();
             let _ = node.turn();
-            node.pause();
         };
         until_so(&mut node, &mut talk, |node| node.ready_peers() == 0);
         let mut third = RawNode::listening("peer");
@@ -554,8 +554,8 @@ fn a_host_can_close_a_half_closed_connection() {
     first.update(STOPPED);
     let mut talk = |node: &mut Node| {
         first.send(APPLICATION, &node_send(), &[b"and another thing"]);
+        arrive();
         let _ = node.turn();
-        node.pause();
     };
     let id = node.engine.snapshot().connections[0].peer.connection();
     until_so(&mut node, &mut talk, |node| node.ready_peers() == 0);
