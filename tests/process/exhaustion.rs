@@ -21,7 +21,7 @@ const STRANGERS: usize = 120;
 const SPAN: Duration = Duration::from_millis(300);
 
 #[test]
-fn case_61_running_out_of_file_descriptors_causes_only_two_events_and_two_log_lines() {
+fn running_out_of_file_descriptors_causes_only_two_events_and_two_log_lines() {
     let mut scene = child::start(&["serve", &LIMIT.to_string()]);
     let endpoint: Endpoint = scene.said("listening").parse().unwrap();
     let mut peer = Raw::client("peer", &endpoint);

@@ -37,7 +37,7 @@ pub fn play() {
     until(&mut [&mut listener, &mut friend, &mut stranger], "admitted or refused", |nodes| {
         nodes[0].ready_peers() == 2 && nodes[2].inbox.events.len() >= 3
     });
-    for Node { engine, inbox, .. } in [listener, friend, stranger] {
+    for Node { engine, inbox, .. } in [&listener, &friend, &stranger] {
         printed.push(format!(
             "{engine:?} {0} {0:?} {1} {2:?}",
             engine.snapshot(),
@@ -45,6 +45,7 @@ pub fn play() {
             inbox.events
         ));
     }
+    drop([listener, friend, stranger].map(Node::into_engine));
     assert!(child::logged("wakeful") > 0);
     println!("printed: {printed:?} {:?}", child::LOGGED.lock().unwrap());
 }
