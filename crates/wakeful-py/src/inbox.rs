@@ -115,6 +115,11 @@ impl Inbox {
             || load.bytes >= self.bound.bytes.saturating_mul(times)
     }
 
+    /// Returns whether a load that no pause can hold is at its bound.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.reaches(Kind::Session, 1) || self.reaches(Kind::Published, 1)
+    }
+
     /// Returns whether turns should be rare. That is the only way to slow sessions, and it delays replies.
     pub(crate) fn wants_rest(&self) -> bool {
         self.reaches(Kind::Session, 1) && self.pending.is_empty()

@@ -79,13 +79,14 @@ impl State {
         self.turn(None)
     }
 
-    /// Runs one turn, or as many as the budget allows.
+    /// Runs one turn, or as many as the budget and the inbox allow.
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
-        let report = match budget {
-            Some(budget) => self.engine.turn_for(budget, &mut self.inbox),
-            None => self.engine.turn(&mut self.inbox),
-        };
+        let end = budget.map(|budget| now() + budget);
+        let mut report = self.engine.turn(&mut self.inbox);
+        while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
+            report = self.engine.turn(&mut self.inbox);
+        }
         // These follow the poll, which may have used up the wake-up that announced them.
         self.follow_names();
         self.settle();
