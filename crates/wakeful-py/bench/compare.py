@@ -1,6 +1,6 @@
 """Compares wakeful on the direct transport with pyzmq, and prints one Markdown table.
 
-Client and server are two processes in the same form, over loopback TCP, with default settings. In each round every form
+Client and server are two processes in the same form, over loopback TCP, with default limits. In each round every form
 runs once, in an order that rotates. Each ratio is that of two runs of one round. pyzmq uses REQ and REP for round trips,
 and PUSH and PULL for messages, which are its fastest sockets for these jobs. A run of messages ends when the server has
 read the bytes of all of them, and has said so.
@@ -57,7 +57,7 @@ async def timed_async(
 
 
 def wakeful_server(thread: bool) -> None:
-    engine, total = w.Engine(thread=thread), 0
+    engine, total = w.Engine(transport="direct", thread=thread), 0
     print(engine.serve("bench", ANY), flush=True)
     for event in engine:
         if type(event) is w.Message:
@@ -68,7 +68,7 @@ def wakeful_server(thread: bool) -> None:
 
 
 def wakeful_client(thread: bool, job: str, seconds: float, endpoint: str) -> float:
-    with w.Engine(thread=thread) as engine:
+    with w.Engine(transport="direct", thread=thread) as engine:
         engine.connect("bench", endpoint)
 
         def trips(calls: range) -> None:
@@ -83,7 +83,7 @@ def wakeful_client(thread: bool, job: str, seconds: float, endpoint: str) -> flo
 
 
 async def wakeful_async_server() -> None:
-    engine, total = w.AsyncEngine(), 0
+    engine, total = w.AsyncEngine(transport="direct"), 0
     print(engine.serve("bench", ANY), flush=True)
     async for event in engine:
         if type(event) is w.Message:
@@ -94,7 +94,7 @@ async def wakeful_async_server() -> None:
 
 
 async def wakeful_async_client(job: str, seconds: float, endpoint: str) -> float:
-    async with w.AsyncEngine() as engine:
+    async with w.AsyncEngine(transport="direct") as engine:
         engine.connect("bench", endpoint)
 
         async def trips(calls: range) -> None:

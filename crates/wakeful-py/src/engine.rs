@@ -152,7 +152,7 @@ impl BaseEngine {
 
     /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
     #[pyo3(signature = (channel, bind, **options))]
-    fn broadcast(
+    fn bind_publisher(
         &self,
         py: Python<'_>,
         channel: &str,
@@ -160,7 +160,7 @@ impl BaseEngine {
         options: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<String> {
         let publisher = register::publisher(channel, bind, Options::new(options)?)?;
-        Ok(self.register(py, |engine| engine.broadcast(publisher))?.to_string())
+        Ok(self.register(py, |engine| engine.bind_publisher(publisher))?.to_string())
     }
 
     /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.

@@ -33,7 +33,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool)>
         retry_wait_max
     );
     config.seed = options.take("seed")?;
-    let transport = options.take("transport")?.unwrap_or(w::Transport::Direct);
+    let transport = options.take("transport")?.unwrap_or_default();
     let mut builder = w::Engine::builder(config).transport(transport).deferred_flush(true);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max);
     let bound = |name, default| match options.take(name)? {

@@ -10,10 +10,11 @@ import wakeful as w
 
 @pytest.fixture
 def make() -> Iterator[Make]:
-    """Makes engines, and closes them after the test."""
+    """Makes engines, by default on the direct transport, and closes them after the test."""
     engines: list[w.Engine] = []
 
     def new(**options: Any) -> w.Engine:
+        options.setdefault("transport", "direct")
         engines.append(w.Engine(**options))
         return engines[-1]
 

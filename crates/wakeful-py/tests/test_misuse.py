@@ -194,7 +194,7 @@ def test_a_signal_handler_may_drain_the_waiting_engine() -> None:
         assert ending(process) == (0, "[Stopped(replies=0, requests=0)]\n")
 
 
-@pytest.mark.parametrize("options", ["", "thread=True", "transport='libzmq'"])
+@pytest.mark.parametrize("options", ["", "thread=True", "transport='direct'"])
 def test_a_forked_child_is_refused_and_harms_nobody(make: Make, options: str) -> None:
     client = make(thread=True)
     source = f"""
@@ -224,7 +224,7 @@ def test_a_forked_child_is_refused_and_harms_nobody(make: Make, options: str) ->
     "rest",
     [
         "engine = w.Engine(); start(engine); next(iter(engine))",
-        "engine = w.Engine(thread=True, transport='libzmq'); start(engine); engine.wait()",
+        "engine = w.Engine(thread=True, transport='direct'); start(engine); engine.wait()",
         """
         engine, entered = w.Engine(), threading.Event()
         start(engine)

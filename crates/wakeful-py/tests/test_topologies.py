@@ -119,7 +119,7 @@ def test_a_mesh_is_called_by_channel_key_and_node(make: Make, transport: str) ->
 @TRANSPORTS
 def test_a_subscriber_gets_the_topics_of_its_filters(make: Make, transport: str) -> None:
     publisher, subscriber = make(transport=transport, thread=True), make(transport=transport, thread=True)
-    endpoint = publisher.broadcast("prices", ANY, numbered=True)
+    endpoint = publisher.bind_publisher("prices", ANY, numbered=True)
     subscriber.subscribe("prices", endpoint, numbered=True, filters=b"EUR")
     assert until(subscriber, w.PublisherReady) == w.PublisherReady("prices", endpoint)
     publisher.publish("prices", b"GBP", b"1")
@@ -192,6 +192,11 @@ def test_tls_verifies_both_ends(make: Make, tmp_path: Path) -> None:
         assert client.request("orders", b"hi").data == b"hi"
         client.dial_session("bot", sessions, tls=calling, path="/play")
         assert client.request(until(client, w.SessionOpened).session, w.Packet("a", b"b")).payload == b"b"
+
+
+def test_the_default_transport_is_libzmq(tmp_path: Path) -> None:
+    with w.Engine() as engine, pytest.raises(w.RegisterError, match="direct"):
+        engine.connect("orders", "ipc:///no/such/socket", tls=w.Tls(authorities=issue(tmp_path, "front")[0]))
 
 
 def test_a_drain_finishes_accepted_work_and_ends_the_iteration(make: Make) -> None:
