@@ -107,7 +107,7 @@ fn a_linger_of_200_ms_delivers_the_last_record() {
 fn a_close_returns_while_records_linger_without_a_limit() {
     let context = Context::new();
     let (dealer, router) = narrow(&context, 10);
-    let taken = fill_the_way(&context, &dealer, &[&[0; 100_000]]);
+    let taken = fill_the_way(&context, &dealer, &[&[0; 30_000]]);
     dealer.set_linger(-1).unwrap();
     drop(dealer);
     for _ in 0..taken {

@@ -27,7 +27,9 @@ pub fn play() {
         }
         let is_greeted = |stranger: &TcpStream| stranger.peek(&mut [0; 65]).is_ok_and(|bytes| bytes == 65);
         until(&mut [&mut server], "the handshakes", |_| strangers.iter().all(is_greeted));
-        strangers.iter().for_each(|mut stranger| stranger.write_all(&record(&[b"no record"])).unwrap());
+        for stranger in &mut strangers {
+            stranger.write_all(&record(&[b"no record"])).unwrap();
+        }
         until(&mut [&mut server], "the records are read", |nodes| {
             nodes[0].engine.snapshot().counters.protocol_errors >= 50 * crowds
         });

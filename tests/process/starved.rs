@@ -131,7 +131,7 @@ fn starve(threads: &[Pid], allowed: &CpuSet, begin: Instant) {
 /// Waits for input for a short time, then turns once in real time. Returns whether the turn blocked.
 fn turn(node: &mut Node) -> bool {
     node.engine.wait(Some(ms(5))).unwrap();
-    child::blocks(|| _ = node.engine.turn(&mut node.inbox).polled().unwrap())
+    child::blocks(|| node.engine.turn(&mut node.inbox).polled().unwrap())
 }
 
 fn replies(node: &Node) -> usize {

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
+use std::process::Output;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -141,10 +142,9 @@ fn send_fails_with_its_counts_if_messages_stay_unconfirmed() {
     for (why, end) in [("has ended", (Some(1), None)), ("interrupted", (None, Some(2)))] {
         let (mut server, mut call) = send_to_paused(60_000, numbers(2, 1));
         server.until(holds_records);
-        if why == "interrupted" {
-            call.signal(Signal::INT)
-        } else {
-            server.signal(Signal::KILL)
+        match why {
+            "interrupted" => call.signal(Signal::INT),
+            _ => server.signal(Signal::KILL),
         }
         let output = call.end();
         let said = String::from_utf8(output.stderr).unwrap();
@@ -153,7 +153,9 @@ fn send_fails_with_its_counts_if_messages_stay_unconfirmed() {
     }
     patiently(|millis| {
         let (_server, call) = send_to_paused(millis, numbers(2, 1));
-        let said = call.says("\0").unwrap_err();
+        let Output { status, stderr, .. } = call.end();
+        let said = String::from_utf8(stderr).unwrap();
+        assert_eq!(status.code(), Some(1), "{said}");
         (said.contains("no confirmation") && said.ends_with(COUNTS)).then_some(()).ok_or(said)
     });
 }

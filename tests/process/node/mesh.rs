@@ -52,15 +52,13 @@ fn two_mesh_nodes_print_one_line_for_each_event() {
     assert!(completion.starts_with("tcp://127.0.0.1:") && completion != endpoint, "{listening}");
     let request = a.all("request")[0];
     assert_eq!((&request["channel"], &request["parts"]), (&json!("matches"), &json!(["who=plays"])));
-    let life = |node: &Node| {
-        let told = node.seen.iter().map(|line| text(&line["event"]));
-        told.filter(|event| !["message", "request", "completed"].contains(&event.as_str()))
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(life(&a), ["listening", "admitted", "ready", "lost", "stopped"]);
-    assert_eq!(life(&b), ["admitted", "ready", "lost", "stopped"]);
+    assert_eq!(a.life(), ["listening", "admitted", "ready", "lost", "stopped"]);
+    assert_eq!(b.life(), ["admitted", "ready", "lost", "stopped"]);
     for (node, own, peer) in [(&a, "a", "b"), (&b, "b", "a")] {
-        for line in node.seen.iter().filter(|line| line["event"] != "stopped" && line["event"] != "completed")
+        for line in node
+            .seen
+            .iter()
+            .filter(|line| !["stopped", "completed", "stall"].contains(&&*text(&line["event"])))
         {
             let rid = if line["event"] == "listening" { own } else { peer };
             let who = [&line["topology"], &line["name"], &line["rid"]];

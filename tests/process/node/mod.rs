@@ -142,15 +142,11 @@ fn a_server_and_a_client_print_one_line_for_each_event() {
     server.command("stop");
     assert!(server.end().success());
 
-    let shape = |node: &Node| {
-        let told = node.seen.iter().filter(|line| line["event"] != "completed" && line["event"] != "request");
-        told.map(|line| text(&line["event"])).collect::<Vec<_>>()
-    };
-    assert_eq!(shape(&server), ["listening", "admitted", "ready", "lost", "stopped"]);
-    assert_eq!(shape(&client), ["admitted", "ready", "lost", "stopped"]);
+    assert_eq!(server.life(), ["listening", "admitted", "ready", "lost", "stopped"]);
+    assert_eq!(client.life(), ["admitted", "ready", "lost", "stopped"]);
     let requests = server.all("request");
     assert!(requests.len() >= 2);
-    for line in server.seen.iter().filter(|line| line["event"] != "stopped") {
+    for line in server.seen.iter().filter(|line| line["event"] != "stopped" && line["event"] != "stall") {
         assert_eq!((&line["topology"], &line["name"]), (&json!("ClientServer"), &json!("orders")), "{line}");
         assert!(line["rid"].is_string(), "{line}");
     }

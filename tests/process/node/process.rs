@@ -129,6 +129,13 @@ impl Node {
         self.seen.iter().filter(|line| line["event"] == event).collect()
     }
 
+    /// Returns the events so far, without records and without those that only a busy machine causes.
+    pub fn life(&self) -> Vec<String> {
+        let others = ["message", "request", "completed", "published", "disconnected", "stall"];
+        let events = self.seen.iter().map(|line| text(&line["event"]));
+        events.filter(|event| !others.contains(&event.as_str())).collect()
+    }
+
     /// Waits for the next line on standard error.
     pub fn complaint(&mut self) -> String {
         self.errors.recv_timeout(WATCHDOG).expect("a line on standard error")

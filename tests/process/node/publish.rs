@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::json;
-use wakeful::{OwnedEvent, Publisher, Subscriber};
-use wakeful_testkit::{Node as Engine, any, ms, s};
+use wakeful::{OwnedEvent, Publisher, SendError, Subscriber};
+use wakeful_testkit::{Node as Engine, any, ms};
 
 use super::call::{Call, command, eventually, numbers, patiently, side_by_side, times_out, turn_until};
 use super::process::Node;
@@ -31,7 +31,9 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
     let subscriber = Subscriber::new("ticks".parse().unwrap()).publisher(at.parse().unwrap()).filter(b"t");
     let subscriber = if is_numbered { subscriber.numbered() } else { subscriber };
     let mut nodes = [(); N].map(|()| Engine::new());
-    nodes.iter_mut().for_each(|node| node.engine.subscribe(subscriber.clone()).unwrap());
+    for node in &mut nodes {
+        node.engine.subscribe(subscriber.clone()).unwrap();
+    }
     eventually("the first records", || {
         writeln!(call.child().stdin.as_ref().unwrap(), "first").unwrap();
         nodes.iter_mut().for_each(turn);
@@ -133,13 +135,14 @@ fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
 fn ping_finds_a_classic_publisher_by_its_beacon_and_waits_no_longer_than_its_timeout() {
     let mut publisher = Engine::new();
     let at = publisher.engine.broadcast(Publisher::new("other".parse().unwrap(), any())).unwrap();
-    // Each turn sends a beacon.
-    let mut ping = |more: &str| {
-        let mut call = Call::start(&format!("ping --fanout ticks --connect {at} {more}"), b"");
-        eventually("the end of ping", || (publisher.pass(s(5)), !call.is_running()).1);
-        call
-    };
-    assert!(ping("").succeeds().ends_with(b"is ready; it is not numbered, so it names no channel\n"));
+    let mut ping = Call::start(&format!("ping --fanout ticks --connect {at}"), b"");
+    assert_eq!(publisher.engine.send_beacon(&"ticks".parse().unwrap()), Err(SendError::UnknownChannel));
+    eventually("the end of ping", || {
+        let _ = publisher.turn();
+        publisher.engine.send_beacon(&"other".parse().unwrap()).unwrap();
+        !ping.is_running()
+    });
+    assert!(ping.succeeds().ends_with(b"is ready; it is not numbered, so it names no channel\n"));
     // These beacons are 5 s apart, and the first left before ping began.
     let (_publisher, at) = Node::publisher("");
     Call::start(&format!("ping --fanout ticks --connect {at} --timeout 1"), b"").fails(1, "can take 5 s");

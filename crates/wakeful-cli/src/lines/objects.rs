@@ -1,4 +1,5 @@
 //! The objects in a line: the name of each field, its type, and where its value comes from.
+#![expect(clippy::struct_field_names, reason = "the names are those of the lines")]
 
 use std::time::Duration;
 

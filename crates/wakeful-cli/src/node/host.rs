@@ -221,20 +221,7 @@ impl Node {
             flood.refused.take_if(|error| *error == SendError::WouldBlock);
         }
     }
-}
 
-impl Host for Node {
-    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        self.hints.look_at(&event);
-        self.handle(event, outbox);
-        // The engine must not confirm messages that no line shows.
-        if self.lines.failure.is_some() {
-            outbox.set_pressure(Pressure::Paused);
-        }
-    }
-}
-
-impl Node {
     /// Takes the time of `--slow` for a record. Returns its parts, if the record gets a line.
     fn take(&self, parts: Parts<'_>) -> Option<objects::Parts> {
         thread::sleep(self.slow);
@@ -313,6 +300,17 @@ impl Node {
                 lines.print(Line::Stopped { replies: unfinished.replies, requests: unfinished.requests });
             }
             _ => {}
+        }
+    }
+}
+
+impl Host for Node {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        self.hints.look_at(&event);
+        self.handle(event, outbox);
+        // The engine must not confirm messages that no line shows.
+        if self.lines.failure.is_some() {
+            outbox.set_pressure(Pressure::Paused);
         }
     }
 }

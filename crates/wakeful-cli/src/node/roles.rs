@@ -39,43 +39,38 @@ pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box
 }
 
 fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let (mut node, credentials) =
-        (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
+    let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
     let rid = flags.rid.map_or_else(
         || if flags.registry.is_given() { unique_rid("server") } else { own_rid("server") },
         Ok,
     )?;
-    let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind);
     let generation = flags.generation.unwrap_or_else(random_generation);
-    server = server.generation(generation);
-    server = credentials.protect(server, Server::keys, Server::secret);
+    let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind).generation(generation);
+    server = own.protect(server, Server::keys, Server::secret);
     server = flags.door.allow.into_iter().fold(server, Server::allowed_keys);
     server = flags.door.advertise.clone().into_iter().fold(server, Server::advertised);
-    let (bound, key) = (engine.serve(server)?, credentials.public());
-    node.registry = Registry::start(&flags.registry, credentials, || {
+    let (bound, key) = (engine.serve(server)?, own.public());
+    node.registry = Registry::start(&flags.registry, own, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
-        let own =
-            ServerDescriptor { endpoint, rid: rid.clone(), generation, security: SecurityId::default() };
-        Ok(Part::Server(flags.channel.clone(), own))
+        let (rid, security) = (rid.clone(), SecurityId::default());
+        Ok(Part::Server(flags.channel.clone(), ServerDescriptor { endpoint, rid, generation, security }))
     })?;
     listening(&mut node, flags.channel.as_str(), Some((&rid, generation)), &bound, None, key);
     Ok((node, flags.common))
 }
 
 fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let (mut node, credentials) =
-        (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
+    let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
-    client = credentials.protect(client, Client::keys, Client::secret);
+    client = own.protect(client, Client::keys, Client::secret);
     if flags.registry.is_given() {
         client = client.described([]);
     }
     let targets = known(flags.connect)?;
     engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
-    node.registry =
-        Registry::start(&flags.registry, credentials, || Ok(Part::Client(flags.channel.clone())))?;
+    node.registry = Registry::start(&flags.registry, own, || Ok(Part::Client(flags.channel.clone())))?;
     node.names = Some(Follower::client(engine, flags.channel.clone(), targets)?);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     let timeout = Duration::from_millis(flags.timeout);
@@ -85,21 +80,19 @@ fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags
 }
 
 fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let (mut node, credentials) =
-        (Node::new(ROUTE_MESH, &flags.common), &flags.common.connection.credentials);
+    let (mut node, own) = (Node::new(ROUTE_MESH, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
     let role = match flags.role {
         ObjectRole::None => wakeful::ObjectRole::None,
         ObjectRole::Client => wakeful::ObjectRole::Client,
         ObjectRole::Server => wakeful::ObjectRole::Server,
     };
-    let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(role);
     let generation = flags.generation.unwrap_or_else(random_generation);
-    options = options.generation(generation);
+    let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(role).generation(generation);
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
     }
-    options = credentials.protect(options, MeshNode::keys, MeshNode::secret);
+    options = own.protect(options, MeshNode::keys, MeshNode::secret);
     options = flags.door.allow.into_iter().fold(options, MeshNode::allowed_keys);
     if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
     {
@@ -111,8 +104,8 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     let targets = known(flags.connect)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Some(Follower::mesh(engine, flags.mesh.clone(), targets)?);
-    let key = credentials.public();
-    node.registry = Registry::start(&flags.registry, credentials, || {
+    let key = own.public();
+    node.registry = Registry::start(&flags.registry, own, || {
         let endpoint =
             bound.as_ref().map(|at| dialable(&at.application, flags.door.advertise, key)).transpose()?;
         let (rid, security) = (flags.rid.clone(), SecurityId::default());
@@ -137,16 +130,16 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
 }
 
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let (mut node, credentials) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
+    let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
-    publisher = credentials.protect(publisher, Publisher::keys, Publisher::secret);
+    publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
     if flags.numbered {
         publisher = publisher.numbered();
     }
     publisher = flags.door.allow.into_iter().fold(publisher, Publisher::allowed_keys);
-    let (bound, key) = (engine.broadcast(publisher)?, credentials.public());
+    let (bound, key) = (engine.broadcast(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
-    node.registry = Registry::start(&flags.registry, credentials, || {
+    node.registry = Registry::start(&flags.registry, own, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         Ok(Part::Publisher(
             flags.channel.clone(),
@@ -161,16 +154,15 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
 }
 
 fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
-    let (mut node, credentials) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
+    let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
     let targets = known(flags.connect)?;
     let mut subscriber = Subscriber::new(flags.channel.clone());
-    subscriber = credentials.protect(subscriber, Subscriber::keys, Subscriber::secret);
+    subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {
         subscriber = subscriber.numbered();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
-    node.registry =
-        Registry::start(&flags.registry, credentials, || Ok(Part::Subscriber(flags.channel.clone())))?;
+    node.registry = Registry::start(&flags.registry, own, || Ok(Part::Subscriber(flags.channel.clone())))?;
     node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
