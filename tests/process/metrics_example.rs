@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,8 @@ struct Example {
 }
 
 impl Example {
-    fn start() -> Self {
-        let mut child = Command::new(example::build("metrics"))
+    fn start(program: &Path) -> Self {
+        let mut child = Command::new(program)
             .args(["--listen", "127.0.0.1:0", "--for", "60"])
             .stdout(Stdio::piped())
             .spawn()
@@ -72,7 +73,8 @@ impl Drop for Example {
 
 #[test]
 fn scrapes_show_the_hosts_activity_and_hanging_scrapes_do_not_delay_the_host() {
-    let example = Example::start();
+    let program = example::build("metrics");
+    let example = Example::start(&program);
     let ready = |exposed: &Exposed| exposed.value("wakeful_connections_ready", &[("end", "server")]);
     example.until("three clients", |exposed| ready(exposed) == 3.0);
     let records = |exposed: &Exposed| exposed.value("wakeful_received_records_total", &[("end", "server")]);
@@ -99,7 +101,7 @@ fn scrapes_show_the_hosts_activity_and_hanging_scrapes_do_not_delay_the_host() {
     assert!(example.ask("PUT /metrics HTTP/1.1\r\nHost: h\r\n\r\n").starts_with("HTTP/1.1 405 "));
     assert!(example.ask("nonsense\r\n\r\n").starts_with("HTTP/1.1 400 "));
 
-    let second = Command::new(example::build("metrics")).arg("--listen").arg(example.at.to_string()).output();
+    let second = Command::new(program).arg("--listen").arg(example.at.to_string()).output();
     let second = second.unwrap();
     assert_eq!(second.status.code(), Some(2));
     let error = String::from_utf8_lossy(&second.stderr).into_owned();
