@@ -53,7 +53,12 @@ const BANS: [(&[&str], Scope, &[&str], &str); 11] = [
     (&[". enter ("], Shipped, &["src/protocol/lifecycle.rs"], "add a function to lifecycle"),
     (&["SystemTime", "UNIX_EPOCH"], TestsToo, &[], "contract §2 allows only the monotonic clock"),
     (&["Instant :: now", ". elapsed ("], TestsToo, &["src/clock.rs"], "take the time as an argument"),
-    (&["zmq ::", "mio ::", "use zmq", "use mio", "socket2"], TestsToo, &["src/io/"], "use `crate::io`"),
+    (
+        &["zmq ::", "mio ::", "use zmq", "use mio", "crate zmq", "crate mio", "socket2"],
+        TestsToo,
+        &["src/io/"],
+        "use `crate::io`",
+    ),
     (&["recv_multipart", "recv_bytes", "recv_string"], TestsToo, &[], "receive into a reused message"),
     (&["sleep ("], TestsToo, &[], "use virtual time in tests; only `wait()` may block"),
     (&["spawn ("], Shipped, &[], "the engine must not start threads"),
@@ -79,7 +84,11 @@ fn a_module_imports_only_from_modules_listed_before_it() {
     catches(imports, "src/wire/mod.rs", "use crate::*;");
     catches(imports, "src/config.rs", "use crate::error::StartError;");
     catches(imports, "src/unlisted.rs", "struct S;");
-    passes(imports, "src/io/lane.rs", "use crate::{clock::Moment, config::Config, wire, io::Poller};");
+    passes(
+        imports,
+        "src/io/lane.rs",
+        "use crate::{clock::Moment, config::Config, wire, io::error::IoError};",
+    );
     passes(imports, "src/wire/record.rs", "use super::head::Head; mod deep { pub(crate) use super::Head; }");
     passes(imports, "src/wire/mod.rs", "#[cfg(test)] mod tests { use super::*; use crate::turn::Report; }");
     passes(imports, "src/lib.rs", "pub use engine::Engine; use crate::turn::Report;");
@@ -100,13 +109,39 @@ fn a_file_of_an_ordered_module_imports_only_from_files_listed_before_it() {
 }
 
 #[test]
+fn the_order_holds_however_a_path_is_written() {
+    const LOWEST: &str = "src/protocol/closing/last_call.rs";
+    catches(imports, LOWEST, "use crate::protocol::{closing::drain, lifecycle};");
+    catches(imports, LOWEST, "use crate::{protocol::{closing::{drain}}, state::Core};");
+    catches(imports, LOWEST, "use super::super::closing::drain;");
+    catches(imports, LOWEST, "use crate::protocol::closing; fn f() { closing::drain::announce(); }");
+    catches(imports, LOWEST, "use crate::protocol; fn f() { protocol::receiving::intake::catch_up(); }");
+    catches(imports, "src/state/peer.rs", "use crate::{state::table::Table};");
+    passes(imports, LOWEST, "use crate::protocol::{session::closing, transfer::{self, egress}};");
+    passes(imports, LOWEST, "pub(super) fn f() {} pub(in crate::protocol) fn g() {}");
+}
+
+#[test]
 fn no_file_has_code_that_is_banned_there() {
     const RULE: Rule = |file| {
         let applied = BANS.iter().filter(|ban| !ban.2.iter().any(|exempt| file.path.starts_with(exempt)));
         applied.flat_map(|&(tokens, scope, _, instead)| file.bans(tokens, scope, instead)).collect()
     };
-    catches(RULE, "src/turn/mod.rs", "fn f() { log::warn!(\"no\"); }");
-    catches(RULE, "src/turn/mod.rs", "fn f() { let now = std::time::Instant::now(); }");
+    for code in [
+        "log::warn!(\"no\")",
+        "crate::authority::release()",
+        "impl Core {}",
+        "core.sending.head.clear()",
+        "connection.enter(Phase::Ready)",
+        "std::time::Instant::now()",
+        "began.elapsed()",
+        "use mio as transport",
+        "extern crate zmq as transport",
+        "socket.recv_multipart(0)",
+        "std::thread::sleep(PAUSE)",
+    ] {
+        catches(RULE, "src/turn/mod.rs", &format!("fn f() {{ {code}; }}"));
+    }
     catches(RULE, "src/clock.rs", "#[cfg(test)] mod tests { fn f() { std::time::UNIX_EPOCH; } }");
     catches(RULE, "src/io/mod.rs", "#[cfg(not(test))] fn f() { thread::spawn(work); }");
     catches(RULE, "src/io/mod.rs", "#[cfg(test)] use a::B; fn f() { thread::spawn(work); }");
@@ -120,6 +155,29 @@ fn no_file_has_code_that_is_banned_there() {
         "src/clock.rs",
         "//! Never a SystemTime.\nconst WHY: &str = \"SystemTime\"; fn sleeper() {}",
     );
+    holds_in_src(RULE);
+}
+
+/// The lints that `src/lib.rs` names do not look into the body of a macro.
+#[test]
+fn no_macro_unwraps_prints_or_is_unfinished() {
+    const RULE: Rule = |file| {
+        let banned = [
+            ". unwrap (",
+            "todo !",
+            "unimplemented !",
+            "dbg !",
+            "print !",
+            "println !",
+            "eprint !",
+            "eprintln !",
+        ];
+        let has_macro = file.tokens.iter().any(|token| token.text == "macro_rules");
+        file.bans(if has_macro { &banned } else { &[] }, Shipped, "see the lints in src/lib.rs")
+    };
+    catches(RULE, "src/wire/mod.rs", "macro_rules! m { () => { g().unwrap() }; }");
+    catches(RULE, "src/wire/mod.rs", "macro_rules! m { () => { println!() }; }");
+    passes(RULE, "src/wire/mod.rs", "macro_rules! m { () => { g().unwrap_or(0) }; }");
     holds_in_src(RULE);
 }
 

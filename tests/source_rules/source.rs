@@ -49,12 +49,6 @@ impl File {
         Self { path: path.to_owned(), text: text.to_owned(), tokens, test: false }
     }
 
-    /// Returns the depth of the file's module: 0 for `lib.rs`, 1 for a top-level module.
-    fn depth(&self) -> usize {
-        let own = ["/lib.rs", "/mod.rs"].iter().any(|name| self.path.ends_with(name));
-        self.path.matches('/').count() - usize::from(own)
-    }
-
     pub(crate) fn breach(&self, line: usize, what: &str) -> String {
         format!("{}:{line}: {what}", self.path)
     }
@@ -80,35 +74,32 @@ impl File {
         breaches
     }
 
-    /// Returns the names directly below the module of a folder that the file uses, in `use` items and in paths. A path
-    /// may start with `crate` or with enough `super`s.
+    /// Returns the names directly below the module of a folder that the file uses, in `use` items and in paths that
+    /// start with `crate` or `super`. An import of that module itself has the name `self`.
     pub(crate) fn named_below(&self, folder: &str) -> Vec<Token> {
-        let (path, level) =
-            (folder.replacen("src", "crate", 1).replace('/', "::"), folder.matches('/').count());
-        let mut named = Vec::new();
-        let mut braces = Vec::new();
-        let mut supers = 0;
+        let folder: Vec<&str> = folder.split('/').collect();
+        let own = self.path.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib");
+        let (mut braces, mut named) = (Vec::new(), Vec::<Token>::new());
         for (at, token) in self.tokens.iter().enumerate() {
             let before =
                 |back: usize| at.checked_sub(back).map_or("", |index| self.tokens[index].text.as_str());
             match token.text.as_str() {
-                // `true` if the brace opens a module.
-                "{" => braces.push(before(2) == "mod"),
+                // The name, if the brace opens a module.
+                "{" => braces.push((before(2) == "mod").then(|| before(1))),
                 "}" => drop(braces.pop()),
+                "crate" | "super"
+                    if !["::", "in"].contains(&before(1)) && self.tokens[at + 1].text == "::" =>
+                {
+                    let module = own.split('/').chain(braces.iter().flatten().copied()).collect();
+                    for path in paths(&self.tokens[at..], module) {
+                        let Some(below) = path.strip_prefix(&folder[..]) else { continue };
+                        named.push(Token { text: (*below.first().unwrap_or(&"self")).into(), ..*token });
+                    }
+                }
                 _ => {}
             }
-            let depth = self.depth() + braces.iter().filter(|module| **module).count();
-            supers = match token.text.as_str() {
-                "super" => supers + 1,
-                "::" => supers,
-                _ => 0,
-            };
-            let is_module = (0..=2 * level).rev().map(before).collect::<String>() == path;
-            let root = is_module || supers + level == depth && token.text == "super";
-            if root && self.tokens.get(at + 1).is_some_and(|next| next.text == "::") {
-                named.extend(firsts(&self.tokens[at + 2..]));
-            }
         }
+        named.dedup_by(|one, other| one.text == other.text && one.first_line == other.first_line);
         named
     }
 }
@@ -122,28 +113,25 @@ pub(crate) fn code_lines(tokens: &[Token]) -> usize {
     lines.len()
 }
 
-/// Returns the first name of a path, or the first name of each path in a `{…}` group.
-fn firsts(tokens: &[Token]) -> Vec<Token> {
-    if tokens[0].text != "{" {
-        return vec![tokens[0].clone()];
+/// Follows the path that begins `tokens` from `module`, and returns where it leads: with `{…}`, to several places.
+fn paths<'a>(tokens: &'a [Token], mut module: Vec<&'a str>) -> Vec<Vec<&'a str>> {
+    match tokens[0].text.as_str() {
+        "{" => {
+            let (mut all, mut at, end) = (Vec::new(), 1, closing(tokens, 0));
+            while at < end {
+                if ["{", ","].contains(&tokens[at - 1].text.as_str()) {
+                    all.extend(paths(&tokens[at..], module.clone()));
+                }
+                at = closing(tokens, at) + 1;
+            }
+            return all;
+        }
+        "crate" => module.truncate(1),
+        "super" => drop(module.pop()),
+        "self" => {}
+        name => module.push(name),
     }
-    let mut depth = 0;
-    let mut firsts = Vec::new();
-    for pair in tokens.windows(2) {
-        match pair[0].text.as_str() {
-            "{" => depth += 1,
-            "}" => depth -= 1,
-            _ => {}
-        }
-        if depth == 0 {
-            break;
-        }
-        let begins = pair[0].text == "{" || pair[0].text == ",";
-        if depth == 1 && begins && pair[1].text != "}" {
-            firsts.push(pair[1].clone());
-        }
-    }
-    firsts
+    if tokens[1].text == "::" { paths(&tokens[2..], module) } else { vec![module] }
 }
 
 /// Flattens the token tree into a list. `::` becomes one token.
