@@ -431,7 +431,7 @@ fn a_peer_is_not_judged_while_its_lane_is_not_looked_at() {
 }
 
 #[test]
-fn case_4_a_clock_jump_of_three_hours_judges_no_peer_before_15_s_watched() {
+fn a_clock_jump_of_three_hours_judges_no_peer_before_15_s_watched() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     rig.turn(s(1));
@@ -447,7 +447,7 @@ fn case_4_a_clock_jump_of_three_hours_judges_no_peer_before_15_s_watched() {
 }
 
 #[test]
-fn case_5_the_first_turn_after_a_clock_jump_probes_each_of_200_peers_once() {
+fn the_first_turn_after_a_clock_jump_probes_each_of_200_peers_once() {
     let mut rig = Rig::new();
     let keys: Vec<_> = (0..200)
         .map(|owner| {
@@ -467,7 +467,7 @@ fn case_5_the_first_turn_after_a_clock_jump_probes_each_of_200_peers_once() {
 }
 
 #[test]
-fn case_8_an_ack_that_arrived_while_the_process_was_stopped_counts() {
+fn an_ack_that_arrived_while_the_process_was_stopped_counts() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     for _ in 0..14 {
@@ -620,7 +620,7 @@ fn a_look_over_many_turns_keeps_its_mark_until_an_ack_resets_it() {
 }
 
 #[test]
-fn case_31_all_due_peers_are_judged_in_the_same_turn() {
+fn all_due_peers_are_judged_in_the_same_turn() {
     let mut rig = Rig::new();
     rig.begin(1);
     let (alive, id) = rig.begin(2);
@@ -636,7 +636,7 @@ fn case_31_all_due_peers_are_judged_in_the_same_turn() {
 }
 
 #[test]
-fn case_32_an_unanswered_probe_repeats_its_id_and_a_new_connection_gets_a_new_id() {
+fn an_unanswered_probe_repeats_its_id_and_a_new_connection_gets_a_new_id() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     for _ in 0..2 {
