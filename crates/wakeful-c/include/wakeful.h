@@ -666,7 +666,7 @@ typedef struct wakeful_report {
 } wakeful_report;
 
 // Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts
-// are valid until it returns. It must return: no exception or `longjmp` may leave it.
+// have no control characters, and are valid until it returns. It must return: no exception or `longjmp` may leave it.
 typedef void (*wakeful_on_log)(void *context, uint32_t level, wakeful_text target, wakeful_text text);
 
 // A channel that a mesh node serves.
@@ -877,6 +877,11 @@ wakeful_status wakeful_publish(struct wakeful_engine *engine,
                                struct wakeful_bytes topic,
                                const struct wakeful_bytes *parts,
                                size_t part_count);
+
+// Sends the beacon of a publisher now, in addition to those every 5 s. A new subscriber is ready at its first beacon, or
+// hangs up if it refuses the publisher.
+wakeful_status wakeful_send_beacon(struct wakeful_engine *engine,
+                                   wakeful_text channel);
 
 // Closes the connection `peer`. The side that has dialled it dials again after a back-off.
 wakeful_status wakeful_close(struct wakeful_engine *engine, uint64_t peer);

@@ -64,8 +64,6 @@ template <class... Rest>
 inline constexpr bool is_temporary<std::basic_string<char, Rest...>> = true;
 
 template <class Text>
-inline constexpr bool is_string = is_temporary<std::remove_reference_t<Text>>;
-template <class Text>
 inline constexpr bool is_text = std::is_convertible_v<Text, std::string_view>;
 
 // Any text but a temporary string.
@@ -76,6 +74,8 @@ struct Lasting {
     }
     Lasting() noexcept = default;
     Lasting(const char* data, size_t length) noexcept : text(data, length) {}
+    template <class At, class = std::enable_if_t<std::is_constructible_v<std::string_view, At, At>>>
+    Lasting(At first, At last) : text(first, last) {}
 
     std::string_view text;
 };
@@ -89,25 +89,9 @@ inline const std::string& intern(std::string_view text) {
     return found != all.end() ? *found : *all.emplace(text).first;
 }
 
-template <class Text>
-decltype(auto) lasting(Text&& text) {
-    if constexpr (is_temporary<Text>) {
-        return intern(text);
-    } else {
-        return std::forward<Text>(text);
-    }
-}
-
-inline const char* c_str(const char* text) noexcept { return text; }
-template <class... Rest>
-const char* c_str(const std::basic_string<char, Rest...>& text) noexcept {
-    return text.c_str();
-}
-
 }  // namespace hpp_detail
 
-// `registration` and `remote` borrow their arguments, except a temporary `std::string`. Each distinct one of those is
-// copied once and never freed, so that all copies of the struct stay valid. Pass a variable if there are millions.
+// It borrows its arguments, except a temporary `std::string`.
 inline wakeful_registration registration(wakeful_role role, const char* name, std::string_view rid = {}) noexcept {
     auto value = sized<wakeful_registration>();
     value.role = role;
@@ -116,26 +100,22 @@ inline wakeful_registration registration(wakeful_role role, const char* name, st
     return value;
 }
 
-template <class Name, class Rid = std::string_view,
-          class = std::enable_if_t<hpp_detail::is_string<Name> || hpp_detail::is_temporary<Rid>>>
-wakeful_registration registration(wakeful_role role, Name&& name, Rid&& rid = {}) {
-    return registration(role, hpp_detail::c_str(hpp_detail::lasting(std::forward<Name>(name))),
-                        std::string_view(hpp_detail::lasting(std::forward<Rid>(rid))));
+// Each distinct `rid` is copied once and never freed, so that all copies of the struct stay valid. If a process makes
+// new RIDs without end, pass a variable.
+template <class Rid, class = std::enable_if_t<hpp_detail::is_temporary<Rid>>>
+wakeful_registration registration(wakeful_role role, const char* name, Rid&& rid) {
+    return registration(role, name, hpp_detail::intern(rid));
 }
 
+// It borrows its argument.
 inline wakeful_remote remote(const char* endpoint) noexcept {
     auto value = sized<wakeful_remote>();
     value.endpoint = endpoint;
     return value;
 }
 
-template <class Text, class = std::enable_if_t<hpp_detail::is_string<Text>>>
-wakeful_remote remote(Text&& endpoint) {
-    return remote(hpp_detail::lasting(std::forward<Text>(endpoint)).c_str());
-}
-
 // A packet that was made from a temporary `std::string`. It copies that string only if it outlives it. Keep it with
-// `auto`: a plain `wakeful_packet` that is copied from it borrows.
+// `auto`: a plain `wakeful_packet` that is copied from it is valid only while it lives, also after a `std::move`.
 class OwningPacket : public wakeful_packet {
 public:
     // An argument of `packet`. It ends after a temporary packet, and just before the string that it was made from.
@@ -171,7 +151,10 @@ public:
     OwningPacket& operator=(const OwningPacket& other) {
         if (this == &other) return *this;
         *this = static_cast<const wakeful_packet&>(other);
-        kept_[0] = other.kept_[0], kept_[1] = other.kept_[1];
+        // `other` may borrow a text of this packet.
+        for (int at = 0; at < 2; at++) {
+            if (other.kept_[at]) kept_[at] = other.kept_[at];
+        }
         copy(other.lent_);
         return *this;
     }
@@ -451,6 +434,7 @@ public:
     [[nodiscard]] Status publish(const Target& to, std::string_view topic, const PartsView& parts) noexcept {
         return wakeful_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());
     }
+    void send_beacon(const char* channel) { check(wakeful_send_beacon(get(), channel)); }
     [[nodiscard]] Status push(uint64_t session, const wakeful_packet& content) noexcept {
         return wakeful_push(get(), session, &content);
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use wakeful::{ChannelName, ConnectionId, MeshName, NoRoute, Rid, SendError, Target};
 
 use crate::abi::{array, need, offer, wakeful_bytes, wakeful_text, with_slices};
-use crate::handle::{enter, wakeful_engine};
+use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::status::{Result, gone, guard, invalid, wakeful_status};
 
 /// Where calls go. Make it once and use it for many calls, with any engine.
@@ -226,6 +226,16 @@ pub unsafe extern "C" fn wakeful_publish(
         };
         with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.publish(channel, topic, parts)?)))
     })
+}
+
+/// Sends the beacon of a publisher now, in addition to those every 5 s. A new subscriber is ready at its first beacon, or
+/// hangs up if it refuses the publisher.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_send_beacon(
+    engine: Option<&wakeful_engine>,
+    channel: wakeful_text,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| Ok(outbox.send_beacon(&channel.parse("channel")?)?))
 }
 
 /// Closes the connection `peer`. The side that has dialled it dials again after a back-off.

@@ -30,7 +30,7 @@ const LEVELS: [(u32, LevelFilter); 5] = [
 ];
 
 /// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts
-/// are valid until it returns. It must return: no exception or `longjmp` may leave it.
+/// have no control characters, and are valid until it returns. It must return: no exception or `longjmp` may leave it.
 pub type wakeful_on_log =
     Option<extern "C" fn(context: *mut c_void, level: u32, target: wakeful_text, text: wakeful_text)>;
 
@@ -66,6 +66,15 @@ pub(crate) fn check_outside() -> Result {
     if LOGGING_THREADS.load(Ordering::Relaxed) == 0 { Ok(()) } else { check_thread() }
 }
 
+/// Escapes control characters. A name may have them, and they would end the line or command a terminal.
+fn escaped(text: &str) -> CString {
+    let mut line = String::with_capacity(text.len() + 1);
+    for each in text.chars() {
+        if each.is_control() { line.extend(each.escape_debug()) } else { line.push(each) }
+    }
+    CString::new(line).unwrap_or_default()
+}
+
 struct Forward;
 
 impl Log for Forward {
@@ -77,8 +86,7 @@ impl Log for Forward {
         if !self.enabled(line.metadata()) {
             return;
         }
-        let texts = [line.target(), &line.args().to_string()]
-            .map(|text| CString::new(text.replace('\0', "\\0")).unwrap_or_default());
+        let texts = [line.target(), &line.args().to_string()].map(escaped);
         let [target, text] = texts.each_ref().map(|text| wakeful_text::lend(text));
         let sink = SINK.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(sink) = sink.as_ref().filter(|sink| line.level() <= sink.level) {

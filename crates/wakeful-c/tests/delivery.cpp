@@ -109,6 +109,10 @@ TEST(a_publisher_knows_its_reach_and_is_disconnected_ahead_of_its_records) {
     FAILS(wakeful_read_reach(p.far.get(), "other", {}, &reach), NOT_REGISTERED, "other");
     FAILS(wakeful_read_reach(Engine().get(), "orders", {}, &reach), UNSUPPORTED, "direct");
 
+    FAILS(wakeful_send_beacon(p.far.get(), "other"), NOT_REGISTERED, "");
+    p.far.send_beacon("orders");
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+
     OK(p.far.publish(p.orders, "EUR", "1"));
     p.next(p.near, WAKEFUL_EVENT_PUBLISHED);
     // A turn takes at most 64 of them.

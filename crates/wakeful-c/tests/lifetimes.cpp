@@ -4,18 +4,18 @@
 // The first is too long for the inside of a string object, and the second is not.
 static const std::string prefixes[] = {"a-prefix-that-lives-on-the-heap-", "s"};
 
-TEST(a_registration_and_a_remote_outlive_their_temporary_strings) {
+TEST(a_registration_outlives_its_temporary_string) {
     for (const std::string& prefix : prefixes) {
         const auto server = [&]() -> wakeful_registration {
-            auto end = registration(WAKEFUL_SERVER, prefix + "channel", prefix + std::to_string(7));
+            auto end = registration(WAKEFUL_SERVER, "channel", prefix + std::to_string(7));
             end.bind = any_port;
             return end;
         };
         Pair p;
         p.next(p.far, WAKEFUL_EVENT_READY);
-        const std::string endpoint = p.far.add(server()).endpoint, channel = prefix + "channel";
-        const wakeful_remote to = remote(endpoint + "");
-        auto client = registration(WAKEFUL_CLIENT, channel.c_str(), prefix + std::to_string(8));
+        const std::string endpoint = p.far.add(server()).endpoint;
+        const wakeful_remote to = remote(endpoint.c_str());
+        auto client = registration(WAKEFUL_CLIENT, "channel", prefix + std::to_string(8));
         client.remotes = &to, client.remote_count = 1;
         p.near.add(client);
         assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == prefix + "7");
@@ -41,6 +41,9 @@ TEST(a_packet_and_parts_outlive_their_temporary_strings) {
         assert(carried(kept[0]) == "a=" + prefix + "3" && carried(kept[1]) == prefix + "n=" + prefix + "1");
         assert(carried(kept[2]) == "b=" + prefix + "4" && carried(both) == "c=" + prefix + "5");
         assert(carried(named) == "d=6");
+        auto renewed = packet(prefix + "e", prefix + "1");
+        renewed = packet(view(renewed.name), prefix + "2");
+        assert(carried(renewed) == prefix + "e=" + prefix + "2");
 
         const Parts direct_form(prefix + "7"), copy_form = prefix + "8";
         OK(p.near.send(p.orders, direct_form));
@@ -65,6 +68,12 @@ TEST(what_lives_long_enough_is_only_borrowed) {
     auto plain = packet(text, {}), braced = packet({"name", 2}, {text.data(), 3});
     static_assert(std::is_same_v<decltype(plain), wakeful_packet>);
     assert(plain.name.data == text.data() && braced.payload.data == text.data());
-    const auto end = registration(WAKEFUL_SERVER, text, text);
-    assert(end.name == text.c_str() && end.rid.data == text.data() && remote(text).endpoint == text.c_str());
+    assert(registration(WAKEFUL_SERVER, "orders", text).rid.data == text.data());
+#if __cplusplus >= 202002L
+    static_assert(std::is_same_v<decltype(packet("name", {text.begin(), text.end()})), wakeful_packet>);
+#endif
 }
+
+// `remote` can be passed to an algorithm. It takes no string object, which it would have to keep.
+static_assert(std::is_invocable_v<decltype(remote), const char*> &&
+              !std::is_invocable_v<decltype(remote), std::string>);

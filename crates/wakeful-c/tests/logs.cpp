@@ -39,6 +39,14 @@ TEST(lines_come_up_to_their_level_and_only_to_the_latest_handler) {
     assert(lines.empty());
 }
 
+TEST(a_name_cannot_end_a_line_or_command_a_terminal) {
+    std::string lines;
+    set_logger(WAKEFUL_LOG_INFO, [&](auto, auto, std::string_view text) { lines.append(text); });
+    Engine(direct()).add(registration(WAKEFUL_SUBSCRIBER, "é\n\x1b[2J\u009b"));
+    set_logger(WAKEFUL_LOG_OFF);
+    assert(lines.find("é\\n\\u{1b}[2J\\u{9b}") != std::string::npos);
+}
+
 TEST(the_log_callback_cannot_use_an_engine_or_replace_itself) {
     Pair p;
     int lines = 0;

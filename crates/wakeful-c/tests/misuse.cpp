@@ -239,6 +239,20 @@ TEST(a_handler_that_throws_keeps_its_answer_and_its_claim) {
     assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "later");
 }
 
+TEST(a_handler_that_throws_after_a_refused_reply_declines_as_internal) {
+    Pair p;
+    p.far.on_request = [&](const Event& event) {
+        const wakeful_bytes nowhere{nullptr, 1};
+        FAILS(p.far.reply(event, {&nowhere, 1}), NULL, "a part");
+        const std::vector<wakeful_bytes> too_many(256);
+        FAILS(p.far.reply(event, {too_many.data(), too_many.size()}), TOO_LARGE, "256");
+        throw 1;
+    };
+    OK(p.near.request(p.orders, "x", 60s));
+    catch_one(p);
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_INTERNAL_FAILURE);
+}
+
 TEST(the_request_of_a_session_fails_as_internal_if_its_handler_throws) {
     Sessions p;
     p.far.on_request = [](const Event&) { throw 1; };

@@ -424,7 +424,8 @@ TEST(a_sticky_follower_finds_its_server) {
     auto client = Pair::client();
     client.flags = WAKEFUL_FLAG_SERVERS_LATER;
     p.near.add(client);
-    const auto name = remote("tcp://localhost" + p.bound.endpoint.substr(p.bound.endpoint.rfind(':')));
+    const std::string endpoint = "tcp://localhost" + p.bound.endpoint.substr(p.bound.endpoint.rfind(':'));
+    const auto name = remote(endpoint.c_str());
     p.near.follow_names_sticky(WAKEFUL_CLIENT, "orders", &name, 1);
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
     assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
