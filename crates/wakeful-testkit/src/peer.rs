@@ -50,6 +50,7 @@ pub fn dialling(kind: Kind, config: Config, peers: impl IntoIterator<Item = Endp
 }
 
 /// Its methods are those of [`Raw`]. In a mesh, each record uses the lane that its command belongs on.
+#[allow(clippy::large_enum_variant, reason = "a test has few peers")]
 pub enum Peer {
     ClientServer(Raw),
     Mesh(RawNode),
