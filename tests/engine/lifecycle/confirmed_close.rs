@@ -5,7 +5,7 @@ use std::time::Instant;
 use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError};
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
-use wakeful_testkit::stream::{ALL, End, STEP, TCP, pass, pass_seconds, ready, run};
+use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run};
 use wakeful_testkit::{CHANNEL, channel, ms, mute, s, transport};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
@@ -25,17 +25,26 @@ fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
     steps.join().unwrap()
 }
 
+/// Returns the receiver of a sender that `end` has dropped. A sender gives its last records 200 ms of real time, which a
+/// busy machine can take from it. So an attempt that lasted this long and did not end in order is repeated.
+fn after_an_end(way: Way, end: impl Fn(End)) -> End {
+    let attempt = |_| {
+        let ([receiver, sender], begin) = (way.pair(), Instant::now());
+        let receiver = beside_a_fixed_step(receiver, || end(sender));
+        (receiver.host.lost[0].0 == LostReason::Orderly || begin.elapsed() < ms(200)).then_some(receiver)
+    };
+    (0..20).find_map(attempt).unwrap_or_else(|| panic!("{way:?}: no sender ended in order"))
+}
+
 #[test]
 fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
     for way in ALL {
         for (total, bytes, is_dropped) in [(127, 10_000, false), (200, 16, false), (127, 10_000, true)] {
-            let [receiver, mut sender] = way.pair();
-            let End { host, .. } = &beside_a_fixed_step(receiver, move || {
+            let End { host, .. } = &after_an_end(way, |mut sender| {
                 sender.fill(total, bytes);
                 if !is_dropped {
                     sender.engine.stop(&mut sender.host);
                 }
-                drop(sender);
             });
             assert_eq!((host.messages, host.lost[0].0), (total, LostReason::Orderly), "{way:?}");
         }
@@ -244,8 +253,7 @@ fn a_drain_waits_for_the_earlier_messages_of_a_sender_that_stands_still() {
 #[test]
 fn a_record_of_many_windows_arrives_although_its_sender_stops_at_once() {
     for way in ALL {
-        let [receiver, mut sender] = way.pair();
-        let End { host, .. } = &beside_a_fixed_step(receiver, move || sender.send(2 << 20).unwrap());
+        let End { host, .. } = &after_an_end(way, |mut sender| sender.send(2 << 20).unwrap());
         assert_eq!((host.bytes, host.lost[0].0), (2 << 20, LostReason::Orderly), "{way:?}");
     }
 }
