@@ -128,11 +128,13 @@ fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
     let (_publisher, at) = Node::publisher("--numbered");
     let ready = Call::start(&format!("ping --fanout ticks --connect {at}"), b"").succeeds();
     assert_eq!(ready, format!("the publisher at {at} is ready\n").as_bytes());
+    let began = Instant::now();
     times_out(&format!("ping --fanout nosuch --connect {at}"), "another channel");
+    assert!(began.elapsed() >= wakeful::CHECK_INTERVAL, "even the shortest timeout must cover a beacon");
 }
 
 #[test]
-fn ping_finds_a_classic_publisher_by_its_beacon_and_waits_no_longer_than_its_timeout() {
+fn ping_finds_a_classic_publisher_by_its_beacon() {
     let mut publisher = Engine::new();
     let at = publisher.engine.broadcast(Publisher::new("other".parse().unwrap(), any())).unwrap();
     let mut ping = Call::start(&format!("ping --fanout ticks --connect {at}"), b"");
@@ -143,9 +145,6 @@ fn ping_finds_a_classic_publisher_by_its_beacon_and_waits_no_longer_than_its_tim
         !ping.is_running()
     });
     assert!(ping.succeeds().ends_with(b"is ready; it is not numbered, so it names no channel\n"));
-    // These beacons are 5 s apart, and the first left before ping began.
-    let (_publisher, at) = Node::publisher("");
-    Call::start(&format!("ping --fanout ticks --connect {at} --timeout 1"), b"").fails(1, "can take 5 s");
 }
 
 #[test]

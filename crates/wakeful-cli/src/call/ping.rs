@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use clap::builder::ArgPredicate;
 use clap::{ArgAction, ArgGroup, Args};
 use wakeful::{CHECK_INTERVAL, ChannelName, Codec, Event, Failure, HostState, MeshName};
 
@@ -15,7 +14,6 @@ use crate::{output, signals};
 #[derive(Args)]
 #[command(group = ArgGroup::new("topology").args(["channel", "mesh", "fanout", "session"]).multiple(true).required(true))]
 #[command(mut_arg("connect", |flag| flag.action(ArgAction::Set).help("The address or host name to check")))]
-#[command(mut_arg("timeout", |flag| flag.default_value_if("fanout", ArgPredicate::IsPresent, "10000")))]
 pub struct Flags {
     /// Check a server of this channel.
     #[arg(long, conflicts_with_all = ["mesh", "fanout"])]
@@ -23,7 +21,7 @@ pub struct Flags {
     /// Check a node of this mesh.
     #[arg(long)]
     mesh: Option<MeshName>,
-    /// Check a publisher of this channel. A classic one sends a beacon only every 5 s, so the default of --timeout is 10000.
+    /// Check a publisher of this channel. It answers no probes, so ping waits 5 s longer than --timeout for its beacon.
     #[arg(long, value_name = "CHANNEL", conflicts_with_all = ["count", "mesh", "session", "registry_file"])]
     fanout: Option<ChannelName>,
     /// Check a listener of sessions, by its heartbeat.
@@ -41,17 +39,14 @@ pub fn run(flags: &Flags) -> Outcome {
         .or(flags.mesh.as_ref().map(|mesh| Remote::Node(mesh, None)))
         .or(flags.fanout.as_ref().map(Remote::Publisher))
         .unwrap_or(Remote::Sessions("", Codec::Raw));
-    let mut end = Instant::now() + flags.dial.timeout();
+    let mut end = Instant::now() + flags.dial.timeout() + CHECK_INTERVAL * flags.fanout.is_some().into();
     let mut caller = Caller::dial(remote, &flags.dial)?;
     let (mut answers, mut trips) = (0, BTreeMap::new());
     while answers < flags.count {
         if Instant::now() >= end {
-            let what = match answers {
-                0 if flags.fanout.is_some() => "not ready (a classic publisher can take 5 s)",
-                0 => "not ready",
-                _ => "a probe got no answer",
-            };
-            return Err(caller.explain(what).into());
+            return Err(caller
+                .explain(if answers == 0 { "not ready" } else { "a probe got no answer" })
+                .into());
         }
         let mut lines = Vec::new();
         signals::check()?;
