@@ -146,7 +146,13 @@ pub fn read(mut line: Value) -> (Option<u64>, Heard) {
 fn tame(value: &mut Value) {
     match value {
         Value::String(text) => *text = printable(text),
-        Value::Array(all) => all.iter_mut().for_each(tame),
+        Value::Array(all) => {
+            // One damaged entry must not spoil a list of objects.
+            if all.iter().any(Value::is_object) {
+                all.retain(Value::is_object);
+            }
+            all.iter_mut().for_each(tame);
+        }
         Value::Object(all) => all.values_mut().for_each(tame),
         Value::Number(number) if number.as_u64() > Some(1 << 44) => *number = (1_u64 << 44).into(),
         _ => {}

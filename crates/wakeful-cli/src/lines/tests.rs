@@ -63,8 +63,7 @@ fn a_snapshot_of_a_release_is_read_whole_and_written_with_the_same_bytes() {
 #[test]
 fn a_damaged_field_spoils_no_other_and_an_unknown_event_is_passed_over() {
     let peer = json!({ "rid": 7, "name": "c", "received": [], "sent": { "records": u64::MAX, "bytes": -1 } });
-    let line =
-        json!({ "event": "snapshot", "at_ms": "x", "stalls": "many", "requests": 3, "connections": [peer] });
+    let line = json!({ "event": "snapshot", "at_ms": "x", "stalls": "many", "requests": 3, "connections": [null, peer, 7] });
     let (None, Heard::Snapshot(seen)) = read(line) else { panic!() };
     let peer = &seen.connections[0];
     assert_eq!((seen.stalls, seen.requests, peer.sent.records, peer.sent.bytes), (0, 3, 1 << 44, 0));
