@@ -99,6 +99,7 @@ fn a_quiet_publisher_is_received_despite_a_flood_and_a_slow_handler() {
     for _ in 0..10 {
         assert_eq!(next_of(&mut subscriber, "published", &quiet)["topic"], "quiet");
     }
+    super::has_short_shares(&mut subscriber, |source| source["endpoint"] == loud);
     assert!(lost(&subscriber).is_empty());
 }
 

@@ -129,7 +129,7 @@ fn a_quiet_mesh_node_is_served_despite_a_flood_and_a_slow_handler() {
     for _ in 0..10 {
         quiet.next_if("completed", |line| line["outcome"] == "Reply");
     }
-    a.snapshot();
+    super::has_short_shares(&mut a, |peer| peer["rid"] == "flood");
     assert!(a.all("lost").is_empty() && quiet.all("lost").is_empty());
 }
 

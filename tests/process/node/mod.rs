@@ -261,6 +261,10 @@ fn a_node_prints_snapshots_and_exits_after_its_set_time() {
     let at = |line: &Value| line["at_ms"].as_u64().unwrap();
     let times: Vec<u64> = node.all("snapshot").into_iter().map(at).collect();
     assert!(times.len() > 1 && (1..).zip(&times).all(|(nth, at)| *at >= 50 * nth), "{times:?}");
+    // The node's own longest gap between turns takes the load of the machine into account. It may not cover the first
+    // and the last report.
+    let late_max = 2 * (node.all("snapshot").last().unwrap()["longest_gap_ms"].as_u64().unwrap() + 1);
+    assert!(times[1..times.len() - 1].windows(2).all(|pair| pair[1] - pair[0] <= 50 + late_max), "{times:?}");
     assert!(times.len() < 20 && at(node.all("stopped")[0]) >= 1_000, "{:?}", node.seen);
 }
 
@@ -279,7 +283,7 @@ fn an_unanswered_request_completes_as_timed_out() {
 
 #[test]
 fn a_quiet_client_is_served_despite_a_flood_and_a_slow_handler() {
-    let (server, endpoint) = Node::server("--echo --slow 1");
+    let (mut server, endpoint) = Node::server("--echo --slow 1");
     let mut flood = Node::client("flood", &endpoint, "--request noise --flood --timeout 60000");
     flood.next("completed");
     flood.until(|seen| seen["requests"].as_u64() > Some(500));
@@ -287,7 +291,18 @@ fn a_quiet_client_is_served_despite_a_flood_and_a_slow_handler() {
     for _ in 0..10 {
         assert_eq!(quiet.next("completed")["outcome"], "Reply");
     }
+    has_short_shares(&mut server, |peer| peer["rid"] == "flood");
     assert!(all_untroubled(&mut [server, quiet, flood]));
+}
+
+/// Asserts that a flooder's shares end by time, after few records. Each other peer waits for one such share.
+#[track_caller]
+fn has_short_shares(node: &mut Node, is_flooder: impl Fn(&Value) -> bool) {
+    let seen = node.snapshot();
+    let mut peers = ["connections", "sources"].into_iter().flat_map(|list| seen[list].as_array().unwrap());
+    let flooder = peers.find(|peer| is_flooder(peer)).unwrap();
+    let [records, shares] = [&flooder["received"]["records"], &flooder["capped"][2]].map(Value::as_u64);
+    assert!(records.unwrap() <= 16 * shares.unwrap(), "{flooder}");
 }
 
 // ---- Freezing and killing ----
