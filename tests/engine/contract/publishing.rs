@@ -56,6 +56,19 @@ fn a_beacon_goes_out_every_5_s_without_any_traffic() {
     assert_eq!(sent(&mut node, &subscriber), vec![beacon(); 12]);
 }
 
+#[test]
+fn a_beacon_that_the_host_asks_for_leaves_at_once_and_does_not_move_the_grid() {
+    let (mut node, _, subscriber) = publisher();
+    let _ = node.pass(s(2));
+    node.engine.send_beacon(&ticks()).unwrap();
+    assert_eq!(sent(&mut node, &subscriber), [beacon()]);
+    let _ = node.pass(s(3));
+    assert_eq!(sent(&mut node, &subscriber), [beacon()]);
+    assert_eq!(node.engine.send_beacon(&"other".parse().unwrap()), Err(SendError::UnknownChannel));
+    node.engine.stop(&mut node.inbox);
+    assert_eq!(node.engine.send_beacon(&ticks()), Err(SendError::ShuttingDown));
+}
+
 /// A grid point that passed without a turn is skipped. The grid does not move (contract §2). (Fanout 2; contract §2)
 #[test]
 fn missed_beacons_are_not_sent_later() {
