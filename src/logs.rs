@@ -117,10 +117,42 @@ fn is_read(about: About, level: Level) -> bool {
 
 /// Writes one line without the limit. Callers use this only for lines that cannot repeat.
 pub(crate) fn write(about: About, level: Level, line: fmt::Arguments<'_>) {
-    guarded(|| log::log!(target: about.target(), level, "{line}"));
+    guarded(|| log::log!(target: about.target(), level, "{}", Escaped(line)));
+}
+
+/// Escapes control characters. A name may have them, and they would end the line or command a terminal.
+struct Escaped<T>(T);
+
+impl fmt::Display for Escaped<fmt::Arguments<'_>> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::write(&mut Escaped(f), self.0)
+    }
+}
+
+impl fmt::Write for Escaped<&mut fmt::Formatter<'_>> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.chars().try_for_each(|each| {
+            if each.is_control() {
+                write!(self.0, "{}", each.escape_debug())
+            } else {
+                self.0.write_char(each)
+            }
+        })
+    }
 }
 
 /// Calls the host's logger. If the logger panics, the turn still has to finish.
 fn guarded<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_can_neither_end_a_line_nor_command_a_terminal() {
+        let name = "é\n\u{1b}[2J";
+        assert_eq!(Escaped(format_args!("{name}: ready")).to_string(), r"é\n\u{1b}[2J: ready");
+    }
 }
