@@ -1,6 +1,8 @@
 //! The waits of all tests. Each ends with an event, or with the evidence that nothing is on its way. A watchdog
 //! ends a wait that hangs.
 
+use std::sync::Mutex;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, DueReason, Engine, Transport};
@@ -200,8 +202,9 @@ pub(crate) fn stand_in() -> Option<Engine> {
 }
 
 /// Drops an engine, and returns when its last records are out. It then waits 200 ms for peers that the test does not
-/// turn, but on another thread.
+/// turn, but on another thread. A panic before that wait fails this test. A later one fails the next test that comes here.
 pub fn drop_without_the_wait(engine: &mut Engine) {
+    static DROPS: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
     if std::thread::panicking() {
         return;
     }
@@ -209,6 +212,16 @@ pub fn drop_without_the_wait(engine: &mut Engine) {
     let has_peers = !(snapshot.connections.is_empty() && snapshot.sessions.is_empty());
     let Some(stand_in) = has_peers.then(stand_in).flatten() else { return };
     let engine = std::mem::replace(engine, stand_in);
-    let dropping = std::thread::spawn(move || drop(engine));
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    let dropping = std::thread::Builder::new().name(test).spawn(move || drop(engine)).unwrap();
     wait_until("the engine stops", || dropping.is_finished() || threads::rest().is_some());
+    let mut drops = DROPS.lock().unwrap();
+    let (finished, waiting): (Vec<_>, _) =
+        drops.drain(..).chain([dropping]).partition(JoinHandle::is_finished);
+    *drops = waiting;
+    drop(drops);
+    for each in finished {
+        let thread = each.thread().clone();
+        assert!(each.join().is_ok(), "the drop of an engine has panicked in {:?}", thread.name());
+    }
 }
