@@ -8,7 +8,7 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::sync::Mutex;
+use std::sync::{Condvar, Mutex};
 
 use rustix::process::{Pid, getpid, getpriority_process, setpriority_process};
 
@@ -16,6 +16,7 @@ const NICE_MAX: i32 = 19;
 
 /// The threads that drive engines, with their nice values. No test waits for them.
 static DRIVERS: Mutex<Vec<(Pid, i32)>> = Mutex::new(Vec::new());
+static FREED: Condvar = Condvar::new();
 
 thread_local! {
     static DRIVER: Option<Driver> = Driver::new();
@@ -34,9 +35,14 @@ impl Driver {
         let [mut nice, unmarked] = [thread, getpid()].map(|each| getpriority_process(Some(each)).unwrap());
         let mut drivers = DRIVERS.lock().unwrap();
         if nice == unmarked {
-            // If no value is free, tests share the last one and wait for each other's threads, too.
-            let is_free = |nice: &i32| drivers.iter().all(|(_, taken)| taken != nice);
-            nice = (unmarked + 1..NICE_MAX).find(is_free).unwrap_or(NICE_MAX);
+            // Tests that share a value wait for each other's threads, too, and those of many tests never all sleep. So a
+            // test waits for a value of its own, if the run has any.
+            let free = |drivers: &[(Pid, i32)]| {
+                (unmarked + 1..=NICE_MAX).find(|nice| drivers.iter().all(|(_, taken)| taken != nice))
+            };
+            let must_wait = |drivers: &mut Vec<_>| unmarked < NICE_MAX && free(drivers).is_none();
+            drivers = FREED.wait_timeout_while(drivers, crate::WATCHDOG, must_wait).unwrap().0;
+            nice = free(&drivers).unwrap_or(NICE_MAX);
             setpriority_process(Some(thread), nice).unwrap();
         }
         drivers.push((thread, nice));
@@ -70,6 +76,7 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         DRIVERS.lock().unwrap().retain(|(thread, _)| *thread != self.thread);
+        FREED.notify_one();
     }
 }
 
