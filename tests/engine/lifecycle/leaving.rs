@@ -236,9 +236,16 @@ fn a_host_that_drains_without_a_deadline_stays_connected_and_can_resume() {
     });
 }
 
+/// A call between turns compares a deadline with real time, too. So the server's virtual time must lie ahead of that.
+fn pair_ahead() -> (Node, Node) {
+    let (mut server, client) = pair();
+    let _ = server.pass(2 * WATCHDOG);
+    (server, client)
+}
+
 #[test]
 fn a_draining_host_can_get_a_deadline_another_one_or_none() {
-    let (mut server, mut client) = pair();
+    let (mut server, mut client) = pair_ahead();
     client.engine.request(&channel(), &[b"?"], s(60)).unwrap();
     until(&mut [&mut server, &mut client], "the request arrives", |nodes| requests(nodes[0]) == 1);
     server.engine.drain(None).unwrap();
@@ -256,7 +263,7 @@ fn a_draining_host_can_get_a_deadline_another_one_or_none() {
 
 #[test]
 fn a_host_that_resumes_before_its_drain_deadline_does_not_stop() {
-    let (mut server, mut client) = pair();
+    let (mut server, mut client) = pair_ahead();
     server.engine.drain(server.now + s(1)).unwrap();
     let _ = server.turn();
     server.engine.resume().unwrap();

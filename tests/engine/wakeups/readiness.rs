@@ -125,7 +125,8 @@ fn a_request_between_turns_that_makes_the_next_due_time_earlier_wakes_the_host()
         );
         let report = client.turn();
         let due = report.next.unwrap().at;
-        assert!(due < client.now + ms(200), "the report must have the earlier time");
+        // The time-out of a call between turns counts from real time.
+        assert!(due <= Instant::now() + ms(30), "the report must have the earlier time");
         client.now = due;
         assert_eq!(client.follow(Duration::ZERO), Some(Cause::Due));
         let ended = OwnedEvent::Unanswered { request, why: wakeful::Unanswered::TimedOut };
