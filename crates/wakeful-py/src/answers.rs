@@ -8,7 +8,7 @@ use pyo3::types::PyTuple;
 use smallvec::SmallVec;
 use wakeful::{self as w, DeclineReason, SendError};
 
-use crate::arguments::{Parts, choose};
+use crate::arguments::{Parts, SMALL_BYTES_MAX, choose};
 use crate::errors;
 use crate::events::{Content, Copied, Origin, record};
 use crate::shared::{Shared, lock};
@@ -46,6 +46,16 @@ enum Kept {
 }
 
 impl Answer<'_> {
+    #[inline]
+    fn bytes(self) -> usize {
+        match self {
+            Self::Parts(parts) => parts.iter().map(|part| part.len()).sum(),
+            Self::Decline(_) => 0,
+            Self::Packet(packet) => packet.bytes(),
+            Self::Fail(code, text) => code.len() + text.len(),
+        }
+    }
+
     fn send(self, outbox: &mut w::Outbox<'_>, token: w::ReplyToken) -> Result<(), w::ReplyError> {
         match self {
             Self::Parts(parts) => outbox.reply(token, parts),
@@ -64,6 +74,10 @@ pub(crate) struct Unsent {
 }
 
 impl Unsent {
+    pub(crate) fn len(&self) -> usize {
+        self.answers.len()
+    }
+
     /// Sends an answer, or keeps it while fewer than `bytes_max` wait.
     pub(crate) fn send(
         &mut self,
@@ -74,17 +88,13 @@ impl Unsent {
     ) -> Result<(), w::ReplyError> {
         match answer.send(outbox, token) {
             Err(w::ReplyError { error: SendError::WouldBlock, token }) if self.bytes < bytes_max => {
-                let (bytes, kept) = match answer {
-                    Answer::Parts(parts) => {
-                        let copied = Copied::of(parts.iter().copied());
-                        (copied.bytes(), Kept::Parts(copied))
-                    }
-                    Answer::Decline(reason) => (0, Kept::Decline(reason)),
-                    Answer::Packet(packet) => (packet.bytes(), Kept::Packet(packet.clone())),
-                    Answer::Fail(code, text) => {
-                        (code.len() + text.len(), Kept::Fail(code.into(), text.into()))
-                    }
+                let kept = match answer {
+                    Answer::Parts(parts) => Kept::Parts(Copied::of(parts.iter().copied())),
+                    Answer::Decline(reason) => Kept::Decline(reason),
+                    Answer::Packet(packet) => Kept::Packet(packet.clone()),
+                    Answer::Fail(code, text) => Kept::Fail(code.into(), text.into()),
                 };
+                let bytes = answer.bytes();
                 self.bytes += bytes;
                 self.answers.push((token, kept, bytes));
                 Ok(())
@@ -142,7 +152,8 @@ impl Duty {
         self.shared.with(|state| {
             let mut slot = lock(&self.token);
             let token = slot.take().ok_or_else(|| errors::state("the request is already answered"))?;
-            let (may_wait, bytes_max) = (state.begin_call(), state.inbox.ceiling_bytes());
+            let (may_wait, bytes_max) =
+                (state.begin_call(answer.bytes() > SMALL_BYTES_MAX), state.inbox.ceiling_bytes());
             match state.call(may_wait, |outbox, unsent| unsent.send(outbox, token, answer, bytes_max)) {
                 Ok(()) => Ok(true),
                 Err(w::ReplyError {

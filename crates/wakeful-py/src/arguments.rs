@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyo3::exceptions::{PyOverflowError, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyMemoryView, PyString, PyTuple};
+use pyo3::types::{PyBytes, PyDict, PyList, PyMemoryView, PyString, PyTuple};
 use smallvec::SmallVec;
 use wakeful as w;
 
@@ -16,6 +16,9 @@ use crate::values::Tls;
 
 /// A year. Longer times are mistakes, and could overflow a clock.
 const SECONDS_MAX: f64 = 365.0 * 86_400.0;
+
+/// A record of this size fits every window and socket at once.
+pub(crate) const SMALL_BYTES_MAX: usize = 4096;
 
 pub(crate) fn seconds(name: &str, seconds: f64) -> PyResult<Duration> {
     if (0.0..=SECONDS_MAX).contains(&seconds) {
@@ -27,6 +30,10 @@ pub(crate) fn seconds(name: &str, seconds: f64) -> PyResult<Duration> {
 
 pub(crate) fn time_out(timeout: Option<f64>) -> PyResult<Option<Duration>> {
     timeout.map(|timeout| seconds("timeout", timeout)).transpose()
+}
+
+pub(crate) fn request_time(timeout: Option<Duration>) -> PyResult<Duration> {
+    timeout.ok_or_else(|| errors::argument("timeout", "a request needs one"))
 }
 
 pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> PyResult<T> {
@@ -50,6 +57,11 @@ pub(crate) fn bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyByt
     if value.is_instance_of::<PyString>() {
         return Err(PyTypeError::new_err("a bytes-like object is required, not 'str': encode it"));
     }
+    if value.is_instance_of::<PyList>() || value.is_instance_of::<PyTuple>() {
+        return Err(PyTypeError::new_err(
+            "a bytes-like object is required, not a sequence: pass several as `*parts`",
+        ));
+    }
     Ok(PyMemoryView::from(value)?.call_method0(intern!(value.py(), "tobytes"))?.cast_into()?)
 }
 
@@ -63,6 +75,11 @@ impl<'py> Parts<'py> {
             read.push(bytes(&part)?);
         }
         Ok(Self(read))
+    }
+
+    #[inline]
+    pub(crate) fn is_large(&self) -> bool {
+        self.0.iter().map(|part| part.as_bytes().len()).sum::<usize>() > SMALL_BYTES_MAX
     }
 
     #[inline]

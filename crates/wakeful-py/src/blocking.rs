@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 use wakeful as w;
 
-use crate::arguments::{seconds, time_out};
+use crate::arguments::{request_time, time_out};
 use crate::calls::{self, Call, Wait};
 use crate::engine::{self, BaseEngine};
 use crate::errors;
@@ -76,12 +77,14 @@ impl Engine {
 
     /// Sends a request, and waits for its reply.
     #[pyo3(signature = (to, /, *parts, timeout = 10.0))]
+    #[pyo3(text_signature = "($self, to, /, *parts, timeout=10.0)")]
     fn request<'py>(
         &self,
         to: &Bound<'py, PyAny>,
         parts: &Bound<'py, PyTuple>,
-        timeout: f64,
+        timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyAny>> {
+        self.0.check_may_wait()?;
         let (py, request) = (to.py(), self.start(to, parts, timeout, Receiver::Caller)?);
         let place = |state: &State| state.inbox.answers.iter().position(|(answered, _)| *answered == request);
         loop {
@@ -101,7 +104,13 @@ impl Engine {
 
     /// Sends a request. Its end comes as an event.
     #[pyo3(signature = (to, /, *parts, timeout = 10.0))]
-    fn submit(&self, to: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>, timeout: f64) -> PyResult<RequestId> {
+    #[pyo3(text_signature = "($self, to, /, *parts, timeout=10.0)")]
+    fn submit(
+        &self,
+        to: &Bound<'_, PyAny>,
+        parts: &Bound<'_, PyTuple>,
+        timeout: Option<f64>,
+    ) -> PyResult<RequestId> {
         self.start(to, parts, timeout, Receiver::Inbox).map(RequestId)
     }
 
@@ -115,18 +124,21 @@ impl Engine {
         self.0.wake()
     }
 
-    /// Stops the engine, and frees its sockets. Waits about 200 ms for the last records. Any thread may call this.
-    fn close(&self, py: Python<'_>) -> PyResult<()> {
-        self.0.close(py)
+    /// Waits for what was sent, stops the engine, and frees its sockets. Without a time-out it waits as long as the
+    /// backlog moves. Returns the number of messages that are not confirmed. Any thread may call this.
+    #[pyo3(signature = (timeout = None))]
+    fn close(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
+        self.0.close(py, time_out(timeout)?)
     }
 
     fn __enter__(this: Py<Self>) -> PyResult<Py<Self>> {
         this.get().0.check().map(|()| this)
     }
 
-    #[pyo3(signature = (*_exception))]
-    fn __exit__(&self, py: Python<'_>, _exception: &Bound<'_, PyTuple>) -> PyResult<()> {
-        self.0.close(py)
+    #[pyo3(signature = (*exception))]
+    fn __exit__(&self, exception: &Bound<'_, PyTuple>) -> PyResult<()> {
+        let is_interrupted = exception.iter().any(|it| it.is_instance_of::<PyKeyboardInterrupt>());
+        self.0.close(exception.py(), is_interrupted.then_some(Duration::ZERO)).map(drop)
     }
 }
 
@@ -135,10 +147,10 @@ impl Engine {
         &self,
         to: &Bound<'_, PyAny>,
         parts: &Bound<'_, PyTuple>,
-        timeout: f64,
+        timeout: Option<f64>,
         receiver: Receiver,
     ) -> PyResult<w::RequestId> {
-        let (call, timeout) = (Call::read(to, parts)?, seconds("timeout", timeout)?);
+        let (call, timeout) = (Call::read(to, parts)?, request_time(time_out(timeout)?)?);
         self.insist(to.py(), &call, Some(timeout), |state, wait| {
             call.request(state, wait.left().unwrap_or(timeout), receiver)
         })

@@ -70,7 +70,7 @@ impl<'a, 'py> Call<'a, 'py> {
 
     #[inline]
     pub(crate) fn send(&self, state: &mut State) -> PyResult<Result<(), SendError>> {
-        let may_wait = state.begin_call();
+        let may_wait = state.begin_call(true);
         let mut last = state.channel.take();
         let sent = match &self.0 {
             // Only this call of the engine lets a message join a frame without a system call.
@@ -93,7 +93,8 @@ impl<'a, 'py> Call<'a, 'py> {
         timeout: Duration,
         receiver: Receiver,
     ) -> PyResult<Result<w::RequestId, SendError>> {
-        let may_wait = state.begin_call();
+        let is_large = matches!(&self.0, Form::Record(_, parts) if parts.is_large());
+        let may_wait = state.begin_call(is_large || receiver == Receiver::Inbox);
         let mut last = state.channel.take();
         let sent = match &self.0 {
             Form::Record(to, parts) => {
@@ -134,9 +135,31 @@ impl<'a, 'py> Call<'a, 'py> {
         };
         if left == Some(Duration::ZERO) {
             state.inbox.wants_writable |= error == SendError::WouldBlock;
-            return Err(errors::send(error));
+            return Err(self.refusal(state, error));
         }
         Ok(left)
+    }
+
+    /// Returns the exception of a refusal. If there is no route, it names the topology and its latest failure.
+    fn refusal(&self, state: &State, error: SendError) -> PyErr {
+        use w::Target::{Channel, Keyed, MeshChannel, MeshKeyed, Node};
+        let to = match (&self.0, error) {
+            (Form::Record(Destination::Channel(name), _), SendError::UnknownChannel) => {
+                let hint = format!("call that of a mesh as Target({name:?}, mesh=...)");
+                return errors::SendError::new_err(format!("{name}: {error}; {hint}"));
+            }
+            (Form::Record(to, _), SendError::RouteNotConnected(_)) => to,
+            _ => return errors::send(error),
+        };
+        let name = match to {
+            Destination::Channel(name) => name,
+            Destination::Target(Channel(channel) | Keyed(channel, _)) => channel.as_str(),
+            Destination::Target(MeshChannel(mesh, _) | MeshKeyed(mesh, ..) | Node(mesh, _)) => mesh.as_str(),
+            Destination::Target(_) => return errors::send(error),
+        };
+        let cause =
+            state.inbox.failures.get(name).map(|failure| format!("; the latest attempt, to {failure}"));
+        errors::NoRouteError::new_err(format!("{name}: {error}{}", cause.unwrap_or_default()))
     }
 }
 

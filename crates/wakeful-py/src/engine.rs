@@ -4,7 +4,7 @@
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -20,7 +20,7 @@ use crate::state::{BUDGET, REST, State, now};
 use crate::values::{Packet, RequestId, Session, Tls};
 use crate::{errors, logs};
 
-/// The ends of awaited requests, whether events wait, whether refused calls should try again, whether the loop should
+/// The ends of awaited requests, whether readers should look, whether refused calls should try again, whether the loop should
 /// stop watching the descriptor, and the seconds until the next turn.
 type Pumped<'py> = (Vec<(RequestId, Bound<'py, PyAny>)>, bool, bool, bool, Option<f64>);
 
@@ -39,8 +39,16 @@ pub(crate) struct BaseEngine(pub(crate) Arc<Shared>, OnceLock<UnixStream>);
 
 impl Drop for BaseEngine {
     fn drop(&mut self) {
-        // Nobody is left to hear of a failed handler of `logging`.
-        let _ = Python::try_attach(|py| self.0.close(py));
+        Python::try_attach(|py| {
+            // An exception may be on its way up, and no Python code may run while it is set.
+            let raised = PyErr::take(py);
+            if let Err(error) = self.0.close(py, None) {
+                error.write_unraisable(py, None);
+            }
+            if let Some(raised) = raised {
+                raised.restore(py);
+            }
+        });
     }
 }
 
@@ -202,6 +210,9 @@ impl BaseEngine {
         endpoint: &str,
         options: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<()> {
+        if endpoint.starts_with("ws") && endpoint.matches('/').count() > 2 {
+            return Err(errors::argument("endpoint", "it ends with its port: give the rest as `path`"));
+        }
         w::check_name(endpoint).map_err(|error| errors::argument("endpoint", error))?;
         let found = py.detach(|| w::resolve(endpoint)).map_err(errors::io)?;
         let first = found.into_iter().min_by_key(w::Endpoint::is_ipv6);
@@ -270,7 +281,7 @@ impl BaseEngine {
         let (topic, parts) = (arguments::bytes(topic)?, Parts::read(parts)?);
         self.0.with(|state| {
             let (may_wait, channel) =
-                (state.begin_call(), calls::channel(&mut state.channel, channel)?.clone());
+                (state.begin_call(true), calls::channel(&mut state.channel, channel)?.clone());
             let publish = |outbox: &mut w::Outbox<'_>, _: &mut _| {
                 outbox.publish(&channel, topic.as_bytes(), &parts.slices())
             };
@@ -284,7 +295,7 @@ impl BaseEngine {
         let id = |each: PyResult<Bound<'_, PyAny>>| Ok(each?.cast::<Session>()?.get().0.id());
         let ids: Vec<_> = sessions.try_iter()?.map(id).collect::<PyResult<_>>()?;
         let pushed = self.0.with(|state| {
-            let may_wait = state.begin_call();
+            let may_wait = state.begin_call(true);
             state.call(may_wait, |outbox, _| {
                 packet.lend(
                     |it| if latest { outbox.push_latest_many(ids, it) } else { outbox.push_many(ids, it) },
@@ -330,8 +341,17 @@ impl BaseEngine {
     #[pyo3(signature = (timeout = 5.0))]
     #[pyo3(text_signature = "($self, timeout=5.0)")]
     fn drain(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
-        let deadline = deadline(timeout)?;
-        self.enter(py, |engine| engine.drain(deadline))
+        let timeout = time_out(timeout)?;
+        self.enter(py, |engine| {
+            // The engine refuses a deadline that has passed, as that of a short time-out may have by now.
+            let mut slack = Duration::ZERO;
+            loop {
+                match engine.drain(timeout.map(|timeout| now() + timeout + slack)) {
+                    Err(w::StateError::DeadlinePassed) => slack = 2 * slack + Duration::from_millis(1),
+                    entered => return entered,
+                }
+            }
+        })
     }
 
     /// Drains one server, node or listener, while the engine may still make calls. `Drained` follows.
@@ -397,13 +417,13 @@ impl BaseEngine {
     }
 
     #[pyo3(name = "_begin_close")]
-    fn begin_close(&self) {
-        self.0.begin_close();
+    fn begin_close(&self, timeout: Option<f64>) -> PyResult<()> {
+        time_out(timeout).map(|_| self.0.begin_close())
     }
 
     #[pyo3(name = "_close")]
-    fn close_now(&self, py: Python<'_>) -> PyResult<()> {
-        self.0.close(py)
+    fn close_now(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
+        self.0.close(py, time_out(timeout)?)
     }
 
     /// Returns the descriptors that an event loop must watch: the engine's, and its bell.
@@ -439,7 +459,13 @@ impl BaseEngine {
                 (&mut state.inbox, due.map(|due| due.saturating_duration_since(now()).as_secs_f64()));
             let (answers, has_changed) =
                 (std::mem::take(&mut inbox.answers), std::mem::take(&mut inbox.has_changed));
-            Ok::<_, w::IoError>((answers, inbox.len() > 0, has_changed, is_resting(state), left))
+            Ok::<_, w::IoError>((
+                answers,
+                inbox.len() > 0 || inbox.is_stopped,
+                has_changed,
+                is_resting(state),
+                left,
+            ))
         });
         let (answers, has_events, has_changed, is_resting, left) = pumped?.map_err(errors::io)?;
         let answers = answers.into_iter().map(|(request, outcome)| {
@@ -488,8 +514,7 @@ impl BaseEngine {
         }
         let sent = self.0.with(|state| {
             let sent = if is_request {
-                let timeout =
-                    wait.left().ok_or_else(|| errors::argument("timeout", "a request needs one"))?;
+                let timeout = arguments::request_time(wait.left())?;
                 call.request(state, timeout, Receiver::Caller)?.map(|request| Some(RequestId(request)))
             } else {
                 call.send(state)?.map(|()| None)

@@ -42,7 +42,8 @@ pub(crate) fn start(error: w::StartError) -> PyErr {
 }
 
 pub(crate) fn register(error: w::RegisterError) -> PyErr {
-    let text = error.to_string();
+    let text =
+        error.to_string().replace("`Transport::Direct`, `--transport direct`", "`transport=\"direct\"`");
     match error {
         w::RegisterError::Io { .. } => IoError::new_err(text),
         w::RegisterError::Setting(_) | w::RegisterError::MessageLimit { .. } => ArgumentError::new_err(text),
@@ -70,6 +71,6 @@ pub(crate) fn unanswered(why: w::Unanswered) -> PyErr {
 
 pub(crate) fn in_use() -> PyErr {
     ConcurrentUseError::new_err(
-        "another call is using the engine: only `wake` and `close` are safe beside it",
+        "another thread waits in the engine: beside it, only calls that need not wait are possible",
     )
 }

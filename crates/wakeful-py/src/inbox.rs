@@ -84,6 +84,8 @@ pub(crate) struct Inbox {
     last_publisher: Option<Arc<w::PublisherInfo>>,
     /// Each session that has events here, and how many.
     sessions: HashMap<w::SessionId, (Arc<w::Session>, usize)>,
+    /// The latest failure to connect of each topology, until a peer of it is ready.
+    pub(crate) failures: HashMap<String, String>,
     pub(crate) pending: HashMap<w::RequestId, Receiver>,
     /// The ends of requests that a caller waits for.
     pub(crate) answers: Vec<(w::RequestId, Outcome)>,
@@ -102,6 +104,15 @@ impl Inbox {
 
     pub(crate) fn len(&self) -> usize {
         self.items.len()
+    }
+
+    /// Returns what the program would never hear of if the inbox went now: its unconfirmed messages, and those to it.
+    pub(crate) fn losses(&self) -> (u64, u64) {
+        self.items.iter().fold((0, 0), |(sent, received), (item, ..)| match item {
+            Item::Notice(notice) => (sent + notice.unconfirmed(), received),
+            Item::Message(..) | Item::SessionPacket(..) => (sent, received + 1),
+            _ => (sent, received),
+        })
     }
 
     pub(crate) fn ceiling_bytes(&self) -> usize {
@@ -129,13 +140,16 @@ impl Inbox {
         self.paused != [false; 2]
     }
 
-    /// Returns which ends should be paused. A pause lasts until half of the load is gone.
+    /// Returns which ends should be paused. A pause lasts until a sixteenth of the bound is free: soon enough for
+    /// a sender that closes to see a slow program make progress.
     #[inline]
     fn due_pauses(&self) -> [bool; 2] {
         let holds = |kind: Kind, times| {
             let load = self.loads[kind as usize];
-            let is_half_full = load.records > self.bound.records / 2 || load.bytes > self.bound.bytes / 2;
-            self.reaches(kind, times) || times == 1 && self.paused[kind as usize] && is_half_full
+            let is_near = |load: usize, bound: usize| load > bound - bound.div_ceil(16);
+            let is_nearly_full =
+                is_near(load.records, self.bound.records) || is_near(load.bytes, self.bound.bytes);
+            self.reaches(kind, times) || times == 1 && self.paused[kind as usize] && is_nearly_full
         };
         [holds(Kind::Served, 1), holds(Kind::Pushed, if self.pending.is_empty() { 1 } else { CEILING })]
     }
@@ -273,6 +287,10 @@ impl Inbox {
         match event {
             Event::Writable { .. } if !self.wants_writable => return,
             Event::Lost { peer, .. } => drop(self.origins.remove(&peer.connection())),
+            Event::Failed { topology, endpoint, failure, .. } => {
+                self.failures.insert(topology.as_str().into(), format!("{endpoint}: {failure}"));
+            }
+            Event::Ready { peer } => drop(self.failures.remove(peer.topology().as_str())),
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }

@@ -8,6 +8,7 @@ mod answers;
 mod arguments;
 mod blocking;
 mod calls;
+mod closing;
 mod engine;
 mod errors;
 mod events;

@@ -44,6 +44,11 @@ fn number(level: Level) -> u8 {
     }
 }
 
+/// Returns a warning of the package itself. No bound leaves it out.
+pub(crate) fn warning(text: String) -> Line {
+    ("wakeful.host".into(), number(Level::Warn), text)
+}
+
 fn keep(kept: &mut Vec<Line>, lines: impl IntoIterator<Item = Line>) {
     kept.extend(lines.into_iter().take(LINES_MAX - kept.len()));
 }

@@ -1,18 +1,19 @@
-//! Who may use an engine now: the lock, the checks for a close, a fork and a second thread, and the engine's own thread.
+//! Who may use an engine now: the lock, the checks for a close, a fork and a second wait, and the engine's own thread.
 //!
 //! No Python code runs while the lock is held. So a signal handler, a finalizer or a handler of `logging` may make calls.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
 use std::thread::{self, Thread, ThreadId};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use wakeful as w;
 
+use crate::closing::Linger;
 use crate::state::{self, REST, State};
 use crate::{errors, logs};
 
@@ -22,9 +23,12 @@ const HANDOVER: Duration = Duration::from_millis(1);
 const SLICE: Duration = Duration::from_millis(250);
 const LEVELS_APART: Duration = Duration::from_secs(1);
 
-const IDLE: u8 = 0;
-const CALLING: u8 = 1;
-const WAITING: u8 = 2;
+/// The engine's own thread asks so often whether a backlog is gone, because the answer walks all connections.
+const BACKLOGS_APART: Duration = Duration::from_millis(100);
+
+/// The parts of `Shared::usage`: any number of calls, and one wait.
+const CALLING: u32 = 1;
+const WAITING: u32 = 1 << 31;
 
 /// The number of forks that lie between the first process and this one.
 static FORKS: AtomicU32 = AtomicU32::new(0);
@@ -46,8 +50,17 @@ pub(crate) fn note_fork() {
 #[pyfunction]
 pub(crate) fn close_all(py: Python<'_>) -> PyResult<()> {
     let _ = EXITING.set(thread::current().id());
-    let engines = std::mem::take(&mut *lock(&ENGINES));
-    engines.iter().filter_map(Weak::upgrade).try_for_each(|shared| shared.close(py))
+    // After Ctrl-C the other engines close too, but without waiting for their backlogs.
+    let mut result = Ok(());
+    for shared in engines() {
+        let closed = shared.close(py, result.is_err().then_some(Duration::ZERO));
+        result = result.and(closed.map(drop));
+    }
+    result
+}
+
+fn engines() -> Vec<Arc<Shared>> {
+    lock(&ENGINES).iter().filter_map(Weak::upgrade).collect()
 }
 
 pub(crate) struct Shared {
@@ -56,21 +69,25 @@ pub(crate) struct Shared {
     abandoned: Sender<w::ReplyToken>,
     forks: u32,
     /// What the program does with the engine.
-    usage: AtomicU8,
+    usage: AtomicU32,
     calls: AtomicU32,
     is_closed: AtomicBool,
     pub(crate) is_woken: AtomicBool,
+    this: Weak<Self>,
     thread: OnceLock<Thread>,
+    /// Whether the thread always stands in. Otherwise it does only while `may_have_backlog`.
+    has_thread: bool,
+    may_have_backlog: AtomicBool,
     is_parked: AtomicBool,
 }
 
 /// The program's use of the engine. It ends when this is dropped.
-struct Use<'a>(&'a Shared);
+struct Use<'a>(&'a Shared, u32);
 
 impl Drop for Use<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.0.usage.store(IDLE, SeqCst);
+        self.0.usage.fetch_sub(self.1, SeqCst);
         if self.0.is_parked.load(SeqCst) {
             self.0.unpark();
         }
@@ -83,22 +100,23 @@ impl Shared {
         abandoned: Sender<w::ReplyToken>,
         has_thread: bool,
     ) -> PyResult<Arc<Self>> {
-        let shared = Arc::new(Self {
+        let shared = Arc::new_cyclic(|this| Self {
             waker: state.engine.waker(),
             state: Mutex::new(Some(Box::new(state))),
             abandoned,
             forks: FORKS.load(Relaxed),
-            usage: AtomicU8::new(IDLE),
+            usage: AtomicU32::new(0),
             calls: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
+            this: Weak::clone(this),
             thread: OnceLock::new(),
+            has_thread,
+            may_have_backlog: AtomicBool::new(false),
             is_parked: AtomicBool::new(false),
         });
         if has_thread {
-            let own = Arc::clone(&shared);
-            let thread = thread::Builder::new().name("wakeful".into()).spawn(move || own.stand_in());
-            let _ = shared.thread.set(thread.map_err(errors::io)?.thread().clone());
+            shared.start_thread().map_err(errors::io)?;
         }
         let mut engines = lock(&ENGINES);
         engines.retain(|engine| engine.strong_count() > 0);
@@ -128,14 +146,30 @@ impl Shared {
         }
     }
 
-    #[inline]
-    fn begin(&self, usage: u8) -> PyResult<Use<'_>> {
-        self.check()?;
-        if self.usage.compare_exchange(IDLE, usage, SeqCst, SeqCst).is_err() {
-            return Err(errors::in_use());
+    /// Starts the engine's own thread, unless it runs.
+    #[cold]
+    fn start_thread(&self) -> std::io::Result<()> {
+        if let (None, Some(own)) = (self.thread.get(), self.this.upgrade()) {
+            let thread = thread::Builder::new().name("wakeful".into()).spawn(move || own.stand_in())?;
+            let _ = self.thread.set(thread.thread().clone());
         }
+        Ok(())
+    }
+
+    /// Refuses a call that would wait while another thread does.
+    #[inline]
+    pub(crate) fn check_may_wait(&self) -> PyResult<()> {
+        self.check()?;
+        if self.usage.load(SeqCst) & WAITING == 0 { Ok(()) } else { Err(errors::in_use()) }
+    }
+
+    /// The GIL keeps a second wait from beginning between the check and the count.
+    #[inline]
+    fn begin(&self, usage: u32) -> PyResult<Use<'_>> {
+        if usage == WAITING { self.check_may_wait() } else { self.check() }?;
+        self.usage.fetch_add(usage, SeqCst);
         self.calls.store(self.calls.load(Relaxed).wrapping_add(1), Relaxed);
-        Ok(Use(self))
+        Ok(Use(self, usage))
     }
 
     /// Takes the lock. Whoever has it needs no GIL, and lets go when it is woken.
@@ -155,7 +189,19 @@ impl Shared {
     #[inline]
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> PyResult<T> {
         let _use = self.begin(CALLING)?;
-        self.take_over().as_deref_mut().map(work).ok_or_else(closed)
+        let mut guard = self.take_over();
+        let state = guard.as_deref_mut().ok_or_else(closed)?;
+        let result = work(state);
+        // An event loop sends the backlog itself. If no thread can start, the program's next call does.
+        if std::mem::take(&mut state.may_have_backlog)
+            && !self.has_thread
+            && state.bell.is_none()
+            && !self.may_have_backlog.load(SeqCst)
+        {
+            self.may_have_backlog.store(self.start_thread().is_ok(), SeqCst);
+            self.unpark();
+        }
+        Ok(result)
     }
 
     /// Does the same as `with`, for a call that is rare and may log.
@@ -184,7 +230,10 @@ impl Shared {
         let timeout = timeout.map_or(SLICE, |timeout| timeout.min(SLICE));
         let usage = self.begin(WAITING)?;
         let stepped = py.detach(|| match self.take_over().as_deref_mut() {
-            Some(state) if !is_done(state) && !self.is_closed() => state.step(Some(timeout)),
+            // The call of another thread goes first: it holds the GIL while it waits for the lock.
+            Some(state) if !is_done(state) && !self.is_closed() && self.usage.load(SeqCst) == WAITING => {
+                state.step(Some(timeout))
+            }
             _ => Ok(()),
         });
         drop(usage);
@@ -195,7 +244,7 @@ impl Shared {
 
     /// Hands the waiting lines to `logging`.
     pub(crate) fn log(&self, py: Python<'_>) -> PyResult<()> {
-        // If the engine is closed or in use, its lines are another call's.
+        // If the engine is closed, its lines are those of the close.
         let Ok((lines, is_level_old)) = self.with(|state| {
             logs::collect(&mut state.lines);
             state.may_have_logged = false;
@@ -237,57 +286,86 @@ impl Shared {
         self.unpark();
     }
 
-    /// Stops the engine, and frees all that it holds. Any thread may call this.
-    pub(crate) fn close(self: &Arc<Self>, py: Python<'_>) -> PyResult<()> {
+    /// Waits for the backlog, stops the engine, and frees all that it holds. Any thread may call this. Returns the
+    /// number of unconfirmed messages of which no event has told the program.
+    pub(crate) fn close(self: &Arc<Self>, py: Python<'_>, timeout: Option<Duration>) -> PyResult<u64> {
         if self.is_forked() {
             // The fork may have copied the engine in the middle of a turn, so not even its destructor may run.
             std::mem::forget(Arc::clone(self));
-            return Ok(());
+            return Ok(0);
         }
         self.begin_close();
-        let mut lines = Vec::new();
-        py.detach(|| {
-            // Whoever else gets the lock from now on sees the close, and does not wait. A second close waits here
-            // until the sockets are gone.
-            let mut guard = self.take_over();
-            if let Some(mut state) = guard.take() {
-                state.settle();
-                lines = std::mem::take(&mut state.lines);
+        // Whoever else gets the lock from now on sees the close, and does not wait. Only a second close waits for it.
+        self.waker.wake();
+        let (mut linger, engines, mut signalled) = (Linger::new(timeout), engines(), Ok(()));
+        let mut wait = || {
+            let goes_on = lock(&self.state).as_deref_mut().is_some_and(|state| linger.step(state));
+            for other in engines.iter().filter(|_| goes_on) {
+                other.help_out();
             }
+            goes_on
+        };
+        while signalled.is_ok() && py.detach(&mut wait) {
+            signalled = py.check_signals();
+        }
+        let (unconfirmed, lines) = py.detach(|| {
+            let mut guard = lock(&self.state);
+            guard.take().map(|state| linger.finish(*state)).unwrap_or_default()
         });
-        logs::collect(&mut lines);
-        if lines.is_empty() { Ok(()) } else { logs::emit(py, lines) }
+        let logged = if lines.is_empty() { Ok(()) } else { logs::emit(py, lines) };
+        signalled.and(logged).map(|()| unconfirmed)
+    }
+
+    /// Turns an engine that nobody runs. The thread that closes its peer may be the one that it waits for.
+    fn help_out(&self) {
+        if self.is_forked() || self.is_closed() || self.has_thread || self.usage.load(SeqCst) != 0 {
+            return;
+        }
+        if let Some(state) = self.state.try_lock().as_deref_mut().ok().and_then(Option::as_deref_mut) {
+            state.keep_alive(state::now());
+        }
     }
 
     /// The engine's own thread. It runs the loop whenever the program does not, so a busy program pays for no handover.
     fn stand_in(&self) {
+        let mut asks_at = state::now();
         while !self.is_closed() {
+            if !self.has_thread && !self.may_have_backlog.load(SeqCst) {
+                thread::park();
+                continue;
+            }
             let calls = self.calls.load(Relaxed);
             thread::sleep(HANDOVER);
             if self.calls.load(Relaxed) != calls {
                 continue;
             }
             self.is_parked.store(true, SeqCst);
-            if self.usage.load(SeqCst) == WAITING && !self.is_closed() {
+            if self.usage.load(SeqCst) & WAITING != 0 && !self.is_closed() {
                 thread::park();
             }
             self.is_parked.store(false, SeqCst);
             if self.calls.load(Relaxed) == calls {
-                self.run_while_idle();
+                self.run_while_idle(&mut asks_at);
             }
         }
     }
 
-    fn run_while_idle(&self) {
+    fn run_while_idle(&self, asks_at: &mut Instant) {
         let Ok(mut guard) = self.state.try_lock() else { return };
         let Some(state) = guard.as_deref_mut() else { return };
-        while self.usage.load(SeqCst) == IDLE && !self.is_closed() {
+        while self.usage.load(SeqCst) == 0 && !self.is_closed() {
+            if !self.has_thread && state::now() >= *asks_at {
+                *asks_at = state::now() + BACKLOGS_APART;
+                if state.backlog().queued == 0 {
+                    return self.may_have_backlog.store(false, SeqCst);
+                }
+            }
             let is_resting = state.inbox.wants_rest();
             if is_resting && state::now().saturating_duration_since(state.turned_at) < REST {
                 state.engine.flush();
                 return;
             }
-            if state.step(None).is_err() {
+            if state.step((!self.has_thread).then_some(BACKLOGS_APART)).is_err() {
                 return;
             }
             // This thread keeps the due times itself.

@@ -30,6 +30,15 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
+/// What calls have accepted, and their peers do not have yet.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) struct Backlog {
+    /// A sum of bytes and records that have not left. It only tells whether there are any, and whether they move.
+    pub(crate) queued: u64,
+    /// The messages whose confirmation can still come.
+    pending: u64,
+}
+
 pub(crate) struct State {
     pub(crate) engine: w::Engine,
     pub(crate) inbox: Inbox,
@@ -47,6 +56,8 @@ pub(crate) struct State {
     pub(crate) has_rung: bool,
     /// The channel of the last call by name. It saves an allocation for each call.
     pub(crate) channel: Option<w::ChannelName>,
+    /// Whether the last call may have left something that only a turn sends.
+    pub(crate) may_have_backlog: bool,
     pub(crate) turned_at: Instant,
     called_at: Instant,
     burst: u32,
@@ -67,6 +78,7 @@ impl State {
             bell: None,
             has_rung: false,
             channel: None,
+            may_have_backlog: false,
             turned_at: now,
             called_at: now,
             burst: 0,
@@ -111,6 +123,21 @@ impl State {
         }
     }
 
+    /// Flushes, and returns what is left.
+    pub(crate) fn backlog(&mut self) -> Backlog {
+        self.engine.flush();
+        let w::Snapshot { connections, session_groups, sessions, subscribers, .. } = self.engine.snapshot();
+        let queued = (connections.iter().map(|it| it.flow.queued))
+            .chain(session_groups.iter().map(|it| it.queue_memory))
+            .chain(sessions.iter().map(|it| it.queued_bytes as u64))
+            .chain(subscribers.iter().map(|it| it.queued as u64));
+        let hopeless = connections.iter().filter(|it| !it.has_flow_control).map(|it| it.delivery.pending);
+        Backlog {
+            queued: queued.sum::<u64>() + self.unsent.len() as u64,
+            pending: self.engine.delivery().pending.saturating_sub(hopeless.sum()),
+        }
+    }
+
     fn follow_names(&mut self) {
         for notice in self.followers.values_mut().flat_map(|follower| follower.apply(&mut self.engine)) {
             let level =
@@ -142,14 +169,16 @@ impl State {
         }
     }
 
-    /// Returns whether the call that begins now may wait for the next flush.
+    /// Returns whether the call that begins now may wait for the next flush. Calls `may_pile_up` unless they are
+    /// small and their peer sets their pace, as with requests and replies.
     #[inline]
-    pub(crate) fn begin_call(&mut self) -> bool {
+    pub(crate) fn begin_call(&mut self, may_pile_up: bool) -> bool {
         let now = now();
         self.keep_alive(now);
         let is_near = now.saturating_duration_since(self.called_at) < BURST_GAP;
         self.burst = if is_near { self.burst.saturating_add(1) } else { 1 };
         self.called_at = now;
+        self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS;
         self.burst > BURST_CALLS
     }
 

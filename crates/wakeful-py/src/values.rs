@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString};
 use wakeful as w;
@@ -272,20 +273,29 @@ impl Tls {
         require_rid = false
     ))]
     fn new(
-        certificate: Option<&[u8]>,
-        key: Option<&[u8]>,
-        authorities: Option<&[u8]>,
+        certificate: Option<&Bound<'_, PyAny>>,
+        key: Option<&Bound<'_, PyAny>>,
+        authorities: Option<&Bound<'_, PyAny>>,
         server_name: Option<&str>,
         allow_anonymous: bool,
         require_rid: bool,
     ) -> PyResult<Self> {
+        let pem = |name, value: Option<&Bound<'_, PyAny>>| {
+            let wrong =
+                |_| PyTypeError::new_err(format!("{name}: give the contents of a PEM file, as bytes"));
+            value.map(|value| arguments::read::<Box<[u8]>>(name, value).map_err(wrong)).transpose()
+        };
+        let (certificate, key) = (pem("certificate", certificate)?, pem("key", key)?);
+        let authorities = pem("authorities", authorities)?;
         let refused = |error| errors::argument("Tls", error);
         let mut tls = match (certificate, key) {
-            (Some(certificate), Some(key)) => w::Tls::new().certificate(certificate, key).map_err(refused)?,
+            (Some(certificate), Some(key)) => {
+                w::Tls::new().certificate(&certificate, &key).map_err(refused)?
+            }
             (None, None) => w::Tls::new(),
             _ => return Err(errors::argument("Tls", "a certificate and its key come together")),
         };
-        tls = authorities.into_iter().try_fold(tls, w::Tls::authorities).map_err(refused)?;
+        tls = authorities.as_deref().into_iter().try_fold(tls, w::Tls::authorities).map_err(refused)?;
         tls = server_name.into_iter().try_fold(tls, w::Tls::server_name).map_err(refused)?;
         tls = if allow_anonymous { tls.allow_anonymous() } else { tls };
         Ok(Self(if require_rid { tls.require_rid() } else { tls }))

@@ -21,4 +21,4 @@ def make() -> Iterator[Make]:
     yield new
     # Side by side, each engine takes the last records of the others at once.
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(w.Engine.close, engines))
+        list(pool.map(lambda engine: engine.close(timeout=0), engines))

@@ -1,6 +1,7 @@
 """The asyncio form."""
 
 import asyncio
+import math
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -192,5 +193,19 @@ def test_an_idle_engine_does_not_poll(thread: bool) -> None:
             engine.serve("orders", ANY)
             await asyncio.sleep(0.3)
             assert 1 <= engine.turns <= 6
+
+    asyncio.run(main())
+
+
+def test_every_iterating_task_ends_when_another_takes_the_last_event() -> None:
+    async def main() -> None:
+        async with w.AsyncEngine() as engine:
+            waiting = asyncio.ensure_future(anext(engine, None))
+            await asyncio.sleep(0.01)
+            # This task takes the event without letting the loop run.
+            engine._yield_at = math.inf
+            engine.stop()
+            assert isinstance(await anext(engine), w.Stopped)
+            assert await asyncio.wait_for(waiting, PATIENCE) is None
 
     asyncio.run(main())

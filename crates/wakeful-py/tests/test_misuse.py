@@ -5,8 +5,10 @@ import math
 import signal
 import textwrap
 import threading
+import time
 from collections.abc import Callable
-from typing import Any
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, cast
 
 import pytest
 from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
@@ -22,6 +24,7 @@ def test_a_bad_time_is_refused_everywhere(make: Make, timeout: float) -> None:
         lambda: engine.send("orders", b"", timeout=timeout),
         lambda: engine.request("orders", b"", timeout=timeout),
         lambda: engine.drain(timeout),
+        lambda: engine.close(timeout),
         lambda: engine.serve("orders", ANY, request_wait_max=timeout),
         lambda: w.Engine(retry_wait_max=timeout),
     ]
@@ -52,6 +55,12 @@ BAD: list[tuple[Callable[[Any], object], type[Exception], str]] = [
     (lambda it: type(it)(transport="pigeon"), w.ArgumentError, "direct, libzmq"),
     (lambda it: type(it)(requests_max=0), w.ArgumentError, "requests_max"),
     (lambda it: type(it)(inbox_records_max=0), w.ArgumentError, "inbox_records_max"),
+    (lambda it: it.send("orders", [b"a", b"b"]), TypeError, r"\*parts"),
+    (lambda it: it.request("orders", b"", timeout=None), w.ArgumentError, "a request needs one"),
+    (lambda it: it.dial_session("bot", "ws://127.0.0.1:9/chat"), w.ArgumentError, "`path`"),
+    (lambda it: it.send("maps", b""), w.SendError, r"maps: .* Target\(.*mesh="),
+    (lambda _: cast(Any, w.Tls)(authorities="ca.pem"), TypeError, "authorities: give the contents"),
+    (lambda _: w.AsyncEngine(), RuntimeError, "within a coroutine"),
     (lambda _: w.Target(node="one"), w.ArgumentError, "mesh"),
     (lambda _: w.Tls(certificate=b"no", key=b"pem"), w.ArgumentError, "Tls"),
 ]
@@ -116,7 +125,7 @@ def test_use_after_a_close_raises(make: Make) -> None:
 
 
 @pytest.mark.parametrize("thread", [False, True])
-def test_a_wait_lets_other_threads_run_but_not_call(make: Make, thread: bool) -> None:
+def test_a_wait_lets_other_threads_run_but_not_wait(make: Make, thread: bool) -> None:
     engine = make(thread=thread)
 
     def iterate() -> None:
@@ -128,7 +137,7 @@ def test_a_wait_lets_other_threads_run_but_not_call(make: Make, thread: bool) ->
 
     def is_refused() -> bool:
         try:
-            engine.flush()
+            engine.wait(0)
         except w.ConcurrentUseError:
             return True
         return False
@@ -139,6 +148,36 @@ def test_a_wait_lets_other_threads_run_but_not_call(make: Make, thread: bool) ->
     engine.close()
     waiter.join(PATIENCE)
     assert not waiter.is_alive()
+
+
+@pytest.mark.parametrize("thread", [False, True])
+def test_workers_answer_and_drain_beside_the_thread_that_waits(make: Make, thread: bool) -> None:
+    server, client = make(thread=thread), make()
+    client.connect("orders", server.serve("orders", ANY))
+
+    def answer(request: w.Request) -> None:
+        time.sleep(0.001)
+        request.reply(request.data)
+
+    with ThreadPoolExecutor(4) as pool:
+        serving = pool.submit(lambda: [pool.submit(answer, it) for it in server if isinstance(it, w.Request)])
+        try:
+            for number in range(50):
+                assert client.request("orders", b"%d" % number, timeout=PATIENCE).data == b"%d" % number
+            assert "wakeful_" in server.metrics()
+            server.drain(0)
+            assert len(serving.result(PATIENCE)) == 50
+        finally:
+            server.close()
+
+
+def test_a_call_without_a_route_names_the_cause(make: Make) -> None:
+    engine = make()
+    engine.connect("orders", "ipc:///no/such/socket")
+    failed = until(engine, w.Failed)
+    with pytest.raises(w.NoRouteError) as raised:
+        engine.send("orders", b"", timeout=0)
+    assert str(raised.value).startswith("orders: ") and str(raised.value).endswith(f"{failed.endpoint}: {failed.text}")
 
 
 def test_a_wake_ends_one_wait(make: Make) -> None:

@@ -148,6 +148,7 @@ def test_a_session_carries_requests_errors_and_pushes(make: Make, scheme: str) -
     until(gateway, w.SessionRequest).fail("denied", "not you")
     error = until(player, w.RequestFailed).error
     assert isinstance(error, w.SessionFailedError) and (error.reason, error.message) == ("denied", "not you")
+    assert str(error) == "denied: not you"
     player.submit(dialled, packet, timeout=1000)
     until(gateway, w.SessionRequest)
     assert until(player, w.RequestFailed).error.reason == "InternalFailure"

@@ -41,7 +41,10 @@ class AsyncEngine(BaseEngine):
     """An engine of the running event loop. With `thread=True` it also runs while that loop is blocked."""
 
     def __init__(self, **options: Unpack[_EngineOptions]) -> None:
-        self._loop = asyncio.get_running_loop()
+        try:
+            self._loop = asyncio.get_running_loop()
+        except RuntimeError:
+            raise RuntimeError("an AsyncEngine needs a running event loop: make it within a coroutine") from None
         self._requests: dict[RequestId, asyncio.Future[Any]] = {}
         self._readers = _Line()
         self._senders: dict[tuple[object, bool], _Line] = {}
@@ -109,30 +112,35 @@ class AsyncEngine(BaseEngine):
             if place:
                 self._readers.leave(place)
 
-    async def close(self) -> None:
-        """Stops the engine, and frees its sockets. Waits about 200 ms for the last records."""
-        if self._is_forked or self._bell < 0:
-            return
-        self._check_loop()
-        self._watch(False)
-        self._loop.remove_reader(self._bell)
-        self._descriptor = self._bell = -1
-        if self._timer:
-            self._timer.cancel()
-        self._begin_close()
-        for answer in self._requests.values():
-            if not answer.done():
-                answer.set_exception(ClosedError("the engine is closed"))
-        for line in (self._readers, *self._senders.values()):
-            line.advance()
-        await asyncio.shield(self._loop.run_in_executor(None, self._close))
+    async def close(self, timeout: float | None = None) -> int:
+        """Waits for what was sent, stops the engine, and frees its sockets, as `Engine.close` does."""
+        if self._is_forked:
+            return 0
+        if self._bell >= 0 and not self._loop.is_closed():
+            self._check_loop()
+            self._begin_close(timeout)
+            self._leave_loop()
+        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, self._close, timeout))
 
     async def __aenter__(self) -> Self:
         self._check_open()
         return self
 
-    async def __aexit__(self, *exception: object) -> None:
-        await self.close()
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        # Ctrl-C cancels the main task.
+        await self.close(0 if isinstance(error, KeyboardInterrupt | asyncio.CancelledError) else None)
+
+    def _leave_loop(self) -> None:
+        self._watch(False)
+        self._loop.remove_reader(self._bell)
+        self._descriptor = self._bell = -1
+        if self._timer:
+            self._timer.cancel()
+        for answer in self._requests.values():
+            if not answer.done():
+                answer.set_exception(ClosedError("the engine is closed"))
+        for line in (self._readers, *self._senders.values()):
+            line.advance()
 
     def _check_loop(self) -> None:
         if asyncio.get_running_loop() is not self._loop:

@@ -32,7 +32,7 @@ class ForkedError(ClosedError):
 
 
 class ConcurrentUseError(Error, RuntimeError):
-    """Another thread or event loop is using the engine. Nothing has changed."""
+    """Another thread waits in the engine, or it belongs to another event loop. Nothing has changed."""
 
 
 class SendError(Error):
@@ -85,6 +85,9 @@ class SessionFailedError(RequestError):
     @property
     def message(self) -> str:
         return self._field("message")
+
+    def __str__(self) -> str:
+        return f"{self.reason}: {self.message}"
 
     def _field(self, name: str) -> str:
         try:

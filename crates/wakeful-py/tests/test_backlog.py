@@ -1,0 +1,147 @@
+"""What becomes of a backlog when its sender sleeps, closes or exits."""
+
+import asyncio
+import signal
+import threading
+import time
+
+import pytest
+from kit import ANY, PATIENCE, Make, ending, line, pair, program, until
+
+import wakeful as w
+
+KIB = bytes(1024)
+
+
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+@pytest.mark.parametrize("call", ["send", "submit"])
+@pytest.mark.parametrize(("number", "size"), [(100, 1), (20, 300_000)])
+def test_a_backlog_leaves_while_its_sender_makes_no_call(
+    make: Make, transport: str, call: str, number: int, size: int
+) -> None:
+    server, client = make(thread=True), make(transport=transport)
+    client.connect("orders", server.serve("orders", ANY))
+    send, payload = getattr(client, call), bytes(size)
+    for _ in range(number):
+        send("orders", payload, timeout=60)
+    for _ in range(number):
+        assert (until(server, w.Message) if call == "send" else until(server, w.Request)).data == payload
+
+
+def test_a_large_reply_leaves_while_its_server_makes_no_call(make: Make) -> None:
+    server, client = make(), make(thread=True)
+    client.connect("orders", server.serve("orders", ANY))
+    while not any(isinstance(event, w.Ready) for event in client.turn()):
+        server.wait(0.005)
+    client.submit("orders", b"", timeout=60)
+    until(server, w.Request).reply(KIB * 4096)
+    assert until(client, w.Reply).data == KIB * 4096
+
+
+SEND = "engine.connect('orders', sys.argv[1]); [engine.send('orders', bytes(65536)) for _ in range(100)]"
+ENDS = [
+    f"with w.Engine() as engine: {SEND}",
+    f"engine = w.Engine(transport='direct'); {SEND}",
+    f"def main(): engine = w.Engine(thread=True); {SEND}\nmain()",
+    f"""
+    import asyncio
+    async def main():
+        async with w.AsyncEngine() as engine: {SEND.replace("[engine", "[await engine")}
+    asyncio.run(main())
+    """,
+]
+
+
+@pytest.mark.parametrize("source", ENDS, ids=["with", "exit", "drop", "asyncio"])
+def test_the_end_of_a_script_waits_for_a_slow_receiver(make: Make, source: str) -> None:
+    server, taken = make(inbox_records_max=4), 0
+    with program(source, server.serve("orders", ANY)) as process:
+        while not isinstance(event := next(iter(server)), w.Lost):
+            taken += isinstance(event, w.Message)
+            # One handler takes longer than a stop waits.
+            time.sleep(0.8 if taken == 1 else 0)
+        assert (taken, ending(process)) == (100, (0, ""))
+
+
+def test_a_close_counts_what_it_cuts_off(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    server, client = pair(make, inbox_records_max=1)
+    for _ in range(10):
+        client.send("orders", b"x")
+    while client.unconfirmed == 10:
+        time.sleep(0.005)
+    assert client.close(timeout=0.05) == 9
+    assert server.close() == 0
+    assert [text for text in caplog.messages if text.startswith("the engine has closed")] == [
+        "the engine has closed, and sent messages were never confirmed: 9",
+        "the engine has closed, and received messages were never taken: 1",
+    ]
+
+
+def test_a_close_gets_its_confirmation_from_an_engine_of_the_same_thread(make: Make) -> None:
+    server, client = make(), make(thread=True)
+    client.connect("orders", server.serve("orders", ANY))
+    while not any(isinstance(event, w.Ready) for event in client.turn()):
+        server.wait(0.005)
+    client.send("orders", b"last")
+    assert client.close() == 0
+    assert until(server, w.Message).data == b"last"
+
+
+def test_ctrl_c_ends_a_close(make: Make) -> None:
+    server = make(thread=True, inbox_records_max=1)
+    source = f"""
+        import signal, threading, time
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        engine = w.Engine(); {SEND}
+        def tell():
+            while not engine.closed:
+                time.sleep(0.005)
+            print("closing")
+        threading.Thread(target=tell).start()
+        try:
+            engine.close(timeout=1000)
+        except KeyboardInterrupt:
+            print("interrupted")
+    """
+    with program(source, server.serve("orders", ANY)) as process:
+        assert line(process) == "closing"
+        process.send_signal(signal.SIGINT)
+        status, output = ending(process)
+    assert status == 0 and "never confirmed" in output and output.endswith("interrupted\n")
+
+
+def test_an_engine_that_an_exception_drops_keeps_that_exception(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    client = make(thread=True)
+
+    def with_a_message() -> w.Engine:
+        server = w.Engine(thread=True)
+        client.connect("orders", server.serve("orders", ANY))
+        client.send("orders", b"x", timeout=PATIENCE)
+        while client.unconfirmed:
+            threading.Event().wait(0.005)
+        return server
+
+    with pytest.raises(ZeroDivisionError):
+        print(with_a_message(), 1 / 0)
+    assert "never taken: 1" in caplog.text
+
+
+def test_an_engine_closes_after_its_event_loop() -> None:
+    async def new() -> w.AsyncEngine:
+        return w.AsyncEngine()
+
+    engine = asyncio.run(new())
+    assert asyncio.run(engine.close()) == 0 and engine.closed
+
+
+def test_a_close_waits_for_the_queue_of_a_session(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    gateway, player = make(thread=True), make()
+    player.dial_session("bot", gateway.listen_sessions("players", ANY))
+    until(player, w.SessionOpened)
+    session, sent = until(gateway, w.SessionOpened).session, 0
+    while gateway.push([session], w.Packet("tile", KIB * 32)):
+        sent += 1
+    gateway.close()
+    assert "the engine has closed" not in caplog.text
+    for _ in range(sent):
+        until(player, w.SessionMessage)
