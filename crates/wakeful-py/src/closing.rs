@@ -16,11 +16,13 @@ pub(crate) struct Linger {
     timeout: Option<Duration>,
     end: Instant,
     backlog: Backlog,
+    /// The accepted sessions that may not have read all yet.
+    sessions: usize,
 }
 
 impl Linger {
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
-        Self { timeout, end: now() + timeout.unwrap_or(PATIENCE), backlog: Backlog::default() }
+        Self { timeout, end: now() + timeout.unwrap_or(PATIENCE), backlog: Backlog::default(), sessions: 0 }
     }
 
     /// Runs the engine for a moment. Returns whether the wait goes on.
@@ -28,11 +30,13 @@ impl Linger {
         // Nobody will take another message, so none may be confirmed.
         state.engine.set_pressure(w::Pressure::Paused);
         state.settle();
-        let backlog = state.backlog();
-        if std::mem::replace(&mut self.backlog, backlog) != backlog && self.timeout.is_none() {
+        let (backlog, may_wait) = (state.backlog(), self.timeout != Some(Duration::ZERO));
+        let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
+        if (backlog, sessions) != (self.backlog, self.sessions) && self.timeout.is_none() {
             self.end = now() + PATIENCE;
         }
-        if backlog == Backlog::default() || now() >= self.end {
+        (self.backlog, self.sessions) = (backlog, sessions);
+        if (backlog, sessions) == Default::default() || now() >= self.end {
             return false;
         }
         let end = now() + SLICE;
@@ -56,9 +60,25 @@ impl Linger {
         } else if self.backlog.queued > 0 {
             warn("records still waited to be sent".into());
         }
+        if self.sessions > 0 {
+            warn(format!("sessions may have missed their last packets: {}", self.sessions));
+        }
         if untaken > 0 {
             warn(format!("received messages were never taken: {untaken}"));
         }
         (unconfirmed, lines)
     }
+}
+
+/// Drains the listeners that have sent packets, and returns how many of their sessions are open. Packets have no
+/// confirmation, and a stop discards what the kernel still holds. So only a client's own close shows that it has all.
+fn drain_sessions(engine: &mut w::Engine) -> usize {
+    let groups = engine.snapshot().session_groups;
+    let mut open = 0;
+    for group in groups.iter().filter(|group| group.is_listener && group.sent.records > 0) {
+        // This fails only after a stop.
+        let _ = engine.drain_sessions(&group.channel, None);
+        open += group.open;
+    }
+    open
 }

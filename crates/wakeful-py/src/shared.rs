@@ -322,7 +322,12 @@ impl Shared {
             return;
         }
         if let Some(state) = self.state.try_lock().as_deref_mut().ok().and_then(Option::as_deref_mut) {
-            state.keep_alive(state::now());
+            if state.inbox.is_crowded() {
+                return state.keep_alive(state::now());
+            }
+            // Its next wait reports a failed poller.
+            let _ = state.turn(Some(state::BUDGET));
+            state.ring();
         }
     }
 

@@ -135,7 +135,7 @@ def test_an_engine_closes_after_its_event_loop() -> None:
 
 
 def test_a_close_waits_for_the_queue_of_a_session(make: Make, caplog: pytest.LogCaptureFixture) -> None:
-    gateway, player = make(thread=True), make()
+    gateway, player = make(thread=True), make(inbox_bytes_max=1 << 30)
     player.dial_session("bot", gateway.listen_sessions("players", ANY))
     until(player, w.SessionOpened)
     session, sent = until(gateway, w.SessionOpened).session, 0
@@ -143,5 +143,5 @@ def test_a_close_waits_for_the_queue_of_a_session(make: Make, caplog: pytest.Log
         sent += 1
     gateway.close()
     assert "the engine has closed" not in caplog.text
-    for _ in range(sent):
-        until(player, w.SessionMessage)
+    names = [type(event).__name__ for event in player.turn()]
+    assert names[: sent + 1] == ["SessionMessage"] * sent + ["SessionClosed"]
