@@ -139,6 +139,15 @@ fn a_registry_may_have_more_than_100_000_servers() {
 }
 
 #[test]
+fn a_registry_with_a_slip_in_a_key_is_refused() {
+    for key in ["0".repeat(39), "0".repeat(41), "0".repeat(39) + "~"] {
+        let entry = ENTRY.replacen(", ", &format!(", \"key\": \"{key}\", "), 1);
+        let read = registry(format!("{{\"revision\": 1, \"servers\": [{entry}]}}").as_bytes());
+        assert_eq!(read.unwrap_err().line, Some(1), "{key}");
+    }
+}
+
+#[test]
 fn a_doubtful_registry_means_what_it_meant_in_0_1_1_and_has_a_warning() {
     let file = |before: &str, inside: &str| {
         let entry = ENTRY.replacen(", ", &format!(",\n{inside} "), 1);

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::value::RawValue;
-use wakeful::{Endpoint, Generation, PublicKey, ServerDescriptor};
+use wakeful::{Endpoint, Generation, KEY_CHARS, PublicKey, ServerDescriptor};
 
 use super::{Cause, Fault, decode, legible};
 
@@ -25,7 +25,8 @@ pub struct Registry {
 /// Reads a registry file. An entry has `rid`, `generation` and `endpoint`, and may have the server's public `key` and
 /// its `security` identity. Numbers may stand in quotes, names of fields may have any case, and unknown fields are
 /// ignored. Files of earlier releases may have a field twice, or other things under `key` and `security`. So that is
-/// only a [warning](Registry::warning): the last field counts, and a bad `key` or `security` is ignored.
+/// only a [warning](Registry::warning): the last field counts, and a bad `key` or `security` is ignored, unless
+/// the `key` has about the length of one.
 ///
 /// # Errors
 ///
@@ -76,10 +77,19 @@ fn server<'a>(
     *doubt = doubt.take().or(twice);
     let mut pass_over = |cause| _ = doubt.get_or_insert((entry, cause));
     let key = text("key", key).map(|key| key.filter(|key| !key.trim().is_empty()));
-    let key = key.and_then(|key| Ok(key.map(|key| key.trim().parse()).transpose()?)).map_err(&mut pass_over);
+    let is_meant = key.as_ref().is_ok_and(|key| key.as_ref().is_some_and(|key| is_like_a_key(key.trim())));
+    let key = match key.and_then(|key| Ok(key.map(|key| key.trim().parse()).transpose()?)) {
+        Err(cause) if is_meant => return Err(cause),
+        key => key.map_err(&mut pass_over),
+    };
     let security = text("security", security).and_then(|text| Ok(text.unwrap_or_default().parse()?));
     let (rid, security) = (required("rid", rid)?.parse()?, security.map_err(pass_over).unwrap_or_default());
     Ok((ServerDescriptor { endpoint, rid, generation, security }, key.unwrap_or_default()))
+}
+
+/// Returns whether a text is a key but for a slip. Passing over it would send in the clear what was to be encrypted.
+fn is_like_a_key(text: &str) -> bool {
+    text.chars().count().abs_diff(KEY_CHARS) <= 2
 }
 
 /// Reads a text. `null` is the same as no field.
