@@ -129,6 +129,12 @@ impl Node {
         Self { engine, inbox: Log::default(), now: Instant::now() }
     }
 
+    /// Returns a near deadline. On a slow machine the real clock can be ahead, and the engine would find it passed.
+    pub fn deadline(&mut self, span: Duration) -> Instant {
+        self.now = self.now.max(Instant::now());
+        self.now + span
+    }
+
     /// Returns the engine, for a test that needs the whole wait of its drop.
     pub fn into_engine(mut self) -> Engine {
         std::mem::replace(&mut self.engine, stand_in().unwrap())

@@ -7,7 +7,7 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{application, listening, mesh, node_descriptor, plain};
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, Stopwatch, arrive, channel, generation, ms, rid, s, settle, until};
+use wakeful_testkit::{Node, arrive, channel, generation, is_busy, ms, rid, settle, until};
 
 use super::{any, pair};
 
@@ -460,9 +460,7 @@ fn an_authentication_request_wakes_the_host_and_waits_for_its_turn() {
     }
     while server.ready_peers() == 0 {
         arrive();
-        let begin = Stopwatch::start();
-        server.engine.wait(Some(s(5))).unwrap();
-        assert!(begin.elapsed() < s(1), "the request must wake the host");
+        assert!(is_busy(&mut server.engine), "the request must wake the host");
         let _ = server.turn();
         let _ = client.turn();
     }

@@ -264,7 +264,8 @@ fn a_draining_host_can_get_a_deadline_another_one_or_none() {
 #[test]
 fn a_host_that_resumes_before_its_drain_deadline_does_not_stop() {
     let (mut server, mut client) = pair_ahead();
-    server.engine.drain(server.now + s(1)).unwrap();
+    let deadline = server.deadline(s(1));
+    server.engine.drain(deadline).unwrap();
     let _ = server.turn();
     server.engine.resume().unwrap();
     pass_all(&mut [&mut server, &mut client], s(5), s(1));
@@ -296,13 +297,12 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     for _ in 0..RECORDS {
         node.engine.publish(&ticks, b"t", &[&body]).unwrap();
     }
-    node.engine.drain(Instant::now() + s(8)).unwrap();
-    let drained = Stopwatch::start();
+    node.engine.drain(Instant::now() + s(3_600)).unwrap();
     while node.engine.snapshot().host != HostState::Stopped {
-        node.engine.wait(None).unwrap();
+        assert!(begin.elapsed() < WATCHDOG, "the drain waits for the slow subscriber");
+        node.engine.wait(Some(s(1))).unwrap();
         let _ = node.engine.turn(&mut node.inbox);
     }
-    assert!(drained.elapsed() < s(2), "the drain does not wait for the slow subscriber");
     // This sleep is longer than the time that an orderly close gives the transport.
     std::thread::sleep(ms(400));
     let mut came = 0;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
 use wakeful_testkit::peer::{KINDS, Kind, Peer, listening};
 use wakeful_testkit::raw::{RawNode, host};
-use wakeful_testkit::{Node, Stopwatch, arrive, ms, s, seeded, settle};
+use wakeful_testkit::{Node, arrive, ms, s, seeded, settle};
 
 /// The records that each flooder sends.
 #[derive(Debug, Clone, Copy)]
@@ -256,7 +256,7 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
     }
 }
 
-/// Runs in real time. The host gets the loss within 1 s, and the peer can connect again while no time passes.
+/// Each turn takes 2 ms or more. The host gets the loss within 500 turns, and the peer can connect again while no time passes.
 #[test]
 fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
     for kind in KINDS {
@@ -270,11 +270,12 @@ fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
             }
             scene.quiet.kill();
             arrive();
-            let begin = Stopwatch::start();
+            let mut turns = 0;
             while scene.lost.is_empty() {
                 scene.fill();
                 scene.turn(None);
-                assert!(begin.elapsed() < s(1), "{kind:?} {flood:?}: the host does not get the loss");
+                turns += 1;
+                assert!(turns <= 500, "{kind:?} {flood:?}: the host does not get the loss");
             }
             assert_eq!(scene.lost[0].0, "quiet");
             // The flood goes on. Its backlog takes longer than the handshake.

@@ -4,11 +4,10 @@
 
 use std::io::Write;
 use std::net::TcpListener;
-use std::time::Instant;
 
 use wakeful::{
     Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Registration,
-    RejectReason, Silence,
+    RejectReason, Server, Silence,
 };
 use wakeful_testkit::fanout::Stage;
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
@@ -17,7 +16,9 @@ use wakeful_testkit::raw::{
     self, ADMIT, APPLICATION, COMPLETION, HELLO, Raw, RawNode, channel_send, head, reject, reply,
 };
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, pair, settle, until};
+use wakeful_testkit::{
+    CHANNEL, Node, any_path, arrive, channel, fill_by, ms, pair, rid, settle, until, until_ready,
+};
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
 const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused notAskable noRecord protocol rejected \
@@ -122,16 +123,19 @@ fn a_silent_server_with_unread_input_is_lost_as_no_answer_unread() {
 #[test]
 fn a_peer_whose_queue_takes_no_probe_is_not_askable() {
     // The server's host never turns its engine again.
-    let (_server, mut client) = wakeful_testkit::pair_with(Node::without_credit());
+    let mut server = Node::new();
+    let at = server.serve(Server::new(channel(), rid("server"), any_path()));
+    let mut client = Node::without_credit().dialling("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
+    settle(&mut [&mut server, &mut client]);
+    client.events();
     let record = vec![0; 1 << 16];
-    let (mut full_since, mut sent) = (Instant::now(), 0);
-    while full_since.elapsed() < ms(500) {
-        if client.engine.send(&channel(), &[&record]).is_ok() {
-            (full_since, sent) = (Instant::now(), sent + 1);
-            assert!(sent < 2_000, "the queue must fill up within 2,000 records");
-        }
+    let sent = fill_by(|| {
+        let sent = (0..2_000).take_while(|_| client.engine.send(&channel(), &[&record]).is_ok()).count();
         let _ = client.turn();
-    }
+        sent
+    });
+    assert!(sent < 2_000, "the queue must fill up within 2,000 records");
     ends_as(&mut client, LostReason::Silence(Silence::NotAskable), 500);
 }
 

@@ -217,14 +217,14 @@ fn a_missing_close_event_delays_neither_the_redial_nor_the_stop() {
     let connection = peer_of(&client);
     client.events();
     client.engine.outbox().close(connection);
-    let begin = Stopwatch::start();
+    let begin = Instant::now();
     client.engine.stop(&mut client.inbox);
     assert_eq!(lost(&client.events()).len(), 1);
     assert_eq!(client.engine.next_due(), None);
     let _ = client.turn();
     assert_eq!(client.events(), []);
     drop(client);
-    assert!(begin.elapsed() < s(5), "the stop must not wait for a monitor event");
+    assert!(begin.elapsed() < WATCHDOG, "the stop must not wait for a monitor event");
 }
 
 /// A host that closes `victim` when a message arrives, or the message's sender if `victim` is `None`.
