@@ -29,6 +29,12 @@ pub(crate) const LATENESS_ALLOWED: Duration = WATCH_STEP.saturating_sub(WATCH_AG
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ClockTime(NonZeroU64);
 
+impl Default for ClockTime {
+    fn default() -> Self {
+        Self::START
+    }
+}
+
 impl ClockTime {
     /// The time at which the engine was created.
     pub(crate) const START: Self = Self(NonZeroU64::MIN);
@@ -52,7 +58,7 @@ impl ClockTime {
 
 /// A reading of the monotonic clock that the host cannot replace. It measures real durations, even if the
 /// host supplies the time of its turns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RealTime(ClockTime);
 
 impl RealTime {

@@ -10,7 +10,7 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
-use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
+use crate::name::{ChannelName, Generation, Registration, Rid, SecurityId, Weight};
 use crate::protocol::transfer::credit;
 use crate::rng::random;
 use crate::secret::Secret;
@@ -21,13 +21,12 @@ use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
 use crate::state::ids::TopologyIx;
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
-use crate::wire::{AdmissionBody, HostState, Identity, PairLane, Service};
+use crate::wire::{AdmissionBody, Identity, PairLane, Service};
 
 /// The weight of a server until another weight is known.
 const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
@@ -339,7 +338,7 @@ pub(crate) fn set_servers(
     channel: &ChannelName,
     endpoints: &[Endpoint],
 ) -> Result<(), RegisterError> {
-    let index = registered(&core.host, &core.topologies, channel)?;
+    let index = core.registered(&Registration::Client(channel.clone()))?;
     if core.topologies.get(index).registry.is_some() {
         return Err(RegisterError::MixedSources { channel: channel.clone() });
     }
@@ -366,7 +365,7 @@ pub(crate) fn set_descriptors(
     channel: &ChannelName,
     snapshot: Descriptors<'_, ServerDescriptor>,
 ) -> Result<(), RegisterError> {
-    let index = registered(&core.host, &core.topologies, channel)?;
+    let index = core.registered(&Registration::Client(channel.clone()))?;
     registry::judge(&core.topologies, index, snapshot)?;
     let Topology { name, body, .. } = core.topologies.get(index);
     let wanted = wanted_of(snapshot.entries)?;
@@ -378,17 +377,6 @@ pub(crate) fn set_descriptors(
     replace_servers(core, index, wanted, true);
     registry::take(core, index, snapshot);
     Ok(())
-}
-
-fn registered(
-    host: &HostStatus,
-    topologies: &Topologies,
-    channel: &ChannelName,
-) -> Result<TopologyIx, RegisterError> {
-    if host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
-    topologies.client(channel).ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })
 }
 
 fn wanted_of(descriptors: &[ServerDescriptor]) -> Result<Vec<Wanted>, RegisterError> {
@@ -420,9 +408,7 @@ fn is_wanted_by(client: TopologyIx, intent: &Intent) -> bool {
 
 /// Checks that the host has not stopped, and that the limits are valid.
 fn check(host: &HostStatus, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
-    if host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    host.check_running()?;
     check_window(policy.window_bytes_max)?;
     check_limit(node.bytes_max)
 }

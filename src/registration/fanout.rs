@@ -28,8 +28,8 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::tls::Tls;
+use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{BATCH_BYTES_MAX, Source, channel_id};
-use crate::wire::{HostState, RESERVED_TOPIC};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in
 /// one frame, after the name of a ZeroMQ command such as `SUBSCRIBE`.
@@ -298,9 +298,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     if core.topologies.publisher(&channel).is_some() {
         return Err(RegisterError::SecondPublisher { channel });
     }
@@ -349,9 +347,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
     let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret, tls } = subscriber;
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
@@ -467,9 +463,7 @@ fn subscription<'a>(
     core: &'a mut Core,
     channel: &ChannelName,
 ) -> Result<(TopologyIx, &'a mut Subscribing), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     let unknown = || RegisterError::UnknownChannel { channel: channel.clone() };
     let index = core.topologies.subscriber(channel).ok_or_else(unknown)?;
     match &mut core.topologies.get_mut(index).end {

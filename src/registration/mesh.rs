@@ -11,7 +11,7 @@ use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::{Linger, Listen, Mechanism};
 use crate::keys::KeyPair;
-use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, TopologyName, Weight};
+use crate::name::{ChannelName, Generation, MeshName, Registration, Rid, SecurityId, TopologyName, Weight};
 use crate::protocol;
 use crate::protocol::handshake::dialling;
 use crate::protocol::transfer::credit;
@@ -34,7 +34,7 @@ use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
-use crate::wire::{AdmissionBody, HostState, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
+use crate::wire::{AdmissionBody, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
 /// own channels.
@@ -286,9 +286,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
 }
 
 fn check(host: &HostStatus, topologies: &Topologies, node: &MeshNode) -> Result<(), RegisterError> {
-    if host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    host.check_running()?;
     if topologies.mesh(&node.mesh).is_some() {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
@@ -396,7 +394,7 @@ pub(crate) fn set_descriptors(
     name: &MeshName,
     snapshot: Descriptors<'_, NodeDescriptor>,
 ) -> Result<(), RegisterError> {
-    let index = registered(&core.host, &core.topologies, name)?;
+    let index = core.registered(&Registration::MeshNode(name.clone()))?;
     registry::judge(&core.topologies, index, snapshot)?;
     let descriptors = snapshot.entries;
     intents::check_described_once(descriptors.iter().map(|descriptor| (&descriptor.rid, ())))?;
@@ -462,7 +460,7 @@ pub(crate) fn set_endpoints(
     configuration: u64,
     endpoints: &[NodeEndpoint],
 ) -> Result<(), RegisterError> {
-    let index = registered(&core.host, &core.topologies, name)?;
+    let index = core.registered(&Registration::MeshNode(name.clone()))?;
     let Topology { name, body, .. } = core.topologies.get(index);
     let Some(body) = body else { return Ok(()) };
     let wanted = wanted_of(name, &body.identity().rid, endpoints)?;
@@ -497,17 +495,6 @@ pub(crate) fn set_endpoints(
         dialling::try_again(core, intent);
     }
     Ok(())
-}
-
-fn registered(
-    host: &HostStatus,
-    topologies: &Topologies,
-    name: &MeshName,
-) -> Result<TopologyIx, RegisterError> {
-    if host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
-    topologies.mesh(name).ok_or_else(|| RegisterError::UnknownMesh { mesh: name.clone() })
 }
 
 fn wanted_of(

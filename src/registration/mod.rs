@@ -23,11 +23,10 @@ use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::TopologyIx;
 use crate::state::topology::allowed::AllowedKey;
-use crate::wire::HostState;
 
 /// Removes a registration.
 pub(crate) fn unregister(core: &mut Core, end: &Registration) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     host_state::unregister(core, index);
     Ok(())
 }
@@ -38,18 +37,18 @@ pub(crate) fn set_allowed_keys(
     end: &Registration,
     list: Option<&[AllowedKey]>,
 ) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     keys::set_allowed(core, index, list)
 }
 
 /// Replaces the keys of a registration that only dials.
 pub(crate) fn set_keys(core: &mut Core, end: &Registration, own: KeyPair) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     keys::set_own(core, index, own)
 }
 
 pub(crate) fn set_secret(core: &mut Core, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     keys::set_secret(&mut core.topologies, index, secret)
 }
 
@@ -59,7 +58,7 @@ pub(crate) fn set_tls(
     end: &Registration,
     settings: crate::tls::Tls,
 ) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     tls::replace(core, index, settings)
 }
 
@@ -68,7 +67,7 @@ pub(crate) fn set_pressure(
     end: &Registration,
     pressure: Pressure,
 ) -> Result<(), RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     if matches!(end, Registration::Publisher(_) | Registration::Subscriber(_)) {
         return Err(RegisterError::NotApplicable);
     }
@@ -94,31 +93,8 @@ pub(crate) fn resume(core: &mut Core, end: &Registration) -> Result<(), Register
 }
 
 fn serving(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
-    let index = registered(core, end)?;
+    let index = core.registered(end)?;
     matches!(end, Registration::Server(_) | Registration::MeshNode(_))
         .then_some(index)
         .ok_or(RegisterError::NotApplicable)
-}
-
-fn registered(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
-    let topologies = &core.topologies;
-    let index = match end {
-        Registration::Server(channel) => {
-            topologies.serving(channel).filter(|_| topologies.is_server(channel))
-        }
-        Registration::Client(channel) => topologies.client(channel),
-        Registration::MeshNode(mesh) => topologies.mesh(mesh),
-        Registration::Publisher(channel) => topologies.publisher(channel),
-        Registration::Subscriber(channel) => topologies.subscriber(channel),
-    };
-    index.ok_or_else(|| match end {
-        Registration::MeshNode(mesh) => RegisterError::UnknownMesh { mesh: mesh.clone() },
-        Registration::Server(channel)
-        | Registration::Client(channel)
-        | Registration::Publisher(channel)
-        | Registration::Subscriber(channel) => RegisterError::UnknownChannel { channel: channel.clone() },
-    })
 }

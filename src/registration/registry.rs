@@ -10,7 +10,6 @@ use crate::state::Core;
 use crate::state::ids::TopologyIx;
 use crate::state::topology::Topologies;
 use crate::state::topology::registry::{Descriptors, Outdated, Registry};
-use crate::wire::HostState;
 
 /// Checks that the topology takes snapshots, and that this one is not outdated.
 pub(super) fn judge<T: Hash>(
@@ -54,9 +53,7 @@ pub(super) fn take<T: Hash>(core: &mut Core, index: TopologyIx, snapshot: Descri
 
 /// Notes that the registry of a topology cannot be read.
 pub(crate) fn unavailable(core: &mut Core, name: &TopologyName) -> Result<(), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     let (index, unknown) = match name {
         TopologyName::RouteMesh(mesh) => {
             (core.topologies.mesh(mesh), RegisterError::UnknownMesh { mesh: mesh.clone() })

@@ -18,7 +18,6 @@ use crate::state::host::HostStatus;
 use crate::state::sessions::Sessions;
 use crate::state::sessions::{Limits, Origin, Port, Role, SessionTotals};
 use crate::tls::Tls;
-use crate::wire::HostState;
 use crate::wire::session::http;
 
 const DEFAULTS: Limits = Limits {
@@ -252,9 +251,7 @@ pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), Regis
 }
 
 pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     if !closing::unregister(core, |origin| origin.channel == *channel) {
         return Err(RegisterError::UnknownChannel { channel: channel.clone() });
     }
@@ -268,9 +265,7 @@ pub(crate) fn drain(
     channel: &ChannelName,
     until: Option<ClockTime>,
 ) -> Result<(), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     let is_chosen = |it: &Origin| it.channel == *channel && it.is_listener();
     let found = core.sessions.origins.iter().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
     let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
@@ -313,9 +308,7 @@ fn add(
 /// Replaces the settings of the listener and the dialler of this name, as far as they have some.
 #[cfg(feature = "tls")]
 pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Result<(), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     let named = || core.sessions.origins.iter().filter(|(_, it)| it.channel == *channel);
     named().next().ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     let mut keys = Vec::new();
@@ -353,9 +346,7 @@ fn check(
     limits: &Limits,
     listens: bool,
 ) -> Result<(), RegisterError> {
-    if host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    host.check_running()?;
     if sessions.origins.iter().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
         let channel = channel.clone();
         return Err(if listens {

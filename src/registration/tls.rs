@@ -15,7 +15,7 @@ use crate::state::ids::TopologyIx;
 use crate::state::peer::LostReason;
 use crate::state::topology::{Secured, Topology, TopologyEnd};
 use crate::tls::{self, Tls};
-use crate::wire::{HostState, RejectReason};
+use crate::wire::RejectReason;
 
 /// Defines the builder method of an end that keeps its settings in these fields.
 macro_rules! takes_tls {
@@ -93,9 +93,7 @@ pub(super) fn replace(core: &mut Core, index: TopologyIx, settings: Tls) -> Resu
 
 /// Replaces the settings of the engine, and of each topology that has them.
 pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), RegisterError> {
-    if core.host.state == HostState::Stopped {
-        return Err(RegisterError::ShuttingDown);
-    }
+    core.host.check_running()?;
     core.tuning.tls.as_ref().ok_or(RegisterError::WithoutTls)?;
     let sharing = core.topologies.iter().filter(|(_, it)| it.tls.as_ref().is_some_and(|tls| tls.is_shared));
     let checked = sharing.map(|(index, topology)| Duties::of(topology).check(&settings).map(|()| index));

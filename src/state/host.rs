@@ -2,6 +2,7 @@
 
 use super::events::{Pressure, Unfinished};
 use crate::clock::ClockTime;
+use crate::error::RegisterError;
 use crate::wire::HostState;
 
 #[derive(Debug)]
@@ -23,6 +24,11 @@ impl HostStatus {
         pressure: Pressure::Running,
         undone: None,
     };
+
+    /// Refuses a change of registrations after the stop.
+    pub(crate) fn check_running(&self) -> Result<(), RegisterError> {
+        if self.state == HostState::Stopped { Err(RegisterError::ShuttingDown) } else { Ok(()) }
+    }
 }
 
 /// A host that relocates or drains with a deadline.

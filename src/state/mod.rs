@@ -23,10 +23,12 @@ use std::sync::Arc;
 use crate::clock::{Clock, ClockTime, Watch};
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
+use crate::error::RegisterError;
 use crate::flow::{Budget, Delivery, Ledger};
 use crate::io::{Inbound, Io, Linger, Records};
 use crate::liveness::Liveness;
 use crate::logs::{self, About, Level, Logs};
+use crate::name::Registration;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
 use crate::rng::{Draws, random};
@@ -246,6 +248,28 @@ impl Core {
     /// Returns what the peer of a connection has shown under TLS.
     pub(crate) fn certificate(&self, connection: &Connection) -> Option<Arc<PeerCertificate>> {
         self.io.certificate(self.table.lane(connection.lane)?.id)
+    }
+
+    /// Returns the topology of a registration that the host wants to change.
+    pub(crate) fn registered(&self, end: &Registration) -> Result<TopologyIx, RegisterError> {
+        self.host.check_running()?;
+        let topologies = &self.topologies;
+        let index = match end {
+            Registration::Server(channel) => {
+                topologies.serving(channel).filter(|_| topologies.is_server(channel))
+            }
+            Registration::Client(channel) => topologies.client(channel),
+            Registration::MeshNode(mesh) => topologies.mesh(mesh),
+            Registration::Publisher(channel) => topologies.publisher(channel),
+            Registration::Subscriber(channel) => topologies.subscriber(channel),
+        };
+        index.ok_or_else(|| match end {
+            Registration::MeshNode(mesh) => RegisterError::UnknownMesh { mesh: mesh.clone() },
+            Registration::Server(channel)
+            | Registration::Client(channel)
+            | Registration::Publisher(channel)
+            | Registration::Subscriber(channel) => RegisterError::UnknownChannel { channel: channel.clone() },
+        })
     }
 
     /// Returns the index for the next topology.

@@ -29,7 +29,7 @@ pub(crate) struct Mark {
     pub(crate) messages: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Sending {
     /// Connections whose queues will be flushed soon.
     pub(crate) open: Vec<ConnectionIx>,
@@ -67,32 +67,6 @@ pub(crate) struct Sending {
     pub(crate) head: Vec<u8>,
     pub(crate) buffers: Buffers,
     pub(crate) steps: Steps,
-}
-
-impl Default for Sending {
-    fn default() -> Self {
-        Self {
-            steps: Steps::default(),
-            open: Vec::new(),
-            stuck: Vec::new(),
-            moved_at: None,
-            flushed_at: RealTime::START,
-            is_deferred: false,
-            is_starved: false,
-            looked_at: RealTime::START,
-            withheld: Vec::new(),
-            grown: Vec::new(),
-            reclaimed_at: ClockTime::START,
-            trimmed_at: ClockTime::START,
-            confirmations: VecDeque::new(),
-            refused: Vec::new(),
-            cancelling: Vec::new(),
-            batches: Vec::new(),
-            changed: Vec::new(),
-            head: Vec::new(),
-            buffers: Buffers::default(),
-        }
-    }
 }
 
 /// The lists of [`Sending`] that a connection is on.
