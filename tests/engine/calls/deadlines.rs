@@ -5,7 +5,7 @@ use std::time::Duration;
 use wakeful::{DeclineReason, Event, OwnedEvent, Pressure, host_fn};
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, ms, s, settle, until};
+use wakeful_testkit::{Node, ms, s, seeded, settle, transport, until};
 
 use super::{KINDS, Kind, Policy, await_tokens, peer, tokens};
 
@@ -45,21 +45,17 @@ fn a_server_can_tell_which_requests_were_cancelled_and_which_timed_out() {
 #[test]
 fn a_server_that_stood_still_skips_and_counts_expired_requests() {
     for kind in KINDS {
-        // Nothing shows that the cancellations lie in the socket of an engine that does not turn. So a loaded
-        // machine gets further attempts, with more time.
-        let handled = |patience| {
-            let (mut caller, mut server) =
-                kind.pair_of(Node::new(), Node::with(wakeful_testkit::unhurried()), Policy::SkipExpired);
-            give_up_a_hundred(kind, &mut caller);
-            (0..patience).for_each(|_| settle(&mut [&mut caller]));
-            server.now += ms(100);
-            until(&mut [&mut server, &mut caller], "all requests", |nodes| {
-                nodes[0].inbox.events.len() as u64 + nodes[0].engine.snapshot().counters.requests_expired
-                    == 101
-            });
-            tokens(&mut server).len()
-        };
-        assert!([1, 4, 16].into_iter().any(|patience| handled(patience) == 1), "{kind:?}");
+        // Of a hundred small writes to a socket that nobody reads, TCP would hold the last ones back for a timer.
+        let caller = Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
+        let (mut caller, mut server) =
+            kind.pair_of(caller, Node::with(wakeful_testkit::unhurried()), Policy::SkipExpired);
+        give_up_a_hundred(kind, &mut caller);
+        settle(&mut [&mut caller]);
+        server.now += ms(100);
+        until(&mut [&mut server, &mut caller], "all requests", |nodes| {
+            nodes[0].inbox.events.len() as u64 + nodes[0].engine.snapshot().counters.requests_expired == 101
+        });
+        assert_eq!(tokens(&mut server).len(), 1, "{kind:?}");
     }
 }
 
