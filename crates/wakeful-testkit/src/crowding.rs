@@ -277,7 +277,7 @@ impl Quiet {
 }
 
 fn bound(kind: zmq::SocketType) -> (zmq::Context, zmq::Socket, String) {
-    let context = zmq::Context::new();
+    let context = crate::context();
     let socket = context.socket(kind).unwrap();
     socket.set_linger(0).unwrap();
     if kind == zmq::ROUTER {

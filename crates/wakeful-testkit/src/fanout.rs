@@ -10,7 +10,7 @@ use wakeful::{
 };
 
 use crate::tls::{self, Front};
-use crate::{Node, Watchdog, ms, raw, s, threads};
+use crate::{Node, Watchdog, ms, raw, s};
 
 /// The beacon's topic frame and its only payload frame.
 pub const TOPIC: &[u8] = &[0x01, 0x5A, 0x4C, 0x46, 0x31];
@@ -47,7 +47,7 @@ impl RawPublisher {
     }
 
     pub fn at(endpoint: &str) -> Self {
-        Self::of(&zmq::Context::new(), endpoint)
+        Self::of(&crate::context(), endpoint)
     }
 
     /// Creates a publisher that shares `context` with others.
@@ -56,7 +56,6 @@ impl RawPublisher {
     }
 
     fn of(context: &zmq::Context, endpoint: &str) -> Self {
-        threads::own();
         let socket = context.socket(zmq::XPUB).unwrap();
         socket.set_linger(0).unwrap();
         socket.set_xpub_verbose(true).unwrap();
@@ -118,7 +117,7 @@ pub struct RawSubscriber(zmq::Socket);
 
 impl RawSubscriber {
     pub fn new(endpoint: &Endpoint, filters: &[&[u8]], queue: i32) -> Self {
-        let socket = zmq::Context::new().socket(zmq::SUB).unwrap();
+        let socket = crate::context().socket(zmq::SUB).unwrap();
         socket.set_linger(0).unwrap();
         socket.set_rcvhwm(queue).unwrap();
         socket.set_rcvbuf(16_384).unwrap();

@@ -238,6 +238,12 @@ pub fn pair_with(client: Node) -> (Node, Node) {
     (server, client)
 }
 
+/// Returns a context of libzmq whose threads [`settle`] and [`arrive`] wait for.
+pub fn context() -> zmq::Context {
+    threads::own();
+    zmq::Context::new()
+}
+
 /// Returns the endpoint that binds any free port on loopback.
 pub fn any() -> BindEndpoint {
     "tcp://127.0.0.1:0".parse().unwrap()

@@ -25,8 +25,6 @@ thread_local! {
 struct Driver {
     thread: Pid,
     nice: i32,
-    /// The nice value of threads that were started before their test had its own.
-    unmarked: i32,
 }
 
 impl Driver {
@@ -46,7 +44,7 @@ impl Driver {
             setpriority_process(Some(thread), nice).unwrap();
         }
         drivers.push((thread, nice));
-        Some(Self { thread, nice, unmarked })
+        Some(Self { thread, nice })
     }
 
     fn scan(&self) -> Option<Rest> {
@@ -56,18 +54,14 @@ impl Driver {
             let thread = thread_at(&path)?;
             // A thread that ends during a listing can hide another, so such a listing shows nothing.
             let nice = getpriority_process(Some(thread)).ok()?;
-            if (nice != self.nice && nice != self.unmarked)
-                || DRIVERS.lock().unwrap().contains(&(thread, nice))
-            {
+            if nice != self.nice || DRIVERS.lock().unwrap().contains(&(thread, nice)) {
                 continue;
             }
             let bytes = File::open(path.join("status")).ok()?.read(&mut buffer).ok()?;
             let status = std::str::from_utf8(&buffer[..bytes]).ok()?;
-            if nice == self.nice || status.starts_with("Name:\tZMQbg") {
-                status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
-                let switches = status.lines().rev().find(|line| line.starts_with("voluntary_ctxt_switches"));
-                rest.push((thread, switches.unwrap().to_owned()));
-            }
+            status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
+            let switches = status.lines().rev().find(|line| line.starts_with("voluntary_ctxt_switches"));
+            rest.push((thread, switches.unwrap().to_owned()));
         }
         Some(Rest(rest))
     }

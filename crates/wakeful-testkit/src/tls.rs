@@ -170,6 +170,7 @@ pub fn through(engine: &Endpoint) -> Endpoint {
     if !transport::is_under_tls() {
         return engine.clone();
     }
+    crate::threads::own();
     let (listener, to) = (TcpListener::bind((BEHIND, 0)).unwrap(), address(engine));
     let endpoint = listener.local_addr().unwrap().try_into().unwrap();
     thread::spawn(move || {

@@ -128,7 +128,7 @@ fn a_record_carries_0_to_254_parts() {
 #[test]
 fn a_publisher_ignores_what_its_subscribers_send() {
     let (mut node, endpoint, subscriber) = publisher();
-    let chatter = zmq::Context::new().socket(zmq::XSUB).unwrap();
+    let chatter = wakeful_testkit::context().socket(zmq::XSUB).unwrap();
     chatter.set_linger(0).unwrap();
     wakeful_testkit::raw::dial(&chatter, &endpoint);
     for said in [&b"\x01"[..], b"\x02hello", b"ZM\x01\x05\x00", b""] {

@@ -183,7 +183,7 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
     // This client still waits for its authentication.
     let bound =
         publisher.engine.serve(Server::new(channel(), rid("server"), any()).keys(own.clone())).unwrap();
-    let context = zmq::Context::new();
+    let context = wakeful_testkit::context();
     let _waiting = connect_dealer(&context, &Endpoint::try_from(&bound).unwrap(), &own, &own);
     arrive();
 

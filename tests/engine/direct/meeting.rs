@@ -172,7 +172,7 @@ fn a_flood_of_pings_gets_a_small_part_of_each_turn() {
 fn a_libzmq_peer_with_heartbeats_stays_connected() {
     let (mut node, at) = server();
     node.inbox.echo = true;
-    let dealer = zmq::Context::new().socket(zmq::DEALER).unwrap();
+    let dealer = wakeful_testkit::context().socket(zmq::DEALER).unwrap();
     dealer.set_linger(0).unwrap();
     dealer.set_heartbeat_ivl(1).unwrap();
     dealer.set_heartbeat_timeout(30_000).unwrap();

@@ -69,7 +69,7 @@ fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
     let (publishers, seconds) = whole.split_once(' ').expect("publishers and seconds");
     let (publishers, span): (usize, _) = (publishers.parse().unwrap(), s(seconds.parse().unwrap()));
     let hot = publishers / 5 * 4;
-    let context = zmq::Context::new();
+    let context = wakeful_testkit::context();
     let mut raws: Vec<_> = (0..publishers).map(|_| RawPublisher::among(&context)).collect();
     let options =
         raws.iter().fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));

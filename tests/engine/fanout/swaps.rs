@@ -38,7 +38,7 @@ fn changes(reader: &zmq::Socket) -> i64 {
 /// socket is left.
 #[test]
 fn descriptors_swapped_under_load_leave_one_socket_for_each_listed_publisher() {
-    let context = zmq::Context::new();
+    let context = wakeful_testkit::context();
     let raws: Vec<_> = (0..PUBLISHERS).map(|_| RawPublisher::among(&context)).collect();
     let readers: Vec<_> = raws.iter().map(|raw| raw.monitor(&context)).collect();
     let all = (0..PUBLISHERS).map(|number| described(&raws, number, 1));

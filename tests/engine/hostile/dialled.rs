@@ -92,7 +92,7 @@ impl Neighbours for Field {
 
 impl Field {
     fn lay(traps: usize, expected: Option<&(Rid, Generation, SecurityId)>) -> Self {
-        let context = zmq::Context::new();
+        let context = wakeful_testkit::context();
         let servers: Vec<_> = (0..traps).map(|_| Stranger::listen(&context)).collect();
         let (mut decent, endpoint) = Node::server("decent");
         let mut client = Node::client("client", &endpoint);
@@ -306,7 +306,7 @@ fn a_ready_server_that_breaks_the_protocol_is_lost_once_for_that_reason() {
 #[test]
 fn a_client_reports_and_retries_every_reject_reason() {
     let numbers: Vec<u32> = (0..=16).chain([1 << 31, u32::MAX]).collect();
-    let context = zmq::Context::new();
+    let context = wakeful_testkit::context();
     let mut servers: Vec<(Stranger, Endpoint)> = numbers.iter().map(|_| Stranger::listen(&context)).collect();
     let mut node = Node::new();
     let mut client = Client::new(CHANNEL.parse().unwrap(), rid("client"));

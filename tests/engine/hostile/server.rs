@@ -44,7 +44,7 @@ impl ExposedServer {
     fn around(server: Node, endpoint: Endpoint) -> Self {
         let mut neighbour = Node::new();
         neighbour.engine.connect(Client::new(channel(), rid("neighbour")).server(endpoint.clone())).unwrap();
-        let mut scene = Self { server, neighbour, endpoint, context: zmq::Context::new(), said: 0 };
+        let mut scene = Self { server, neighbour, endpoint, context: wakeful_testkit::context(), said: 0 };
         scene.until("the neighbour is ready", |scene| {
             scene.server.ready_peers() == 1 && scene.neighbour.ready_peers() == 1
         });

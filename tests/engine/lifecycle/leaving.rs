@@ -282,7 +282,7 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     let ticks = named("ticks");
     let bind = || "tcp://127.0.0.1:0".parse().unwrap();
     let at = node.engine.bind_publisher(Publisher::new(ticks.clone(), bind())).unwrap();
-    let slow = zmq::Context::new().socket(zmq::SUB).unwrap();
+    let slow = wakeful_testkit::context().socket(zmq::SUB).unwrap();
     slow.set_rcvhwm(10).unwrap();
     slow.set_rcvbuf(16_384).unwrap();
     slow.set_subscribe(b"t").unwrap();

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wakeful::Endpoint;
 
 use crate::tls::{self, Front};
-use crate::{CHANNEL, Node, WATCHDOG, Watchdog, threads, transport, wait_until};
+use crate::{CHANNEL, Node, WATCHDOG, Watchdog, transport, wait_until};
 pub use node::*;
 pub use records::*;
 
@@ -325,11 +325,10 @@ type Sockets = (zmq::Socket, Option<zmq::Socket>);
 
 thread_local! {
     /// The context that the raw peers of one test share. A table of bad input opens hundreds of sockets.
-    static CONTEXT: zmq::Context = zmq::Context::new();
+    static CONTEXT: zmq::Context = crate::context();
 }
 
 fn socket(kind: zmq::SocketType) -> zmq::Socket {
-    threads::own();
     let socket = CONTEXT.with(|context| context.socket(kind)).unwrap();
     socket.set_linger(0).unwrap();
     socket.set_sndhwm(0).unwrap();
