@@ -147,7 +147,7 @@ fn a_lost_peer_whose_key_is_revoked_delivers_no_more_records() {
     until(&mut [&mut server, &mut client], "the message is held", |nodes| {
         nodes[0].engine.snapshot().connections[0].held > 0
     });
-    drop(client);
+    drop(client.into_engine());
     until(&mut [&mut server], "the client is half-closed", |nodes| nodes[0].ready_peers() == 0);
     server.engine.set_allowed_keys(&SERVER(), Some(&[own.public.into()])).unwrap();
     server.engine.set_pressure(Pressure::Running);

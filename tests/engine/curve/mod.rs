@@ -188,7 +188,7 @@ fn dropping_an_engine_with_keys_closes_its_connections_at_once() {
     arrive();
 
     let begin = Stopwatch::start();
-    drop(publisher);
+    drop(publisher.into_engine());
     assert!(begin.elapsed() < ms(900), "the sockets did not close: {:?}", begin.elapsed());
     until(&mut [&mut subscriber], "the publisher is lost", |nodes| {
         nodes[0].inbox.events.iter().any(|event| {
