@@ -7,7 +7,7 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{application, listening, mesh, node_descriptor, plain};
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, arrive, channel, generation, is_busy, ms, rid, settle, until};
+use wakeful_testkit::{Node, channel, generation, is_busy, ms, rid, settle, until};
 
 use super::{any, pair};
 
@@ -458,10 +458,7 @@ fn an_authentication_request_wakes_the_host_and_waits_for_its_turn() {
         let seen = client.engine.snapshot();
         assert!(seen.connections.is_empty() && seen.intents[0].last_failure.is_none());
     }
-    while server.ready_peers() == 0 {
-        arrive();
-        assert!(is_busy(&mut server.engine), "the request must wake the host");
-        let _ = server.turn();
-        let _ = client.turn();
-    }
+    assert!(is_busy(&mut server.engine), "the request must wake the host");
+    let _ = server.turn();
+    all_ready(&mut [&mut server, &mut client]);
 }
