@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::json;
-use wakeful::{OwnedEvent, Publisher, SendError, Subscriber};
-use wakeful_testkit::{Node as Engine, any, ms};
+use wakeful::{OwnedEvent, Publisher, SendError, Subscriber, Transport};
+use wakeful_testkit::{Node as Engine, any, ms, transport};
 
 use super::call::{Call, command, eventually, numbers, patiently, side_by_side, times_out, turn_until};
 use super::process::Node;
@@ -24,6 +24,8 @@ fn vacant() -> String {
 /// Starts to publish lines to two subscribers. `N` are in this process, and stand still unless the test turns them.
 /// Returns when these have got a record.
 fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Engine; N]) {
+    // libzmq's thread would go on reading for a subscriber that stands still, and would answer the close.
+    transport::pin(Transport::Direct);
     let numbered = if is_numbered { "--numbered" } else { "" };
     let flags =
         format!("--bind {at} --topic t --lines --timeout 60000 --settle 1 --subscribers 2 {numbered} {more}");
