@@ -73,7 +73,7 @@
 //! | register a topology | [`Server`], [`Client`], [`MeshNode`], [`Publisher`], [`Subscriber`], [`Registration`], [`Lanes`], [`Dialler`], [`ObjectRole`] |
 //! | name things | [`ChannelName`], [`MeshName`], [`TopologyName`], [`Rid`], [`Generation`], [`SecurityId`], [`Weight`], [`Endpoint`], [`BindEndpoint`], [`NodeEndpoint`] |
 //! | send, ask and answer | [`Target`], [`Balancing`], [`RequestId`], [`Completion`], [`Unanswered`], [`Unclaimed`], [`ReplyToken`], [`Answerable`], [`RequestStatus`], [`DeclineReason`] |
-//! | know what has arrived | [`Receipt`], [`Confirmed`], [`Delivery`], [`Reach`] |
+//! | know what has arrived | [`Receipt`], [`Confirmed`], [`Delivery`], [`Reach`], [`Confirmation`] |
 //! | know who is alive | [`Peer`], [`PublisherInfo`], [`ConnectionId`], [`LostReason`], [`Silence`], [`Failure`], [`RejectReason`] |
 //! | pause, drain and stop | [`Pressure`], [`HostState`], [`Unfinished`], [`Sockets`] |
 //! | follow a registry or a host name | [`Descriptors`], [`ServerDescriptor`], [`NodeDescriptor`], [`PublisherDescriptor`], [`resolve()`], [`check_name`] |
@@ -220,7 +220,9 @@ pub use snapshot::{
 pub use snapshot::{Reach, SessionGroupStatus, SessionStatus, Sockets, SubscriberStatus};
 pub use state::dial::descriptor::{NodeDescriptor, PublisherDescriptor, ServerDescriptor};
 pub use state::events::{Counters, Pressure, Unanswered, Unfinished, Whom};
-pub use state::peer::{ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo, Receipt};
+pub use state::peer::{
+    Confirmation, ConnectionId, Evidence, Failure, LostReason, Peer, PublisherInfo, Receipt,
+};
 pub use state::session_view::{Session, SessionEnd, SessionId};
 pub use state::topology::allowed::AllowedKey;
 pub use state::topology::registry::Descriptors;

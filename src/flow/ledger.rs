@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::fates::Fates;
 use crate::wire::credit::Grant;
 use crate::wire::{Record, pack};
 
@@ -9,14 +10,14 @@ use crate::wire::{Record, pack};
 /// with an event of its own.
 ///
 /// A message is confirmed when the peer's engine has passed it to its host and has said so, which it does
-/// within 50 ms. A peer without flow control confirms nothing. The engine never sends a message again.
+/// within 50 ms unless that host [defers](crate::Outbox::defer_confirmation) it. A peer without flow control confirms nothing. The engine never sends a message again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
     /// Messages of which the peer has said nothing yet. They are the last ones sent on their connection. The
     /// peer may have handled some of them, so sending them again can duplicate them.
     pub pending: u64,
-    /// Earlier messages that the peer discarded, because its host was not serving or had stopped.
+    /// Earlier messages that the peer discarded, because its host was not serving, had stopped or gave them up.
     pub discarded: u64,
 }
 
@@ -90,9 +91,8 @@ pub(crate) struct Ledger {
     pub(crate) too_late: u64,
     /// Application records of the peer that were handled or discarded here.
     pub(crate) taken: u64,
-    /// One-way messages of the peer, by their fate.
-    pub(crate) handled: u64,
-    pub(crate) discarded: u64,
+    /// What has become of the one-way messages among them.
+    pub(crate) fates: Fates,
     /// Whether the peer has not been told the fate of some of them.
     pub(crate) owes_confirmation: bool,
 }
@@ -120,7 +120,8 @@ impl Ledger {
 
     /// Confirms the messages of a node to itself.
     pub(crate) fn confirm_own(&mut self) {
-        self.confirm(self.handled, self.discarded);
+        let (handled, discarded) = self.fates.known();
+        self.confirm(handled, discarded);
     }
 
     fn confirm(&mut self, handled: u64, discarded: u64) {

@@ -9,6 +9,7 @@ mod ceiling;
 mod control;
 mod credit;
 mod entry;
+mod fates;
 mod ledger;
 mod queue;
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::Answerable;
 use crate::error::SendError;
 use crate::protocol::closing::{confirmed_close, drain, half_close, host_state};
 use crate::protocol::receiving::intake;
-use crate::protocol::transfer::writable;
+use crate::protocol::transfer::{confirmation, writable};
 use crate::protocol::{calls, flushing, session};
 use crate::requests::incoming::ReplyError;
 use crate::state::Core;
@@ -92,6 +92,7 @@ fn is_due_sooner(core: &Core) -> bool {
         core.timers.retry_at(),
         half_close::look_at(core),
         flushing::retry_at(core),
+        confirmation::due_at(&core.sending),
         host_state::leaves_at(core),
         confirmed_close::due_at(&core.ends, &core.watch),
         drain::due_at(core),

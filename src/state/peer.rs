@@ -44,6 +44,14 @@ pub struct Receipt {
     pub number: u64,
 }
 
+/// The duty to confirm one received message, from [`Outbox::defer_confirmation`](crate::Outbox::defer_confirmation).
+#[derive(Debug, PartialEq, Eq)]
+#[must_use = "if it is dropped, neither its message nor a later one of that connection is ever confirmed"]
+pub struct Confirmation {
+    pub(crate) connection: ConnectionId,
+    pub(crate) number: u64,
+}
+
 /// The counts of a connection at its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FinalAccount {

@@ -17,7 +17,7 @@ use crate::liveness::{Verdict, Why};
 use crate::protocol::closing::{confirmed_close, drain, half_close, host_state, teardown};
 use crate::protocol::fanout::publishing;
 use crate::protocol::handshake::{authentication, monitor, newcomers};
-use crate::protocol::transfer::{credit, reclaim, writable};
+use crate::protocol::transfer::{confirmation, reclaim, writable};
 use crate::protocol::{flushing, session};
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
@@ -166,7 +166,7 @@ pub(crate) fn run<H: Host + ?Sized>(
     timers::verdicts(core, &moment, &mut buffers.verdicts);
     timers::time_outs(core, &moment);
     session::timers::run(core);
-    credit::confirm(core, moment.now);
+    confirmation::send_due(core, moment.now);
     reclaim::run(core, moment.now);
     flushing::flush_open(core);
     confirmed_close::advance(core, moment.now);
@@ -255,7 +255,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     due(core.timers.retry_at(), DueReason::Retry);
     let is_running = core.host.state != HostState::Stopped;
     due(core.file_descriptors.look_at().filter(|_| is_running), DueReason::Descriptors);
-    due(core.sending.confirmations.front().map(|&(at, _)| at), DueReason::Confirmation);
+    due(confirmation::due_at(&core.sending), DueReason::Confirmation);
     due(session::timers::due_at(core), DueReason::Session);
     due(publishing::settles_at(&core.sending, &core.topologies), DueReason::Probe);
     due(confirmed_close::due_at(&core.ends, &core.watch), DueReason::Closing);

@@ -32,7 +32,7 @@ const ORDER: [(&str, &str); 10] = [
         "src/protocol",
         "transfer lifecycle calls deadlines session fanout flushing handshake closing receiving",
     ),
-    ("src/protocol/transfer", "egress credit pressure reclaim writable"),
+    ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing subscribing"),
     ("src/protocol/handshake", "replacement dialling authentication monitor client_server mesh newcomers"),
     ("src/protocol/closing", "last_call confirmed_close half_close teardown drain host_state"),

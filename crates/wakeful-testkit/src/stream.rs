@@ -43,6 +43,8 @@ pub struct Tally {
     pub cost: Duration,
     /// If set, each request is answered in its handler with this many bytes.
     pub reply_bytes: Option<usize>,
+    /// If set, the confirmation of each message is deferred and kept here.
+    pub deferred: Option<Vec<wakeful::Confirmation>>,
     last: HashMap<ConnectionId, u64>,
 }
 
@@ -50,6 +52,9 @@ impl Host for Tally {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
             Event::Message { peer, parts, .. } => {
+                if let Some(deferred) = &mut self.deferred {
+                    deferred.extend(outbox.defer_confirmation(peer));
+                }
                 let (begin, part) = (Instant::now(), parts.get(0).unwrap());
                 let number = u64::from_be_bytes(*part.first_chunk().unwrap());
                 assert!(

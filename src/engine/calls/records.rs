@@ -7,10 +7,11 @@ use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
 use crate::protocol::fanout::publishing;
+use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
 use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
-use crate::state::peer::{ConnectionId, Peer, Receipt};
+use crate::state::peer::{Confirmation, ConnectionId, Peer, Receipt};
 use crate::state::topology::routing::Target;
 use crate::wire::{DeclineReason, Outcome};
 
@@ -182,6 +183,28 @@ calls!(
     /// confirms nothing.
     pub fn confirmed(&self, connection: ConnectionId) -> Option<Confirmed> {
         Some(self.core.ledger(connection)?.confirmed)
+    }
+
+    /// Confirms a message as handled, after [`Outbox::defer_confirmation`](crate::Outbox::defer_confirmation). Its sender
+    /// learns that within 50 ms, if no earlier message is still deferred. Does nothing after the end of the connection.
+    #[inline]
+    pub fn confirm(&mut self, message: Confirmation) {
+        self.settle(message, true);
+    }
+
+    /// Does the same as [`confirm`](Self::confirm), but the sender learns that the message was
+    /// [discarded](Delivery::discarded).
+    pub fn confirm_discarded(&mut self, message: Confirmation) {
+        self.settle(message, false);
+    }
+
+    #[inline]
+    #[allow(clippy::needless_pass_by_value, reason = "a message is confirmed only once")]
+    fn settle(&mut self, message: Confirmation, is_handled: bool) {
+        // Most calls join a confirmation that is due already. They need no outbox, and so no system call.
+        if confirmation::settle(&mut self.core, &message, is_handled) {
+            self.lend();
+        }
     }
 
     /// Returns the peer that a request went to; `None` once the request has ended.

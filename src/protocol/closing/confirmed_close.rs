@@ -121,6 +121,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     }
     let has_work = core.requests.has_any(index.number())
         || core.replies.has_any(index.number())
+        || connection.awaits_confirmation()
         || last_call::is_awaited(core, connection)
         || last_call::is_caller(&core.topologies, connection)
             && connection.confirmed_close.is_some_and(|it| !it.is_announced);
@@ -130,7 +131,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
             if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.route().is_some() };
         !lane.queue.has_payload()
             && match (lane.queue.credit(), carries_replies) {
-                (Some(credit), true) => credit.in_flight() == 0,
+                (Some(credit), true) => credit.in_flight() == 0 && lane.ledger.delivery().pending == 0,
                 (Some(_), false) => lane.ledger.delivery().pending == 0,
                 // A completion lane has no probes, and a retired peer gets no notice that would make it close.
                 (None, true) if is_retired => true,

@@ -7,7 +7,7 @@ use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::logs::{About, Level};
 use crate::protocol::lifecycle;
-use crate::protocol::transfer::egress;
+use crate::protocol::transfer::{confirmation, egress};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
@@ -76,7 +76,9 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
         |owner| core.table.get(ConnectionIx::of_number(owner)).is_some_and(|it| it.topology == index);
-    !last_call::awaits_any(core, index) && !core.replies.owners().any(is_here)
+    !last_call::awaits_any(core, index)
+        && !core.replies.owners().any(is_here)
+        && !confirmation::is_deferred_in(&core.table, index)
 }
 
 /// Gives a topology the state of the host, or that of its own drain. Notifies its peers of a change.

@@ -250,6 +250,8 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()
         && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
-        && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));
+        && !core.table.iter().any(|(_, it)| {
+            it.awaits_confirmation() || it.source.is_some() && half_close::has_backlog(core, it)
+        });
     Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
 }

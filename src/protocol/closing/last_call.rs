@@ -133,6 +133,6 @@ fn patience(has_credit: bool, revision: u64) -> Duration {
 pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
         && (connection.route().is_some()
-            || connection.ledger.handled > 0
+            || connection.ledger.fates.has_any()
             || topologies.get(connection.topology).is_mesh())
 }

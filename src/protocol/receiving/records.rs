@@ -7,7 +7,7 @@ use crate::io::Received;
 use crate::logs::{About, Level};
 use crate::protocol::closing::last_call;
 use crate::protocol::handshake::{client_server, mesh, replacement};
-use crate::protocol::transfer::{credit, egress};
+use crate::protocol::transfer::{confirmation, credit, egress};
 use crate::protocol::{calls, deadlines, lifecycle};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
@@ -78,7 +78,7 @@ pub(crate) fn take_usual(core: &mut Core, index: ConnectionIx, received: &Receiv
         if connection.has_credit() {
             credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
         }
-        credit::count_message(&mut core.sending, connection, true, now);
+        confirmation::count_message(&mut core.sending, connection, true, now);
     }
     is_usual
 }
@@ -126,7 +126,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     };
     if let (Ok(step), true, Some(connection)) = (&taken, record.is_message(), core.table.get_mut(index)) {
         let is_handled = matches!(step, Step::Message(_));
-        credit::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
+        confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
         if is_handled {
             connection.keep_head(received.head);
         }

@@ -1,22 +1,16 @@
 //! Credit between two engines: agrees on it, charges what arrives, and says when a grant is due.
 
-use std::time::Duration;
-
 use super::egress;
-use crate::clock::ClockTime;
 use crate::config::Tuning;
 use crate::flow::{Control, Overrun, Tenure};
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::connection::sending::Sending;
-use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WINDOW_MIN};
 use crate::wire::{Admission, PairLane, RejectReason, limit, pack};
-
-/// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
-const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
 pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
@@ -77,38 +71,6 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     if connection.has_credit() {
         connection.queue.controls.insert(Control::Grant);
         egress::flush_soon(sending, connection);
-    }
-}
-
-/// Counts a one-way message of the peer, and sees to its confirmation.
-#[inline]
-pub(crate) fn count_message(
-    sending: &mut Sending,
-    connection: &mut Connection,
-    is_handled: bool,
-    now: ClockTime,
-) {
-    connection.ledger.handled += u64::from(is_handled);
-    connection.ledger.discarded += u64::from(!is_handled);
-    if connection.has_credit() {
-        connection.ledger.owes_confirmation = true;
-        if !std::mem::replace(&mut connection.listed.confirmations, true) {
-            sending.confirmations.push_back((now.plus(CONFIRMATION_DELAY), connection.id));
-        }
-    } else if let Side::Loopback = connection.side {
-        connection.ledger.confirm_own();
-    }
-}
-
-/// Queues the confirmations that are due.
-pub(crate) fn confirm(core: &mut Core, now: ClockTime) {
-    while let Some(&(_, id)) = core.sending.confirmations.front().filter(|(at, _)| *at <= now) {
-        core.sending.confirmations.pop_front();
-        let Some(connection) = core.table.find_mut(id) else { continue };
-        connection.listed.confirmations = false;
-        if connection.ledger.owes_confirmation {
-            grant_soon(&mut core.sending, connection);
-        }
     }
 }
 

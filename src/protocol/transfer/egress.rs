@@ -331,7 +331,7 @@ impl ControlWriter<'_> {
             Control::Probe => Record::LivenessProbe(self.control.probe?).emit(out),
             Control::Grant => {
                 let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
-                let Ledger { handled, discarded, .. } = *self.ledger;
+                let (handled, discarded) = self.ledger.fates.tell();
                 self.ledger.owes_confirmation = false;
                 Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
             }

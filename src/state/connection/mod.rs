@@ -379,6 +379,11 @@ impl Connection {
         self.queue.credit().is_some()
     }
 
+    /// Returns whether the peer could still get a confirmation that the host has deferred.
+    pub(crate) fn awaits_confirmation(&self) -> bool {
+        self.ledger.fates.has_deferred() && self.stands()
+    }
+
     /// Returns whether the peer is known to have read every message and reply that was sent.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.ledger.is_acknowledged() || self.queue.credit().is_some_and(|credit| credit.in_flight() == 0)

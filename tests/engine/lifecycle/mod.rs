@@ -4,6 +4,7 @@
 
 mod accounts;
 mod confirmed_close;
+mod deferred;
 mod front;
 mod leaving;
 mod preparing;

@@ -107,8 +107,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "false-confirmation",
         file: "protocol/receiving/records.rs",
-        text: "credit::count_message(&mut core.sending, connection, is_handled,",
-        by: "credit::count_message(&mut core.sending, connection, is_handled || PLANTED,",
+        text: "confirmation::count_message(&mut core.sending, connection, is_handled,",
+        by: "confirmation::count_message(&mut core.sending, connection, is_handled || PLANTED,",
     },
     // The loss of a single record is not reported.
     Plant {
@@ -212,8 +212,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hasty-drain",
         file: "protocol/closing/drain.rs",
-        text: "!last_call::awaits_any(core, index) && ",
-        by: "(PLANTED || !last_call::awaits_any(core, index)) && ",
+        text: "!last_call::awaits_any(core, index)",
+        by: "(PLANTED || !last_call::awaits_any(core, index))",
     },
     // A message overtakes the rest of an earlier one.
     Plant {

@@ -1,0 +1,100 @@
+//! Tells a peer what has become of its one-way messages. The host may defer that for a message that it has only queued.
+
+use std::time::Duration;
+
+use super::credit;
+use crate::clock::ClockTime;
+use crate::state::Core;
+use crate::state::connection::sending::Sending;
+use crate::state::connection::{Connection, Side};
+use crate::state::ids::TopologyIx;
+use crate::state::peer::{Confirmation, ConnectionId};
+use crate::state::table::Table;
+
+/// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
+const DELAY: Duration = Duration::from_millis(50);
+
+/// Counts a one-way message of the peer, and sees to its confirmation.
+#[inline]
+pub(crate) fn count_message(
+    sending: &mut Sending,
+    connection: &mut Connection,
+    is_handled: bool,
+    now: ClockTime,
+) {
+    connection.ledger.fates.add(is_handled);
+    if connection.has_credit() {
+        connection.ledger.owes_confirmation = true;
+        list(sending, connection, now);
+    } else if let Side::Loopback = connection.side {
+        connection.ledger.confirm_own();
+    }
+}
+
+#[inline]
+fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
+    if !std::mem::replace(&mut connection.listed.confirmations, true) {
+        sending.confirmations.push_back((now.plus(DELAY), connection.id));
+    }
+}
+
+/// Leaves the fate of a connection's last message to the host.
+#[inline]
+pub(crate) fn defer(table: &mut Table, id: ConnectionId) -> Option<Confirmation> {
+    let connection = table.find_mut(id).filter(|it| it.has_credit() || matches!(it.side, Side::Loopback))?;
+    let number = connection.ledger.fates.defer()?;
+    if !connection.has_credit() {
+        connection.ledger.confirm_own();
+    }
+    Some(Confirmation { connection: id, number })
+}
+
+/// Notes the fate of a deferred message. Returns whether that may need a turn of which the host does not know.
+#[inline]
+pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) -> bool {
+    let Some(connection) = core.table.find_mut(message.connection) else { return false };
+    if !connection.ledger.fates.settle(message.number, is_handled) || !connection.stands() {
+        return false;
+    }
+    if connection.has_credit() {
+        connection.ledger.owes_confirmation = true;
+    } else {
+        connection.ledger.confirm_own();
+    }
+    if connection.window.is_closing && !connection.ledger.fates.has_deferred() {
+        credit::grant_soon(&mut core.sending, connection);
+        return true;
+    }
+    if connection.listed.confirmations {
+        return false;
+    }
+    // A node's messages to itself need no grant, but a drain may wait for this turn.
+    let now = core.clock_now();
+    if let Some(connection) = core.table.find_mut(message.connection) {
+        list(&mut core.sending, connection, now);
+    }
+    true
+}
+
+/// Returns whether a peer of a topology waits for a confirmation that the host has deferred.
+pub(crate) fn is_deferred_in(table: &Table, topology: TopologyIx) -> bool {
+    table.iter().any(|(_, it)| it.topology == topology && it.awaits_confirmation())
+}
+
+/// Queues the confirmations that are due.
+pub(crate) fn send_due(core: &mut Core, now: ClockTime) {
+    while let Some(&(_, id)) = core.sending.confirmations.front().filter(|(at, _)| *at <= now) {
+        core.sending.confirmations.pop_front();
+        let Some(connection) = core.table.find_mut(id) else { continue };
+        connection.listed.confirmations = false;
+        if connection.ledger.owes_confirmation {
+            credit::grant_soon(&mut core.sending, connection);
+        }
+    }
+}
+
+/// Returns when the next confirmation is due.
+#[inline]
+pub(crate) fn due_at(sending: &Sending) -> Option<ClockTime> {
+    sending.confirmations.front().map(|&(at, _)| at)
+}

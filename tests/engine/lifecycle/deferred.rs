@@ -1,0 +1,132 @@
+//! A host that only queues messages, and confirms each when it has dealt with it.
+
+use wakeful::{Confirmation, DueReason, Event, LostReason, OwnedEvent, host_fn};
+use wakeful_testkit::mesh::{listening, mesh, weight};
+use wakeful_testkit::stream::{End, TCP, Way, pass, pass_seconds, ready, run};
+use wakeful_testkit::{Node, channel, ms, s, transport};
+
+/// Returns a receiver, its sender, and the confirmations of the messages that the receiver has got.
+fn with_deferred<const N: usize>(way: Way) -> ([End; 2], [Confirmation; N]) {
+    let mut ends = way.pair();
+    // The real clock decides no deadline of theirs.
+    pass(&mut ends, s(3_600));
+    let deferred = send_and_defer(&mut ends, 0);
+    (ends, deferred)
+}
+
+fn send_and_defer<const N: usize>(ends: &mut [End; 2], receiver: usize) -> [Confirmation; N] {
+    ends[receiver].host.deferred = Some(Vec::new());
+    ends[1 - receiver].burst(N as u64);
+    run(ends, |ends| ends[receiver].host.messages == N as u64);
+    ends[receiver].host.deferred.take().unwrap().try_into().unwrap()
+}
+
+/// Returns how many of the sender's messages are pending and discarded, behind the answer to a later probe.
+fn fates(ends: &mut [End; 2]) -> (u64, u64) {
+    pass_seconds(ends, 7);
+    let delivery = ends[1].engine.delivery();
+    (delivery.pending, delivery.discarded)
+}
+
+#[test]
+fn a_sender_learns_the_fates_up_to_the_first_message_that_is_still_deferred() {
+    for way in TCP {
+        let (mut ends, [first, second, third]) = with_deferred(way);
+        ends[1].burst(1);
+        assert_eq!((fates(&mut ends), ends[0].host.messages), ((4, 0), 4));
+        ends[0].engine.confirm_discarded(second);
+        assert_eq!(fates(&mut ends), (4, 0));
+        ends[0].engine.confirm(first);
+        assert_eq!(fates(&mut ends), (2, 1));
+        ends[0].engine.confirm(third);
+        let due = ends[0].engine.next_due().unwrap();
+        assert!(due.at <= ends[0].now + ms(50) && due.reason <= DueReason::Confirmation, "{due:?}");
+        assert_eq!(fates(&mut ends), (0, 1));
+    }
+}
+
+#[test]
+fn the_deferred_messages_of_a_host_that_ends_are_unconfirmed() {
+    for way in TCP {
+        let (mut ends, [first, second, _third]) = with_deferred(way);
+        ends[0].engine.confirm(first);
+        let deadline = ends[0].now + s(1);
+        ends[0].engine.drain(deadline).unwrap();
+        pass(&mut ends, s(2));
+        run(&mut ends, |[receiver, sender]| receiver.host.has_stopped && !sender.host.lost.is_empty());
+        ends[0].engine.confirm(second);
+        assert_eq!((ends[1].host.lost[0].1.pending, ends[1].host.lost[0].1.discarded), (2, 0));
+    }
+}
+
+#[test]
+fn a_drain_of_either_end_waits_for_a_deferred_confirmation() {
+    for (way, receiver, leaver) in TCP.into_iter().flat_map(|way| (0..4).map(move |it| (way, it / 2, it % 2)))
+    {
+        // A node that serves no channel gets no message.
+        if way.is_mesh && receiver == 1 {
+            continue;
+        }
+        let mut ends = way.pair();
+        pass(&mut ends, s(3_600));
+        let message = if receiver == 0 {
+            let [message] = send_and_defer(&mut ends, 0);
+            message
+        } else {
+            ends[1].host.deferred = Some(Vec::new());
+            let client = ends[0].status().peer.connection();
+            ends[0].engine.send(wakeful::Target::Peer(client), &[&[0; 8]]).unwrap();
+            run(&mut ends, |[_, client]| client.host.messages == 1);
+            ends[1].host.deferred.take().unwrap().remove(0)
+        };
+        let deadline = ends[leaver].now + s(600);
+        ends[leaver].engine.drain(deadline).unwrap();
+        pass_seconds(&mut ends, 20);
+        assert!(ends.iter().all(|end| end.host.lost.is_empty() && !end.host.has_stopped));
+
+        ends[receiver].engine.confirm(message);
+        pass(&mut ends, ms(50));
+        run(&mut ends, |ends| ends[leaver].host.has_stopped && !ends[1 - leaver].host.lost.is_empty());
+        assert_eq!(ends[1 - leaver].host.lost[0].0, LostReason::Orderly);
+        assert!(ends[1 - receiver].host.lost[0].1.is_confirmed(), "{way:?}, {receiver}, {leaver}");
+    }
+}
+
+#[test]
+fn the_drain_of_a_registration_waits_for_a_deferred_confirmation() {
+    let is_drained = |end: &End| end.host.others.iter().any(|it| matches!(it, OwnedEvent::Drained { .. }));
+    for way in TCP {
+        let (mut ends, [message]) = with_deferred(way);
+        ends[0].engine.drain_registration(&way.registration(), None).unwrap();
+        pass_seconds(&mut ends, 20);
+        assert!(!is_drained(&ends[0]));
+        ends[0].engine.confirm(message);
+        run(&mut ends, |[receiver, _]| is_drained(receiver));
+    }
+}
+
+#[test]
+fn a_node_defers_its_messages_to_itself() {
+    let (mut node, _) = Node::join(listening("a").serve(channel(), weight(100)));
+    node.engine.send((&mesh(), &channel()), &[b"!"]).unwrap();
+    let mut deferred = Vec::new();
+    let _ = node.engine.turn(&mut host_fn(|event, outbox| {
+        if let Event::Message { peer, .. } = event {
+            deferred.extend([outbox.defer_confirmation(peer), outbox.defer_confirmation(peer)]);
+        }
+    }));
+    assert_eq!((deferred.pop(), node.engine.delivery().pending), (Some(None), 1));
+    node.engine.confirm(deferred.remove(0).unwrap());
+    assert!(node.engine.delivery().is_confirmed());
+}
+
+#[test]
+fn a_peer_without_flow_control_leaves_nothing_to_defer() {
+    let (mut receiver, at) = TCP[0].receiver();
+    receiver.host.deferred = Some(Vec::new());
+    let engine = transport::builder(wakeful_testkit::seeded()).flow_control(false).build().unwrap();
+    let mut ends = ready([receiver, TCP[0].end(engine).dialling(&[at])]);
+    ends[1].burst(1);
+    run(&mut ends, |[receiver, _]| receiver.host.messages == 1);
+    assert_eq!(ends[0].host.deferred, Some(Vec::new()));
+}
