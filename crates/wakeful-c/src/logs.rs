@@ -66,7 +66,7 @@ pub(crate) fn check_outside() -> Result {
     if LOGGING_THREADS.load(Ordering::Relaxed) == 0 { Ok(()) } else { check_thread() }
 }
 
-/// Escapes control characters. A name may have them, and they would end the line or command a terminal.
+/// Escapes control characters, NUL among them. The engine does that for its own lines, but the crates under it do not.
 fn escaped(text: &str) -> CString {
     let mut line = String::with_capacity(text.len() + 1);
     for each in text.chars() {
