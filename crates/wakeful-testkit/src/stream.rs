@@ -53,7 +53,7 @@ impl Host for Tally {
         match event {
             Event::Message { peer, parts, .. } => {
                 if let Some(deferred) = &mut self.deferred {
-                    deferred.extend(outbox.defer_confirmation(peer));
+                    deferred.extend(outbox.defer_confirmation(peer.connection()));
                 }
                 let (begin, part) = (Instant::now(), parts.get(0).unwrap());
                 let number = u64::from_be_bytes(*part.first_chunk().unwrap());

@@ -23,7 +23,7 @@ use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines};
 use crate::requests::ReplyToken;
 use crate::requests::deadlines::RequestStatus;
-use crate::state::peer::{Confirmation, Peer};
+use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::topology::routing::Target;
 
 impl Engine {
@@ -51,15 +51,15 @@ impl Engine {
 }
 
 impl Outbox<'_> {
-    /// Keeps the message that this handler has got from `peer` unconfirmed, until [`confirm`](Self::confirm) or
+    /// Keeps the message that this handler has got on `connection` unconfirmed, until [`confirm`](Self::confirm) or
     /// [`confirm_discarded`](Self::confirm_discarded). For a host that only queues messages: if it dies, their senders
     /// know that they may be lost. A drain waits for deferred confirmations, on both ends.
     ///
     /// Call it first in the handler of [`Event::Message`](crate::Event). Returns `None` if there is nothing to defer:
     /// the peer has no flow control, or the message is deferred or confirmed already.
     #[inline]
-    pub fn defer_confirmation(&mut self, peer: &Peer) -> Option<Confirmation> {
-        confirmation::defer(&mut self.core.table, peer.connection())
+    pub fn defer_confirmation(&mut self, connection: ConnectionId) -> Option<Confirmation> {
+        confirmation::defer(&mut self.core.table, connection)
     }
 
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the

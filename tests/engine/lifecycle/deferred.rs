@@ -112,7 +112,10 @@ fn a_node_defers_its_messages_to_itself() {
     let mut deferred = Vec::new();
     let _ = node.engine.turn(&mut host_fn(|event, outbox| {
         if let Event::Message { peer, .. } = event {
-            deferred.extend([outbox.defer_confirmation(peer), outbox.defer_confirmation(peer)]);
+            deferred.extend([
+                outbox.defer_confirmation(peer.connection()),
+                outbox.defer_confirmation(peer.connection()),
+            ]);
         }
     }));
     assert_eq!((deferred.pop(), node.engine.delivery().pending), (Some(None), 1));
