@@ -170,7 +170,7 @@ impl Handle {
     }
 
     /// Returns a stream of the messages to a channel, or to this engine's node of a mesh. A client gets those of its
-    /// servers here.
+    /// servers here. A message is confirmed to its sender when a stream yields it.
     ///
     /// Without a stream, a full queue makes the senders wait, too. But it holds up no other stream and no reply: for
     /// those it takes a [reserve](Incoming::bounded), and then [discards](Incoming::discarded) the oldest messages.

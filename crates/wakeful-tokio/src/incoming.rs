@@ -10,7 +10,7 @@ use tokio::task::coop;
 use wakeful::{DeclineReason, OwnedEvent};
 
 use crate::handle::Handle;
-use crate::queue::{Bounds, Queue, Queues};
+use crate::queue::{Bounds, Entry, Queue, Queues};
 use crate::records::{Message, Published, Request};
 use crate::state::{Dispatcher, State};
 
@@ -119,13 +119,16 @@ impl<T> Incoming<T> {
         let mut state = self.handle.lock();
         let is_stopped = state.host.stopped.is_some();
         let queue = self.queue(&mut state.host);
-        let Some(mut record) = queue.pop() else {
+        let Some(Entry { mut record, confirmation, .. }) = queue.pop() else {
             if is_stopped {
                 return Poll::Ready(None);
             }
             queue.streams[self.key] = Some(context.waker().clone());
             return Poll::Pending;
         };
+        if let Some(message) = confirmation {
+            state.engine.confirm(message);
+        }
         note_room(&mut state);
         (self.finish)(&mut record, &self.handle);
         state.host.pace.charge(&budget, context);
@@ -147,6 +150,7 @@ fn close<T: Record>(state: &mut State, queue: usize, key: usize) {
     if queue.streams.is_empty() {
         queue.is_abandoned = true;
         state.decline_abandoned(DeclineReason::NotConfigured);
+        state.host.give_up_unread(&mut state.engine);
         state.host.resume_after_change(&mut state.engine);
         note_room(state);
     }

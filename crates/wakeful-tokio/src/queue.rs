@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
+use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::{ChannelName, MeshName, Peer};
+use wakeful::{ChannelName, Confirmation, MeshName, Outbox, Peer};
+
+use crate::clock;
 
 /// The tasks to wake when the lock is free again.
 pub(crate) type Wakeups = SmallVec<[Waker; 8]>;
@@ -55,11 +58,28 @@ pub(crate) struct Level {
     pub(crate) has_stream: bool,
 }
 
+/// A record in a queue. A message is confirmed to its sender only when it leaves.
+pub(crate) struct Entry<T> {
+    pub(crate) record: T,
+    pub(crate) bytes: usize,
+    pub(crate) confirmation: Option<Confirmation>,
+}
+
+impl<T> Entry<T> {
+    pub(crate) fn new(record: T, bytes: usize) -> Self {
+        Self { record, bytes, confirmation: None }
+    }
+}
+
 pub(crate) struct Queue<T> {
     /// What the queue holds, for the log. `None` if a program need not take it.
     label: Option<String>,
-    records: VecDeque<(T, usize)>,
+    records: VecDeque<Entry<T>>,
     bytes: usize,
+    /// How many records have a confirmation.
+    unconfirmed: usize,
+    /// Since when they wait without a stream.
+    unread_since: Option<Instant>,
     pub(crate) bounds: Bounds,
     /// The open streams. Only those that have found the queue empty have a waker.
     pub(crate) streams: Slab<Option<Waker>>,
@@ -103,27 +123,45 @@ impl<T> Queue<T> {
 
     /// Returns the key of a new stream.
     pub(crate) fn add_stream(&mut self) -> usize {
-        self.is_abandoned = false;
+        (self.is_abandoned, self.unread_since) = (false, None);
         self.streams.insert(None)
     }
 
-    pub(crate) fn push(&mut self, record: T, bytes: usize, wakeups: &mut Wakeups) {
+    pub(crate) fn push(&mut self, entry: Entry<T>, wakeups: &mut Wakeups) {
         if self.records.is_empty() {
             self.wake(wakeups);
         }
-        self.records.push_back((record, bytes));
-        self.bytes += bytes;
+        self.bytes += entry.bytes;
+        self.unconfirmed += usize::from(entry.confirmation.is_some());
+        self.records.push_back(entry);
     }
 
-    pub(crate) fn pop(&mut self) -> Option<T> {
-        let (record, bytes) = self.records.pop_front()?;
-        self.bytes -= bytes;
-        Some(record)
+    pub(crate) fn pop(&mut self) -> Option<Entry<T>> {
+        let entry = self.records.pop_front()?;
+        self.bytes -= entry.bytes;
+        self.unconfirmed -= usize::from(entry.confirmation.is_some());
+        Some(entry)
+    }
+
+    /// Returns since when senders wait for confirmations that no stream will bring about.
+    pub(crate) fn unread_since(&mut self) -> Option<Instant> {
+        (self.unconfirmed > 0 && self.streams.is_empty())
+            .then(|| *self.unread_since.get_or_insert_with(clock::now))
+    }
+
+    /// Takes all confirmations, and leaves the records.
+    pub(crate) fn take_confirmations(&mut self) -> impl Iterator<Item = Confirmation> {
+        let count = std::mem::take(&mut self.unconfirmed);
+        self.records.iter_mut().rev().filter_map(|entry| entry.confirmation.take()).take(count)
     }
 
     /// Discards the oldest records until there is room for another.
-    pub(crate) fn make_room(&mut self, bounds: Bounds) {
-        while self.has_reached(bounds) && self.pop().is_some() {
+    pub(crate) fn make_room(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) {
+        while self.has_reached(bounds) {
+            let Some(entry) = self.pop() else { return };
+            if let Some(message) = entry.confirmation {
+                outbox.confirm_discarded(message);
+            }
             self.discarded += 1;
             if let Some(label) = self.label.as_ref().filter(|_| self.discarded.is_power_of_two()) {
                 let why =
@@ -172,6 +210,8 @@ impl<T> Queues<T> {
             label: self.kind.map(|kind| format!("{kind} of {name:?}")),
             records: VecDeque::new(),
             bytes: 0,
+            unconfirmed: 0,
+            unread_since: None,
             bounds: self.bounds,
             streams: Slab::new(),
             is_abandoned: false,

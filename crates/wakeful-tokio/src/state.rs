@@ -17,7 +17,7 @@ use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::parts::OwnedParts;
 use crate::pauses::{Pauses, Place};
-use crate::queue::{Bounds, Queues, Wakeups};
+use crate::queue::{Bounds, Entry, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
 /// Requests in a queue are beyond the engine's defences against overload, so this one is short.
@@ -25,6 +25,9 @@ const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
 const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
 /// Nothing slows the source of published records and events, so their queues must hold a whole burst.
 const BURSTS: Bounds = Bounds { records: 16_384, bytes: 64 << 20 };
+/// How long messages wait for a stream before their senders are told not to count on them. Until then no later message
+/// of the same connection is confirmed, and the drain of a sender waits.
+const UNREAD_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct State {
     pub(crate) engine: Engine,
@@ -120,7 +123,7 @@ impl State {
     pub(crate) fn decline_abandoned(&mut self, reason: DeclineReason) {
         let Dispatcher { requests, answers, .. } = &mut self.host;
         for queue in requests.all.iter_mut().filter(|queue| queue.is_abandoned) {
-            while let Some(Request { mut responder, .. }) = queue.pop() {
+            while let Some(Entry { record: Request { mut responder, .. }, .. }) = queue.pop() {
                 let Some(token) = responder.token.take() else { continue };
                 let _ = answers.send(&mut self.engine.outbox(), responder.caller, token, Err(reason));
             }
@@ -132,6 +135,7 @@ impl Dispatcher {
     /// Wakes the waiting calls for which the turn may have changed something.
     pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
         let News { records, has_ended_request, has_change, has_departure } = mem::take(&mut self.news);
+        self.give_up_unread(engine);
         if has_departure {
             self.resume_after_change(engine);
         }
@@ -148,6 +152,18 @@ impl Dispatcher {
         }
     }
 
+    /// Reports the messages as discarded that no stream is likely to take. They stay in their queues.
+    pub(crate) fn give_up_unread(&mut self, engine: &mut Engine) {
+        for queue in &mut self.messages.all {
+            if queue
+                .unread_since()
+                .is_some_and(|since| self.is_draining || clock::now() >= since + UNREAD_TIME_MAX)
+            {
+                queue.take_confirmations().for_each(|message| engine.confirm_discarded(message));
+            }
+        }
+    }
+
     pub(crate) fn wake_lines(&mut self) {
         self.lines.wake(&mut self.wakeups, |_| true);
     }
@@ -159,10 +175,10 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
-    fn complete(&mut self, request: RequestId, outcome: Completion<'_>) {
+    fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
         self.news.has_ended_request = true;
         match self.calls.get_mut(&request) {
-            None => self.report(Event::Completed { request, outcome }),
+            None => self.report(Event::Completed { request, outcome }, outbox),
             Some(Call::Cancelled) => drop(self.calls.remove(&request)),
             Some(call) => {
                 let result = match outcome {
@@ -195,7 +211,7 @@ impl Dispatcher {
     }
 
     /// Queues an event for the stream of events.
-    fn report(&mut self, event: Event<'_>) {
+    fn report(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let bytes = match &event {
             Event::Completed { outcome: Completion::Reply(parts), .. } => parts.iter().map(<[u8]>::len).sum(),
             Event::Session(SessionEvent::Message { packet, .. } | SessionEvent::Error { packet, .. }) => {
@@ -204,8 +220,8 @@ impl Dispatcher {
             _ => 0,
         };
         let queue = self.events.named("", false);
-        queue.make_room(queue.bounds);
-        queue.push(event.into(), bytes, &mut self.wakeups);
+        queue.make_room(queue.bounds, outbox);
+        queue.push(Entry::new(event.into(), bytes), &mut self.wakeups);
     }
 }
 
@@ -223,7 +239,10 @@ impl Host for Dispatcher {
                 let responder = Responder { caller, token: Some(token.claim()), handle: None };
                 let parts = OwnedParts::copy(&[], parts.iter());
                 let bytes = parts.size();
-                queue.push(Request { peer: peer.clone(), parts, responder }, bytes, &mut self.wakeups);
+                queue.push(
+                    Entry::new(Request { peer: peer.clone(), parts, responder }, bytes),
+                    &mut self.wakeups,
+                );
                 self.pause_if_full(Place::Requests(index), peer, outbox);
             }
             Event::Message { peer, channel, parts } => {
@@ -231,23 +250,29 @@ impl Host for Dispatcher {
                 let (index, parts) = (self.messages.of(peer, channel), OwnedParts::copy(&[], parts.iter()));
                 let queue = &mut self.messages.all[index];
                 if queue.streams.is_empty() {
-                    queue.make_room(queue.bounds.with_reserve());
+                    queue.make_room(queue.bounds.with_reserve(), outbox);
                 }
-                let bytes = parts.size();
-                queue.push(Message { peer: peer.clone(), parts }, bytes, &mut self.wakeups);
+                let (bytes, confirmation) = (parts.size(), outbox.defer_confirmation(peer.connection()));
+                queue.push(
+                    Entry { record: Message { peer: peer.clone(), parts }, bytes, confirmation },
+                    &mut self.wakeups,
+                );
                 self.pause_if_full(Place::Messages(index), peer, outbox);
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;
                 let queue = self.published.named(publisher.channel().as_str(), false);
-                queue.make_room(queue.bounds);
+                queue.make_room(queue.bounds, outbox);
                 let parts = OwnedParts::copy(topic, parts.iter());
                 let bytes = parts.size();
-                queue.push(Published { publisher: publisher.clone(), parts }, bytes, &mut self.wakeups);
+                queue.push(
+                    Entry::new(Published { publisher: publisher.clone(), parts }, bytes),
+                    &mut self.wakeups,
+                );
             }
             Event::Completed { request, outcome } => {
                 self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
-                self.complete(request, outcome);
+                self.complete(request, outcome, outbox);
             }
             Event::Writable { peer, .. } => {
                 self.news.has_change = true;
@@ -257,7 +282,7 @@ impl Host for Dispatcher {
             }
             // Without a handler of sessions, the engine fails their requests.
             Event::Session(SessionEvent::Request { .. }) => {}
-            Event::Session(_) | Event::Gap { .. } => self.report(event),
+            Event::Session(_) | Event::Gap { .. } => self.report(event, outbox),
             _ => {
                 self.news.has_change = true;
                 match event {
@@ -273,7 +298,7 @@ impl Host for Dispatcher {
                     Event::Stopped { unfinished } => self.stop(unfinished),
                     _ => {}
                 }
-                self.report(event);
+                self.report(event, outbox);
             }
         }
     }

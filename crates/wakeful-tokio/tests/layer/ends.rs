@@ -25,14 +25,15 @@ fn a_drain_waits_for_open_requests_and_queued_messages_and_then_the_streams_end(
         assert!(poll_once(drain.as_mut()).await.is_pending());
         request.responder.reply(&[b"done"]).unwrap();
         assert_eq!(&call.await.unwrap()[0], b"done");
-        assert!(requests.recv().await.is_none());
         assert!(poll_once(drain.as_mut()).await.is_pending());
         assert_eq!(&messages.recv().await.unwrap().parts[0], b"queued");
+        assert!(requests.recv().await.is_none());
         assert_eq!(drain.await, Drained::default());
         assert!(messages.recv().await.is_none());
         event(&server, |event| matches!(event, OwnedEvent::Stopped { .. }).then_some(())).await;
         assert!(server.events().recv().await.is_none());
         assert_eq!(server.drain(LONG).await, Drained::default());
+        assert_eq!(client.drain(LONG).await, Drained::default());
     });
 }
 
@@ -155,8 +156,9 @@ fn the_messages_of_a_dropped_handle_wait_for_a_slow_consumer() {
 fn a_drain_counts_the_messages_that_its_deadline_cuts_off() {
     everywhere(async |transport| {
         let (server, client, work) = pair(transport);
-        let messages = server.messages(&work).bounded(1, 1);
+        let mut messages = server.messages(&work).bounded(1, 1);
         let sent = u64::from(fill(&client, &work, &messages, 1).await);
+        messages.recv().await.unwrap();
         until(|| client.with(|engine| engine.delivery().pending) < sent).await;
         assert_eq!(client.drain(Duration::ZERO).await.unconfirmed, sent - 1);
     });
@@ -175,4 +177,33 @@ fn a_drain_in_time_leaves_no_message_unconfirmed() {
         };
         assert_eq!(tokio::join!(client.drain(LONG), take).0, Drained::default());
     });
+}
+
+#[test]
+fn the_messages_that_no_stream_has_taken_are_unconfirmed_at_the_end_of_their_receiver() {
+    everywhere(async |transport| {
+        for has_stream in [true, false] {
+            let (server, client, work) = pair(transport);
+            let mut messages = server.messages(&work);
+            for _ in 0..5 {
+                client.send(&work, &[b"queued"]).await.unwrap();
+            }
+            until(|| messages.queued() == 5).await;
+            messages.recv().await.unwrap();
+            messages.recv().await.unwrap();
+            let _stream = has_stream.then_some(messages);
+            assert_eq!(server.drain(if has_stream { Duration::ZERO } else { LONG }).await.queued, 3);
+            let lost = |it| if let OwnedEvent::Lost { peer, .. } = it { peer.delivery() } else { None };
+            let delivery = event(&client, lost).await;
+            assert_eq!((delivery.pending, delivery.discarded), if has_stream { (3, 0) } else { (0, 3) });
+        }
+    });
+}
+
+#[tokio::test]
+async fn messages_that_are_never_read_do_not_hold_up_the_drain_of_their_sender() {
+    let (server, client, work) = pair(Transport::Direct);
+    client.send(&work, &[b"unread"]).await.unwrap();
+    assert_eq!(tokio::time::timeout(LONG, client.drain(Duration::MAX)).await.unwrap().unconfirmed, 1);
+    assert_eq!(&server.messages(&work).recv().await.unwrap().parts[0], b"unread");
 }

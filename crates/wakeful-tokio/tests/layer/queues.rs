@@ -190,7 +190,8 @@ fn a_client_whose_queue_is_full_connects_again() {
             for number in 0..10 {
                 server.send(&peer, &[&[number]]).await.unwrap();
             }
-            until(|| server.with(|engine| engine.delivery().pending) == 9).await;
+            until(|| client.with(|engine| engine.snapshot().connections.iter().any(|it| it.unhandled == 9)))
+                .await;
             server.with(|engine| engine.outbox().close(peer.connection()));
             ready(&server).await;
             tokio::spawn(echo(server.requests(&work)));
