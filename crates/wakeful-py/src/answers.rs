@@ -194,17 +194,7 @@ pub(crate) struct Request {
     pub(crate) duty: Duty,
 }
 
-record!(Request {
-    #[getter]
-    fn peer(&self) -> Peer {
-        Peer(Arc::clone(&self.origin.peer))
-    }
-
-    #[getter]
-    fn channel(&self) -> Option<&str> {
-        self.origin.channel.as_deref()
-    }
-
+record!(Request with origin {
     /// The seconds for which the caller still waits, if it has said so.
     #[getter]
     fn time_left(&self) -> PyResult<Option<f64>> {

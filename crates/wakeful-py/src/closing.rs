@@ -27,8 +27,9 @@ impl Linger {
 
     /// Runs the engine for a moment. Returns whether the wait goes on.
     pub(crate) fn step(&mut self, state: &mut State) -> bool {
-        // Nobody will take another message, so none may be confirmed.
+        // Nobody will take another message.
         state.engine.set_pressure(w::Pressure::Paused);
+        state.inbox.give_up(&mut state.engine);
         state.settle();
         let (backlog, may_wait) = (state.backlog(), self.timeout != Some(Duration::ZERO));
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };

@@ -56,7 +56,7 @@ impl Drop for BaseEngine {
 #[inline]
 pub(crate) fn take<'py>(py: Python<'py>, shared: &Arc<Shared>) -> PyResult<Option<Bound<'py, PyAny>>> {
     let pop = |state: &mut State| {
-        let item = state.inbox.pop();
+        let item = state.inbox.pop(&mut state.engine);
         state.regulate();
         item
     };

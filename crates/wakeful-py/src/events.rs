@@ -7,7 +7,7 @@ use pyo3::types::{PyBytes, PyTuple};
 use smallvec::SmallVec;
 use wakeful as w;
 
-use crate::values::{Peer, RequestId};
+use crate::values::RequestId;
 
 /// A copy of a record's parts. A small record needs no allocation.
 #[derive(Default)]
@@ -72,8 +72,24 @@ impl Content {
     }
 }
 
-/// Gives a class with a field `content` the members that all records have, and its own.
+/// Gives a class with a field `content` the members that all records have, and its own. One with a field `origin` also
+/// gets those of a call.
 macro_rules! record {
+    ($class:ident with origin { $($members:tt)* }) => {
+        record!($class {
+            #[getter]
+            fn peer(&self) -> crate::values::Peer {
+                crate::values::Peer(Arc::clone(&self.origin.peer))
+            }
+
+            #[getter]
+            fn channel(&self) -> Option<&str> {
+                self.origin.channel.as_deref()
+            }
+
+            $($members)*
+        });
+    };
     ($class:ident { $($members:tt)* }) => {
         #[pymethods]
         impl $class {
@@ -116,17 +132,7 @@ pub(crate) struct Message {
     pub(crate) content: Content,
 }
 
-record!(Message {
-    #[getter]
-    fn peer(&self) -> Peer {
-        Peer(Arc::clone(&self.origin.peer))
-    }
-
-    #[getter]
-    fn channel(&self) -> Option<&str> {
-        self.origin.channel.as_deref()
-    }
-});
+record!(Message with origin {});
 
 /// The answer to a request.
 #[pyclass(frozen, module = "wakeful")]

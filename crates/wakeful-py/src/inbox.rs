@@ -15,6 +15,7 @@ use crate::answers::{Duty, Request, SessionRequest};
 use crate::errors;
 use crate::events::{Copied, Message, Origin, Published, Reply};
 use crate::notices::{Field, Notice};
+use crate::process::Process;
 use crate::shared::Shared;
 use crate::values::{Packet, RequestId, Session};
 
@@ -41,7 +42,7 @@ enum Kind {
 }
 
 pub(crate) enum Item {
-    Message(Arc<Origin>, Copied),
+    Message(Arc<Origin>, Copied, Option<w::Confirmation>),
     Request(Arc<Origin>, Copied, w::ReplyToken),
     Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Copied),
     SessionPacket(&'static str, Arc<w::Session>, Packet),
@@ -72,6 +73,7 @@ pub(crate) enum Receiver {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Inbox {
     bound: Load,
+    process: Process,
     items: VecDeque<(Item, Kind, usize)>,
     loads: [Load; 6],
     /// What the latest `Item::Dropped` will report, while it waits.
@@ -99,7 +101,7 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     pub(crate) fn new(bound: Load) -> Self {
-        Self { bound, ..Self::default() }
+        Self { bound, process: Process::own(), ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -177,12 +179,18 @@ impl Inbox {
         self.items.push_back((item, kind, bytes));
     }
 
+    /// Takes the oldest event. Only now is a message confirmed to its sender.
     #[inline]
-    pub(crate) fn pop(&mut self) -> Option<Item> {
+    pub(crate) fn pop(&mut self, engine: &mut w::Engine) -> Option<Item> {
         let (mut item, kind, bytes) = self.items.pop_front()?;
         let load = &mut self.loads[kind as usize];
         (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
         match &mut item {
+            Item::Message(.., confirmation) => {
+                if let Some(message) = confirmation.take() {
+                    engine.confirm(message);
+                }
+            }
             Item::Dropped { published, other } => {
                 (*published, *other) = self.dropped.take().unwrap_or_default();
             }
@@ -197,6 +205,15 @@ impl Inbox {
             _ => {}
         }
         Some(item)
+    }
+
+    /// Tells the senders that nobody will take their messages, so that they need not wait.
+    pub(crate) fn give_up(&mut self, engine: &mut w::Engine) {
+        for (item, ..) in &mut self.items {
+            if let Item::Message(.., confirmation) = item {
+                confirmation.take().into_iter().for_each(|message| engine.confirm_discarded(message));
+            }
+        }
     }
 
     fn count_dropped(&mut self, published: u64, other: u64) {
@@ -340,7 +357,10 @@ impl w::Host for Inbox {
             Event::Message { peer, channel, parts } => {
                 let ((origin, kind), copied) = (self.origin(peer, channel), Copied::of(parts));
                 let bytes = copied.bytes();
-                self.push(Item::Message(origin, copied), kind, bytes);
+                // A sender in this process cannot outlive the inbox, and its close may hold the thread that would take it.
+                let confirmation =
+                    if self.process.has(peer) { None } else { outbox.defer_confirmation(peer.connection()) };
+                self.push(Item::Message(origin, copied, confirmation), kind, bytes);
             }
             Event::Request { peer, channel, parts, token } => {
                 let ((origin, _), copied) = (self.origin(peer, channel), Copied::of(parts));
@@ -387,7 +407,7 @@ impl Item {
         shared: &Arc<Shared>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let notice = match self {
-            Self::Message(origin, copied) => {
+            Self::Message(origin, copied, _) => {
                 return Message { origin, content: copied.to_python(py)? }.into_bound_py_any(py);
             }
             Self::Request(origin, copied, token) => {

@@ -15,6 +15,7 @@ mod events;
 mod inbox;
 mod logs;
 mod notices;
+mod process;
 mod register;
 mod shared;
 mod state;

@@ -10,6 +10,7 @@ use wakeful_dns::{Follower, Name, Names};
 use crate::arguments::{Options, apply, parse};
 use crate::errors;
 use crate::inbox::{Inbox, Load};
+use crate::process::Process;
 use crate::state::State;
 
 /// The weight of a node's channels, as that of a server.
@@ -53,16 +54,29 @@ fn rid(options: &Options<'_>) -> PyResult<w::Rid> {
     options.take("rid")?.map_or_else(|| parse("rid", &random()), Ok)
 }
 
+/// Applies what servers, clients and nodes have in common, and what the two that take requests have.
+macro_rules! apply_to_calls {
+    ($options:ident, $end:ident) => {
+        $end = $end.generation(Process::own().next_generation());
+        apply!($options, $end: secret, tls, message_bytes_max, window_bytes_max, queue_bytes_max);
+    };
+    ($options:ident, $end:ident, serving) => {
+        apply_to_calls!($options, $end);
+        apply!($options, $end: advertised, request_wait_max; require_flow_control, skip_expired_requests);
+    };
+}
+
 pub(crate) fn server(channel: w::ChannelName, bind: &str, options: Options<'_>) -> PyResult<w::Server> {
     let mut end = w::Server::new(channel, rid(&options)?, parse("bind", bind)?);
-    apply!(options, end: secret, tls, advertised, weight, message_bytes_max, window_bytes_max, queue_bytes_max,
-        request_wait_max; require_flow_control, skip_expired_requests);
+    apply_to_calls!(options, end, serving);
+    apply!(options, end: weight);
     options.finish().map(|()| end)
 }
 
 pub(crate) fn client(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Client> {
     let mut end = w::Client::new(channel, rid(&options)?).servers_later();
-    apply!(options, end: secret, tls, balancing, message_bytes_max, window_bytes_max, queue_bytes_max; keep_key_order);
+    apply_to_calls!(options, end);
+    apply!(options, end: balancing; keep_key_order);
     options.finish().map(|()| end)
 }
 
@@ -72,8 +86,8 @@ pub(crate) fn node(mesh: w::MeshName, options: Options<'_>) -> PyResult<w::MeshN
     for channel in options.take::<Vec<w::ChannelName>>("serves")?.unwrap_or_default() {
         end = end.serve(channel, weight);
     }
-    apply!(options, end: listen, advertised, secret, tls, balancing, message_bytes_max, window_bytes_max,
-        queue_bytes_max, request_wait_max; keep_key_order, require_flow_control, skip_expired_requests);
+    apply_to_calls!(options, end, serving);
+    apply!(options, end: listen, balancing; keep_key_order);
     options.finish().map(|()| end)
 }
 

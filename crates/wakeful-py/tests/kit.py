@@ -84,7 +84,8 @@ def pair(make: Make, **options: Any) -> tuple[w.Engine, w.Engine]:
 def program(source: str, *arguments: str) -> Iterator["subprocess.Popen[str]"]:
     """Runs a program that has imported `os`, `sys` and `wakeful as w`."""
     command = [sys.executable, "-uc", "import os, sys, wakeful as w\n" + textwrap.dedent(source), *arguments]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True) as process:
         try:
             yield process
         finally:

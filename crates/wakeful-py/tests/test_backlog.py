@@ -6,7 +6,7 @@ import threading
 import time
 
 import pytest
-from kit import ANY, PATIENCE, Make, ending, line, pair, program, until
+from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
 
 import wakeful as w
 
@@ -75,6 +75,27 @@ def test_a_close_counts_what_it_cuts_off(make: Make, caplog: pytest.LogCaptureFi
         "the engine has closed, and sent messages were never confirmed: 9",
         "the engine has closed, and received messages were never taken: 1",
     ]
+
+
+@pytest.mark.parametrize("end", ["engine.close()", "os.kill(os.getpid(), 9)"])
+def test_only_the_messages_that_a_program_has_taken_are_confirmed(make: Make, end: str) -> None:
+    source = f"""
+        engine = w.Engine(thread=True)
+        print(engine.serve("orders", "{ANY}"))
+        messages = (event for event in engine if isinstance(event, w.Message))
+        next(messages), next(messages)
+        input()
+        {end}
+    """
+    client = make(thread=True)
+    with program(source) as process:
+        client.connect("orders", line(process))
+        for _ in range(5):
+            client.send("orders", b"x", timeout=PATIENCE)
+        eventually(lambda: client.unconfirmed <= 3)
+        assert process.stdin
+        print(file=process.stdin, flush=True)
+        assert until(client, w.Lost).unconfirmed == 3
 
 
 def test_a_close_gets_its_confirmation_from_an_engine_of_the_same_thread(make: Make) -> None:
