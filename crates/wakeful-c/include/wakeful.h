@@ -497,7 +497,7 @@ typedef struct wakeful_delivery {
     uint32_t reserved;
     // The last messages, of which the peer has said nothing yet.
     uint64_t pending;
-    // Earlier messages that the peer has discarded, because its host was not serving.
+    // Earlier messages that the peer has discarded, because its host was not serving or gave them up.
     uint64_t discarded;
 } wakeful_delivery;
 
@@ -917,6 +917,17 @@ wakeful_status wakeful_send_with_receipt(struct wakeful_engine *engine,
 wakeful_status wakeful_receipt_fate(struct wakeful_engine *engine,
                                     struct wakeful_receipt receipt,
                                     wakeful_fate *fate);
+
+// In the callback of `WAKEFUL_EVENT_MESSAGE`, before any other call: keeps this message of `peer` unconfirmed, and gives
+// an id for `wakeful_confirm`. Until then its sender sees it and all later ones as pending, and a drain of either end
+// waits. The id is 0 if there is nothing to defer, as for a peer without flow control.
+wakeful_status wakeful_defer_confirmation(struct wakeful_engine *engine,
+                                          uint64_t peer,
+                                          uint64_t *message);
+
+// Confirms a deferred message as handled, or else as discarded, and spends its id. Call it also after the end of the
+// connection. The id 0 does nothing.
+wakeful_status wakeful_confirm(struct wakeful_engine *engine, uint64_t message, bool is_handled);
 
 // Gives the id of the connection on which a pending request of `wakeful_request` went.
 wakeful_status wakeful_peer_of_request(struct wakeful_engine *engine, uint64_t request, uint64_t *peer);

@@ -472,6 +472,14 @@ public:
         return {engine_, asked.id};
     }
 
+    // The first is for the handler of the message.
+    [[nodiscard]] uint64_t defer_confirmation(const Event& message) {
+        uint64_t id = 0;
+        check(wakeful_defer_confirmation(get(), message.peer != nullptr ? message.peer->id : 0, &id));
+        return id;
+    }
+    void confirm(uint64_t message, bool is_handled = true) { check(wakeful_confirm(get(), message, is_handled)); }
+
     wakeful_delivery delivery(uint64_t peer = 0) { return read_sized<wakeful_delivery>(wakeful_delivery_to, peer); }
     // These two return nothing if the connection or the request has ended.
     std::optional<wakeful_fate> fate(wakeful_receipt receipt) { return unless_gone(wakeful_receipt_fate, receipt); }

@@ -7,6 +7,7 @@ use wakeful::{ConnectionId, Peer};
 use crate::abi::{self, Growing, array, need, wakeful_bytes, with_slices};
 use crate::calls::{connection, resolve, wakeful_target};
 use crate::handle::{enter, wakeful_engine};
+use crate::ids::next_number;
 use crate::status::{Result, gone, invalid, wakeful_status};
 
 /// What is known of sent messages. If both numbers are 0, the peers have handled all.
@@ -16,7 +17,7 @@ pub struct wakeful_delivery {
     pub reserved: u32,
     /// The last messages, of which the peer has said nothing yet.
     pub pending: u64,
-    /// Earlier messages that the peer has discarded, because its host was not serving.
+    /// Earlier messages that the peer has discarded, because its host was not serving or gave them up.
     pub discarded: u64,
 }
 
@@ -126,6 +127,44 @@ pub extern "C" fn wakeful_receipt_fate(
             _ => wakeful_fate::WAKEFUL_FATE_PENDING,
         });
         Ok(())
+    })
+}
+
+/// In the callback of `WAKEFUL_EVENT_MESSAGE`, before any other call: keeps this message of `peer` unconfirmed, and gives
+/// an id for `wakeful_confirm`. Until then its sender sees it and all later ones as pending, and a drain of either end
+/// waits. The id is 0 if there is nothing to defer, as for a peer without flow control.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_defer_confirmation(
+    engine: Option<&wakeful_engine>,
+    peer: u64,
+    message: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let (message, connection) = (need(message, "message")?, present(handle, peer)?);
+        let deferred = handle.outbox(|outbox| Ok(outbox.defer_confirmation(connection)))?;
+        message.write(deferred.map_or(0, |deferred| {
+            let id = next_number();
+            handle.ids.borrow_mut().deferred.insert(id, deferred);
+            id
+        }));
+        Ok(())
+    })
+}
+
+/// Confirms a deferred message as handled, or else as discarded, and spends its id. Call it also after the end of the
+/// connection. The id 0 does nothing.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_confirm(
+    engine: Option<&wakeful_engine>,
+    message: u64,
+    is_handled: bool,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        if message == 0 {
+            return Ok(());
+        }
+        let deferred = handle.ids.borrow_mut().deferred.remove(&message).ok_or_else(|| gone("message"))?;
+        ask!(handle, |it| if is_handled { it.confirm(deferred) } else { it.confirm_discarded(deferred) })
     })
 }
 

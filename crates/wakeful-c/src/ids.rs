@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use wakeful::{
-    ChannelName, Confirmed, ConnectionId, Engine, Peer, PeerCertificate, ReplyToken, RequestId, Session,
-    SessionId, TopologyName, Unclaimed,
+    ChannelName, Confirmation, Confirmed, ConnectionId, Engine, Peer, PeerCertificate, ReplyToken, RequestId,
+    Session, SessionId, TopologyName, Unclaimed,
 };
 
 use crate::abi::{Growing, wakeful_bytes};
@@ -27,6 +27,7 @@ pub(crate) struct Ids {
     pub(crate) schemes: HashMap<ChannelName, String>,
     pub(crate) requests: Table<RequestId, u64>,
     pub(crate) claimed: Map<u64, ReplyToken>,
+    pub(crate) deferred: Map<u64, Confirmation>,
     /// The token of the running callback. It is removed when the callback returns.
     pub(crate) unclaimed: Option<(u64, Unclaimed<'static>)>,
 }

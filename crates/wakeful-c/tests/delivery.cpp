@@ -29,6 +29,25 @@ TEST(a_message_that_the_peer_has_discarded_is_doubted) {
     assert(p.near.fate(receipt) == WAKEFUL_FATE_DOUBTED && p.far.counters().work_refused == 1);
 }
 
+TEST(a_deferred_message_is_pending_until_its_host_confirms_it) {
+    Pair p;
+    wakeful_receipt first, second;
+    OK(p.near.send_with_receipt(p.orders, "1", &first));
+    OK(p.near.send_with_receipt(p.orders, "2", &second));
+    std::vector<uint64_t> ids;
+    const auto defer = [&](const Event& event) {
+        if (event.kind == WAKEFUL_EVENT_MESSAGE) ids.push_back(p.far.defer_confirmation(event));
+    };
+    for (int turns = 0; ids.size() < 2; p.far.wait(10ms), p.far.turn(defer)) assert(++turns < 2000);
+    p.far.confirm(ids[0]);
+    p.until([&] { return p.near.fate(first) == WAKEFUL_FATE_HANDLED; });
+    assert(p.near.fate(second) == WAKEFUL_FATE_PENDING);
+    p.far.confirm(ids[1], false);
+    p.until([&] { return p.near.fate(second) == WAKEFUL_FATE_DOUBTED; });
+    FAILS(wakeful_confirm(p.far.get(), ids[1], true), GONE, "message");
+    OK(wakeful_confirm(p.far.get(), 0, true));
+}
+
 TEST(a_receipt_can_name_a_connection_before_its_first_event) {
     Pair p;
     p.near.add(registration(WAKEFUL_MESH_NODE, "lobby", "own"));
