@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ONE: &str = "tcp://one:1";
 const TWO: &str = "tcp://two:1";
 
-/// The answer for each name, and the number of look-ups.
+/// The answer for each name, and the number of look-ups of [`ONE`].
 #[derive(Clone, Default)]
 struct Zone(Arc<Mutex<(Answers, usize)>>);
 
@@ -35,7 +35,7 @@ impl Zone {
         Names::new(texts.iter().map(|text| text.parse().unwrap())).interval(Duration::ZERO).resolver(
             move |name| {
                 let (answers, count) = &mut *zone.0.lock().unwrap();
-                *count += 1;
+                *count += usize::from(name == ONE);
                 let answer = answers.entry(name.into()).or_default();
                 answer.reverse();
                 Ok(answer.clone())
@@ -143,7 +143,7 @@ fn a_sticky_name_grows_at_once_but_loses_an_address_only_when_a_peer_is_unreacha
     zone.set(TWO, &[&at(1)]);
     let mut host = Host::client(zone.names(&[ONE, TWO]).sticky());
     zone.set(ONE, &[&a]);
-    host.until(&mut servers, |host| host.count("ready a") == 1);
+    host.until(&mut servers, |host| host.count("ready a") == 1 && host.dials().contains(&at(1)));
     zone.set(ONE, &[&a, &b]);
     host.until(&mut servers, |host| host.count("ready b") == 1);
     host.seen.clear();

@@ -143,7 +143,7 @@ fn a_password_works_before_etcd_asks_for_it_and_after_each_token_has_expired() {
     // The proxy passes on etcd's words for a failure, but not its code.
     let proxy = etcd.proxy();
     let [near, far] =
-        [&etcd, &proxy].map(|at| options(&at.url()).password("shop", "pa$$wörd").lease_time(s(15)));
+        [&etcd, &proxy].map(|at| options(&at.url()).password("shop", "pa$$wörd").lease_time(s(25)));
     let mut hosts = vec![Host::client_with(&far), Host::server_with(&near, "a", 1)];
     until(&mut hosts, |hosts| hosts[0].ready == 1);
     require_users(&etcd);

@@ -194,7 +194,7 @@ fn outage(count: usize, seconds: u64, begin: fn(&mut Etcd), end: fn(&mut Etcd)) 
 
 #[test]
 #[ignore = "needs etcd"]
-fn twenty_nodes_lose_no_connection_while_etcd_is_away_for_30_s() {
+fn a_mesh_of_twenty_nodes_loses_no_connection_while_etcd_is_away_for_30_s() {
     outage(20, 30, Etcd::kill, Etcd::start);
 }
 
@@ -215,7 +215,7 @@ fn no_connection_is_lost_if_etcd_returns_without_its_data() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn one_of_twenty_nodes_is_replaced_under_load_and_each_message_arrives_once() {
+fn a_node_among_twenty_is_replaced_under_load_and_each_message_arrives_once() {
     const REPLACED: usize = 13;
     let etcd = Etcd::new();
     let mut hosts = mesh(&etcd, 20);
@@ -262,9 +262,11 @@ fn bad_entries_are_reported_once_and_the_good_one_is_used() {
     for (rid, value, _) in bad {
         etcd.ask(&["put", &format!("/wakeful/servers/orders/{rid}"), value]);
     }
-    let mut hosts = [Host::client(&etcd.url()), Host::server(&etcd, "good/one", 1)];
+    let mut hosts = vec![Host::client(&etcd.url()), Host::server(&etcd, "good/one", 1)];
     until(&mut hosts, |hosts| hosts[0].ready == 1);
-    pass(&mut hosts, 2);
+    // This server comes with a later snapshot of all entries.
+    hosts.push(Host::server(&etcd, "marker", 1));
+    until(&mut hosts, |hosts| hosts[0].ready == 2);
     assert_eq!(bad.map(|(.., why)| hosts[0].told(why)), [1; 6], "{:?}", hosts[0].notices);
 }
 

@@ -28,10 +28,13 @@ fn one_name(members: &[Etcd]) -> Options {
 fn a_registered_host_connects_a_few_times_a_second_while_etcd_is_down() {
     let mut etcd = Etcd::new();
     let mut hosts = [Host::server(&etcd, "a", 1)];
-    until(&mut hosts, |hosts| hosts[0].told("is registered") == 1);
+    let is_available = |host: &Host| host.notices.last().is_some_and(|last| last == "etcd is available");
+    until(&mut hosts, |hosts| hosts[0].told("is registered") == 1 && is_available(&hosts[0]));
+    // A slow start of etcd may have been an outage already.
+    hosts[0].notices.clear();
     etcd.kill();
     // A listener that hangs up at once counts the attempts, as a load balancer without members would.
-    let (listener, begun, mut attempts) = (TcpListener::bind(etcd.address).unwrap(), Instant::now(), 0);
+    let (begun, listener, mut attempts) = (Instant::now(), TcpListener::bind(etcd.address).unwrap(), 0);
     listener.set_nonblocking(true).unwrap();
     until(&mut hosts, |_| {
         attempts += std::iter::from_fn(|| listener.accept().ok()).count() as u64;
@@ -40,7 +43,7 @@ fn a_registered_host_connects_a_few_times_a_second_while_etcd_is_down() {
     assert!(attempts <= 2 * begun.elapsed().as_secs() + 1, "{attempts} in {:?}", begun.elapsed());
     drop(listener);
     etcd.start();
-    until(&mut hosts, |hosts| hosts[0].told("is available") == 2);
+    until(&mut hosts, |hosts| is_available(&hosts[0]));
     assert_eq!(hosts[0].told("unavailable"), 1);
 }
 
@@ -78,7 +81,7 @@ fn hosts_register_watch_and_leave_through_a_proxy() {
 fn a_crash_of_the_thread_is_reported_as_an_outage_and_the_thread_begins_again() {
     let etcd = Etcd::new();
     let (address, look_ups) = (etcd.address, AtomicUsize::new(0));
-    let options = options("etcd://member").resolver(move |_, _| {
+    let options = patient(options("etcd://member")).resolver(move |_, _| {
         assert!(look_ups.fetch_add(1, Ordering::Relaxed) >= 3, "planted");
         Ok(vec![address])
     });
@@ -140,7 +143,8 @@ fn etcd_counts_no_failed_request_of_a_host_that_registers_and_renews() {
     let handled = |wanted: fn(&str) -> bool| {
         etcd.count(|line| line.starts_with("grpc_server_handled_total") && wanted(line))
     };
-    let mut hosts = [Host::server(&etcd, "a", 1)];
+    // A request may take a fifth of the lease. After that the host cancels it.
+    let mut hosts = [Host::server_with(&options(&etcd.url()).lease_time(s(25)), "a", 1)];
     until(&mut hosts, |_| {
         std::thread::sleep(s(1));
         handled(|line| line.contains("LeaseKeepAlive")) >= 3
@@ -202,18 +206,21 @@ fn only_a_change_in_etcd_ends_the_wait() {
     let mut hosts = [Host::client(&etcd.url())];
     until(&mut hosts, |hosts| hosts[0].told("is available") == 1);
     let [host] = &mut hosts;
-    let mut lasts = |time| {
+    let lasts = |host: &mut Host, time| {
         let begun = Instant::now();
         host.engine.wait(Some(time)).unwrap();
         host.turn();
         begun.elapsed() >= time
     };
     // The wake-ups for what was seen above may still be on their way. A periodic check falls into each wait.
-    assert!((0..3).any(|_| lasts(s(LEASE_S / 4))));
+    assert!((0..3).any(|_| lasts(host, s(LEASE_S / 4))));
     let value = format!(r#"{{"generation": 1, "endpoint": "tcp://{}"}}"#, Etcd::stopped().address);
     etcd.ask(&["put", "/wakeful/servers/orders/a", &value]);
-    assert!(!lasts(s(60)));
-    assert_eq!(host.intents(), 1);
+    // An answer that comes too late ends a wait, too.
+    assert!((0..5).any(|_| {
+        assert!(!lasts(host, s(60)));
+        host.intents() == 1
+    }));
 }
 
 #[test]
