@@ -11,7 +11,7 @@ use std::time::Instant;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 use wakeful::{Client, Config, Endpoint, Secret, Server, Transport};
 use wakeful_testkit::zmtp::{connect, greeting, ready, shake_hands};
-use wakeful_testkit::{Node, channel, ms, rid, s, seeded, transport, until_ready, wait_until};
+use wakeful_testkit::{Node, WATCHDOG, channel, ms, rid, seeded, transport, until_ready, wait_until};
 
 use crate::child::{self, Process};
 
@@ -33,7 +33,7 @@ pub fn serve(bind: &str, guard: &str) {
     println!("listening: {}", node.engine.serve(server).unwrap());
     std::io::stdin().read_line(&mut String::new()).unwrap();
     let began = Instant::now();
-    while began.elapsed() < s(60) {
+    while began.elapsed() < 2 * WATCHDOG {
         node.engine.wait(Some(ms(5))).unwrap();
         let _ = node.engine.turn(&mut node.inbox);
     }
@@ -80,7 +80,6 @@ fn a_peer_that_claims_the_next_routing_id_makes_libzmq_abort() {
 fn claim_with(password: [u8; 5], at: &Endpoint) -> Option<TcpStream> {
     let (mut stream, mut plain) = (connect(at), greeting());
     plain[12..17].copy_from_slice(b"PLAIN");
-    stream.set_read_timeout(Some(s(10))).unwrap();
     stream.write_all(&[&plain[..], b"\x04\x0d\x05HELLO\0\x05", &password].concat()).unwrap();
     let mut answer = [0; 74];
     stream.read_exact(&mut answer).unwrap();
@@ -124,15 +123,20 @@ fn an_ipc_connection_without_a_free_file_descriptor_makes_libzmq_abort() {
 
 /// Sends 1,000 records and a heartbeat to a server that does not turn, and resets the connection.
 fn leave_a_heartbeat_behind(at: &Endpoint) {
+    // Here, each process that another test is starting would hold a copy of the socket, and put off the reset.
+    let mut sender = child::start(&["heartbeat", at.as_str()]);
+    assert!(sender.child.wait().unwrap().success());
+    // After this handshake, libzmq's thread has seen the reset.
+    shake_hands(&mut connect(at), "DEALER", b"").unwrap();
+}
+
+pub fn send_a_heartbeat(at: &Endpoint) {
     const PING: &[u8] = b"\x04\x07\x04PING\0\0";
     let mut stream = connect(at);
     shake_hands(&mut stream, "DEALER", b"").unwrap();
     stream.write_all(&[PING, &b"\0\x01x".repeat(1000), PING].concat()).unwrap();
     // The first PONG stays unread, so the close is a reset.
     stream.peek(&mut [0]).unwrap();
-    drop(stream);
-    // After this handshake, libzmq's thread has seen the reset.
-    shake_hands(&mut connect(at), "DEALER", b"").unwrap();
 }
 
 #[test]
@@ -170,7 +174,7 @@ fn none_of_the_three_inputs_harms_the_direct_transport() {
     open[50].read_exact(&mut [0; 64]).unwrap();
     let mut last = open.pop().unwrap();
     drop(open);
-    last.set_read_timeout(Some(s(30))).unwrap();
+    last.set_read_timeout(Some(WATCHDOG)).unwrap();
     last.read_exact(&mut [0; 64]).unwrap();
     serves(server, Client::new(channel(), rid("client")).server(at));
 }

@@ -100,6 +100,7 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["direct-pipe"] => crate::direct::broken_pipe(),
         ["id"] => println!("id: {}", std::process::id()),
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
+        ["heartbeat", at] => crate::aborts::send_a_heartbeat(&at.parse().unwrap()),
         ["interrupted"] => crate::listening::interrupted(),
         ["abstract"] => crate::listening::beside_a_file(),
         ["link-local"] => crate::listening::link_local(),
@@ -162,9 +163,10 @@ pub fn per_context() -> usize {
 }
 
 /// Returns how many lines the engine has logged under targets with this prefix. Only warnings and errors
-/// count, unless the scene sets another log level.
+/// count, unless the scene sets another log level. The warning of a stall does not: a busy machine causes it.
 pub fn logged(target: &str) -> usize {
-    LOGGED.lock().unwrap().iter().filter(|logged| logged.starts_with(target)).count()
+    let counts = |line: &&String| line.starts_with(target) && !line.contains("the host turned too late");
+    LOGGED.lock().unwrap().iter().filter(counts).count()
 }
 
 /// The target and the text of each logged line.

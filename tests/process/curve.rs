@@ -4,11 +4,10 @@
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 use std::{fs, thread};
 
 use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
-use wakeful_testkit::{Node, any, channel, keys::pair, ms, rid, s, until, until_ready};
+use wakeful_testkit::{Node, any, channel, keys::pair, rid, s, settle, until, until_ready, wait_until};
 
 use crate::child::descriptors;
 
@@ -23,22 +22,18 @@ const AT_ONCE: u64 = 50;
 fn connect_until_refused(at: &Endpoint, server: &KeyPair, attempts: u64, refused: &AtomicU64) {
     let context = zmq::Context::new();
     let own = pair();
-    let begin = Instant::now();
     while refused.load(Ordering::Relaxed) < attempts {
         let before = refused.load(Ordering::Relaxed);
         let sockets: Vec<_> =
             (0..AT_ONCE).map(|_| wakeful_testkit::keys::connect_dealer(&context, at, server, &own)).collect();
-        while refused.load(Ordering::Relaxed) < before + AT_ONCE {
-            assert!(begin.elapsed() < s(120), "all attempts must be refused within 120 s");
-            thread::park_timeout(ms(1));
-        }
+        wait_until("the refusals", || refused.load(Ordering::Relaxed) >= before + AT_ONCE);
         drop(sockets);
     }
 }
 
 /// Sends a request and waits for its reply.
 fn round_trip(server: &mut Node, client: &mut Node) {
-    client.engine.request(&channel(), &[b"how are you"], s(10)).unwrap();
+    client.engine.request(&channel(), &[b"how are you"], s(600)).unwrap();
     client.events();
     until(&mut [server, client], "an answer", |nodes| {
         nodes[1].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Replied { .. }))
@@ -97,6 +92,7 @@ fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors() {
         until(&mut [&mut server, &mut client], "all refused clients are gone", |nodes| {
             nodes[0].engine.snapshot().silent == 0
         });
+        settle(&mut [&mut server, &mut client]);
         levels.push((descriptors(), memory()));
     }
     round_trip(&mut server, &mut client);

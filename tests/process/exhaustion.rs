@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 use wakeful::{Client, Config, Endpoint, Event, LastFailure, Outbox, Server};
 use wakeful_testkit::raw::{ACK, ADMIT, HELLO, Raw, head, probe};
-use wakeful_testkit::{Node, channel, ms, rid, s, transport, until_ready, zmtp};
+use wakeful_testkit::{Node, channel, ms, rid, transport, until_ready, wait_until, zmtp};
 
 use crate::child;
 
 const LIMIT: u64 = 64;
 const STRANGERS: usize = 120;
 /// How long the foreign connections stay open. The host's share of a processor is measured meanwhile.
-const SPAN: Duration = Duration::from_millis(300);
+const SPAN: Duration = Duration::from_secs(1);
 
 #[test]
 fn running_out_of_file_descriptors_causes_only_two_events_and_two_log_lines() {
@@ -146,18 +146,11 @@ pub fn round_trips(raw: &mut Raw, count: u64) {
 }
 
 fn wait(raw: &mut Raw, command: u8) {
-    let begin = Instant::now();
-    loop {
+    wait_until("the answer", || {
         raw.poll();
-        let probes = raw.probes();
-        for id in probes {
+        for id in raw.probes() {
             raw.send(&wakeful_testkit::raw::ack(id), &[]);
         }
-        if let Some(at) = raw.seen.iter().position(|seen| seen.command() == command) {
-            raw.seen.remove(at);
-            return;
-        }
-        assert!(begin.elapsed() < s(60), "command {command} did not arrive");
-        thread::yield_now();
-    }
+        raw.seen.iter().position(|seen| seen.command() == command).map(|at| raw.seen.remove(at)).is_some()
+    });
 }

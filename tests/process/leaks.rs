@@ -19,7 +19,7 @@ fn unregistering_or_stopping_everything_leaves_no_file_descriptor_and_no_thread(
     let context = scene.said("context");
     for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
         assert_eq!(scene.said(what), context, "{what}");
-        assert_eq!(scene.said("dropped"), "(0, 0)", "{what}");
+        assert_eq!(scene.said("dropped"), "0", "{what}");
     }
 }
 
@@ -108,7 +108,10 @@ pub fn play() {
         });
         println!("{what}: {:?}", beyond(engine_alone));
         drop(engine);
-        println!("dropped: {:?}", beyond(outside));
+        let descriptors = beyond(outside).0;
+        // The system lists a thread for a moment after it was joined.
+        wait_until("no thread is left", || beyond(outside).1 == 0);
+        println!("dropped: {descriptors}");
     }
     std::process::exit(0);
 }

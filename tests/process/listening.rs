@@ -5,7 +5,7 @@ use std::{env, fs};
 
 use wakeful::{IoError, Lanes, RegisterError, Server};
 use wakeful_testkit::mesh::plain;
-use wakeful_testkit::{Node, channel, rid, until_ready};
+use wakeful_testkit::{Node, channel, rid, until_ready, wait_until};
 
 use crate::child;
 
@@ -25,6 +25,8 @@ pub fn interrupted() {
         // No virtual time passes, so the first attempt must succeed.
         until_ready(&mut [&mut server, &mut Node::client("client", &at)], 1);
     }
+    // A node finishes its drop on another thread.
+    wait_until("no file descriptor is left", || child::descriptors() == before);
     println!("leaked: {}", child::descriptors() - before);
 }
 

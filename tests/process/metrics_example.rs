@@ -5,10 +5,9 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{example, s};
+use wakeful_testkit::{WATCHDOG, Watchdog, example, ms};
 
 /// The running metrics example. Dropping it kills the process.
 struct Example {
@@ -19,7 +18,7 @@ struct Example {
 impl Example {
     fn start(program: &Path) -> Self {
         let mut child = Command::new(program)
-            .args(["--listen", "127.0.0.1:0", "--for", "60"])
+            .args(["--listen", "127.0.0.1:0", "--for", "600"])
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -33,7 +32,7 @@ impl Example {
     /// Sends `request` and returns the answer. The answer ends when the server closes the connection.
     fn ask(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(self.at).unwrap();
-        stream.set_read_timeout(Some(s(30))).unwrap();
+        stream.set_read_timeout(Some(WATCHDOG)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
@@ -50,16 +49,16 @@ impl Example {
         Exposed::read(body)
     }
 
-    /// Scrapes until `fits` returns true. Panics after 20 s.
+    /// Scrapes until `fits` returns true.
     fn until(&self, what: &str, fits: impl Fn(&Exposed) -> bool) -> Exposed {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         loop {
             let exposed = self.scrape();
             if fits(&exposed) {
                 return exposed;
             }
-            assert!(begin.elapsed() < s(20), "{what}: {exposed:?}");
-            std::thread::sleep(Duration::from_millis(50));
+            watchdog.check(format_args!("{what}: {exposed:?}"));
+            std::thread::sleep(ms(50));
         }
     }
 }

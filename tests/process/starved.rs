@@ -23,7 +23,7 @@ use crate::child;
 
 const CLIENTS: usize = 8;
 /// How long ZeroMQ's threads are starved. A peer whose answers do not arrive is judged within 15 s.
-const SPAN: Duration = Duration::from_secs(20);
+const SPAN: Duration = Duration::from_secs(17);
 
 #[test]
 #[ignore = "takes long in real time"]
@@ -95,7 +95,7 @@ pub fn answer(endpoint: &str) {
     }
     println!("lost: {}", clients.iter().map(|client| reasons(&client.inbox.events).len()).sum::<usize>());
     for client in &mut clients {
-        client.engine.request(&channel(), &[b"?"], s(10)).unwrap();
+        client.engine.request(&channel(), &[b"?"], s(60)).unwrap();
     }
     wait_until("all replies", || {
         for client in &mut clients {

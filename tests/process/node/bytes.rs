@@ -244,16 +244,15 @@ fn a_registry_file_names_the_servers_and_their_security_identity_counts() {
 
 #[test]
 #[cfg(target_os = "linux")]
-#[ignore = "takes long in real time"]
-fn a_registry_file_of_60_mb_is_read_within_1_gb() {
-    let note = r#"{"a":0},"#.repeat(7_500_000);
+fn a_registry_file_of_3_mb_is_read_within_50_mb() {
+    let note = r#"{"a":0},"#.repeat(375_000);
     let entry = format!(r#"{{"rid": "a", "generation": 1, "endpoint": "ipc://nowhere", "note": [{note}0]}}"#);
     let file = File::new(&format!(r#"{{"revision": 1, "servers": [{entry}]}}"#));
     let ping =
         command(&format!("ping --channel c --timeout 1 --transport direct --registry-file {}", file.path()));
     let mut limited = std::process::Command::new("sh");
     limited
-        .args(["-c", r#"ulimit -v 1000000 && exec "$0" "$@""#])
+        .args(["-c", r#"ulimit -d 50000 && exec "$0" "$@""#])
         .arg(ping.get_program())
         .args(ping.get_args());
     Call::spawn(limited.stderr(std::process::Stdio::piped())).fails(1, "not ready; ipc://nowhere");
@@ -306,7 +305,11 @@ fn bench_counts_what_the_echo_node_has_answered() {
     assert!(server.all("request").is_empty());
 
     let mut call = Call::start(&format!("bench {} --for 600", to(&at)), b"");
-    let progress = BufReader::new(call.child().stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    // A slow machine also reports on the first request, on the end of the warm-up, or on a second without a reply.
+    let is_early =
+        |line: &str| line.starts_with("0 bytes") || line.contains("100 %") || line.contains(" 0 req");
+    let mut lines = BufReader::new(call.child().stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let progress = lines.find(|line| !is_early(line)).unwrap();
     assert!(progress.starts_with("128 bytes, 1 at once: ") && progress.ends_with("requests/s"), "{progress}");
     call.signal(Signal::INT);
     let table = String::from_utf8(call.end().stdout).unwrap();

@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
-use wakeful_testkit::{Node, ms};
+use wakeful_testkit::{Node, WATCHDOG, ms, wait_until};
 
-use super::process::{WATCHDOG, binary};
+use super::process::binary;
 
 /// A running command. Dropping it kills the process.
 pub struct Call(pub Option<Child>);
@@ -55,7 +55,7 @@ impl Call {
     /// Waits for the exit, and reads no output before it.
     #[track_caller]
     pub fn end_unread(mut self) -> Output {
-        eventually("the exit", || !self.is_running());
+        wait_until("the exit", || !self.is_running());
         self.end()
     }
 
@@ -95,15 +95,6 @@ impl Drop for Call {
         if let Some(child) = &mut self.0 {
             let _ = (child.kill(), child.wait());
         }
-    }
-}
-
-#[track_caller]
-pub fn eventually(what: &str, mut has_come: impl FnMut() -> bool) {
-    let end = Instant::now() + WATCHDOG;
-    while !has_come() {
-        assert!(Instant::now() < end, "no sign of {what}");
-        thread::sleep(ms(1));
     }
 }
 

@@ -1,13 +1,11 @@
 //! Tests `node publisher` and `node subscriber` through their flags, output lines and signals.
 
-use std::time::Instant;
-
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::s;
 
-use super::long_stalls;
-use super::process::{Node, text};
+use super::process::{Node, at_ms};
+use super::wakes_once;
 
 /// Waits for the next line of `event` about the publisher at `endpoint`.
 fn next_of(node: &mut Node, event: &str, endpoint: &str) -> Value {
@@ -43,18 +41,18 @@ fn a_publisher_and_its_subscribers_print_one_line_for_each_event() {
     wants_none.next("publisher_ready");
     publisher.command("stop");
     assert!(publisher.end().success());
-    let told = |node: &Node| node.seen.iter().map(|line| text(&line["event"])).collect::<Vec<_>>();
-    assert_eq!(told(&publisher), ["listening", "stopped"]);
+    assert_eq!(publisher.life(), ["listening", "stopped"]);
     for mut subscriber in [wants_it, wants_all, wants_another, wants_none] {
         assert_eq!(subscriber.next("publisher_lost")["reason"], "Transport");
         assert_eq!(subscriber.next("refused")["reason"], "Unreachable");
         subscriber.command("stop");
         assert!(subscriber.end().success());
-        let mut life = told(&subscriber);
+        let mut life = subscriber.life();
         life.dedup();
-        life.retain(|event| event != "published");
         assert_eq!(life, ["publisher_ready", "publisher_lost", "refused", "stopped"]);
-        for line in subscriber.seen.iter().filter(|line| line["event"] != "stopped") {
+        for line in
+            subscriber.seen.iter().filter(|line| line["event"] != "stopped" && line["event"] != "stall")
+        {
             let who = [&line["topology"], &line["name"], &line["rid"], &line["endpoint"]];
             assert_eq!(who, [&json!("Fanout"), &json!("ticks"), &json!(null), &json!(endpoint)], "{line}");
         }
@@ -111,34 +109,38 @@ fn a_quiet_publisher_is_received_despite_a_flood_and_a_slow_handler() {
 #[ignore = "takes long in real time"]
 fn only_the_frozen_publisher_is_lost_and_a_frozen_subscriber_loses_none() {
     let (frozen, silent) = Node::publisher("");
-    let (_other, alive) = Node::publisher("--publish EUR=1.1 --every 250");
+    let (other, alive) = Node::publisher("--publish EUR=1.1 --every 250");
     let mut awake = Node::subscriber(&[&silent, &alive], "--subscribe EUR");
     let mut asleep = Node::subscriber(&[&silent, &alive], "--subscribe EUR");
     for subscriber in [&mut awake, &mut asleep] {
         next_of(subscriber, "publisher_ready", &silent);
         subscriber.next("published");
     }
-    let since = Instant::now();
     frozen.signal(Signal::STOP);
     asleep.signal(Signal::STOP);
+    std::thread::sleep(s(17));
     let line = awake.next("publisher_lost");
     assert_eq!((&line["reason"], &line["endpoint"]), (&json!("NoRecord"), &json!(silent)));
-    // The last beacon came up to 5 s before the freeze.
-    assert!(since.elapsed() >= ms(9_500), "lost after {:?}", since.elapsed());
     assert!(awake.all("published").len() > 30, "the other publisher was heard meanwhile");
-    std::thread::sleep(s(17).saturating_sub(since.elapsed()));
+    // A line is late by no more than the longest gap between two turns.
+    let late_max = awake.snapshot()["longest_gap_ms"].as_u64().unwrap();
+    let ready = awake.all("publisher_ready").into_iter().find(|line| line["endpoint"] == silent).unwrap();
+    assert!(at_ms(&line) - at_ms(ready) + late_max >= 14_900, "{ready} {line}");
     frozen.signal(Signal::CONT);
     asleep.signal(Signal::CONT);
     next_of(&mut awake, "publisher_ready", &silent);
     assert_eq!(lost(&awake), [&json!(silent)]);
 
+    wakes_once(&mut asleep);
     // A beacon of the frozen publisher has arrived when its deadline is far again.
     asleep.until(|seen| {
         seen["sources"].as_array().unwrap().iter().all(|each| each["left_ms"].as_u64() > Some(14_000))
     });
     goes_on(&mut asleep, 2);
     assert!(lost(&asleep).is_empty(), "{:?}", lost(&asleep));
-    assert_eq!(long_stalls(&asleep), 1);
+    // The end of a publisher follows all its records.
+    other.signal(Signal::TERM);
+    next_of(&mut asleep, "publisher_lost", &alive);
     assert!(asleep.all("published").len() > 30);
 }
 
@@ -147,9 +149,8 @@ fn a_killed_publisher_is_lost_at_once_and_received_again_after_a_restart() {
     let (publisher, endpoint) = Node::publisher("--publish EUR=1.1 --every 20");
     let mut subscriber = Node::subscriber(&[&endpoint], "--subscribe EUR");
     subscriber.next("published");
-    publisher.signal(Signal::KILL);
-    assert_eq!(subscriber.next("publisher_lost")["reason"], "Transport");
     drop(publisher);
+    assert_eq!(subscriber.next("publisher_lost")["reason"], "Transport");
     let _again =
         Node::start(&format!("publisher --channel ticks --bind {endpoint} --publish EUR=1.2 --every 20"));
     subscriber.next("publisher_ready");

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use wakeful::{OwnedEvent, ReplyToken, SendError, Target, Unanswered};
 use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
-use wakeful_testkit::{self, channel, ms, s, settle};
+use wakeful_testkit::{self, channel, ms, s, settle, wait_until};
 
 use super::call::turn_until;
 use super::mesh::listens;
-use super::process::Node;
+use super::process::{Node, sleeps};
 
 /// How the two processes are connected.
 #[derive(Clone, Copy)]
@@ -111,7 +111,12 @@ fn kill_asking(link: Link) {
     let (mut answering, flags) = match link {
         Link::ClientServer => {
             let (server, endpoint) = wakeful_testkit::Node::server("answering");
-            (server, format!("client --channel orders --rid asking --connect {endpoint} --request ?"))
+            (
+                server,
+                format!(
+                    "client --channel orders --rid asking --connect {endpoint} --request ? --timeout 60000"
+                ),
+            )
         }
         Link::Mesh => {
             let (node, bound) =
@@ -125,6 +130,7 @@ fn kill_asking(link: Link) {
         turn_until(&mut answering, |answering| answering.engine.snapshot().replies > 0);
         // No turn happens meanwhile, so these requests lie unread.
         asking.until(|asking| asking["requests"].as_u64() >= Some(5));
+        wait_until("the requests have left", || sleeps(&asking.child));
         if step != Step::Unread {
             turn_until(&mut answering, |answering| answering.engine.snapshot().replies >= 5);
         }

@@ -2,19 +2,23 @@
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful_testkit::ms;
+use wakeful_testkit::{ms, transport};
 
-use super::process::{Node, text};
-
-const ANY: &str = "tcp://127.0.0.1:0";
+use super::call::{Call, numbers};
+use super::process::{Node, at_ms, text, vacant};
 
 /// Starts a node of mesh `lobby` that listens. Returns the endpoint of its application lane, too.
 pub fn listens(rid: &str, more: &str) -> (Node, String) {
-    listens_at(ANY, rid, more)
+    listens_at(&vacant(), rid, more)
 }
 
 fn listens_at(bind: &str, rid: &str, more: &str) -> (Node, String) {
-    Node::listening(&format!("mesh --mesh lobby --rid {rid} --bind {bind} --bind-completion {ANY} {more}"))
+    let lanes = format!("--bind {bind} --bind-completion {}:0", host(bind));
+    Node::listening(&format!("mesh --mesh lobby --rid {rid} {lanes} {more}"))
+}
+
+fn host(endpoint: &str) -> &str {
+    endpoint.rsplit_once(':').unwrap().0
 }
 
 /// Starts a node of mesh `lobby` that only dials.
@@ -49,7 +53,7 @@ fn two_mesh_nodes_print_one_line_for_each_event() {
 
     let listening = &a.seen[0];
     let completion = text(&listening["completion"]);
-    assert!(completion.starts_with("tcp://127.0.0.1:") && completion != endpoint, "{listening}");
+    assert!(host(&completion) == host(&endpoint) && completion != endpoint, "{listening}");
     let request = a.all("request")[0];
     assert_eq!((&request["channel"], &request["parts"]), (&json!("matches"), &json!(["who=plays"])));
     assert_eq!(a.life(), ["listening", "admitted", "ready", "lost", "stopped"]);
@@ -86,9 +90,10 @@ fn requests_follow_the_weights_of_two_mesh_nodes_and_a_snapshot_shows_both() {
     assert!(seen["connections"].as_array().unwrap().iter().all(|each| each["topology"] == "RouteMesh"));
 
     // A node with weight 0 gets no requests, but its connection stays.
+    c.skip_complaints();
     a.command("weight matches 0");
     b.command("drain");
-    while !c.complaint().contains("no node serves the channel") {}
+    assert!(c.complaint().contains("no node serves the channel"));
     c.until(|seen| seen["requests"] == 0);
     a.snapshot();
     let before = told(&a, "request").len();
@@ -119,18 +124,17 @@ fn two_object_clients_connect_only_if_one_of_them_serves_a_channel() {
 #[test]
 fn a_quiet_mesh_node_is_served_despite_a_flood_and_a_slow_handler() {
     let (mut a, at_a) = listens("a", "--serve matches --echo --slow 1");
-    let mut quiet = dials("quiet", &[&at_a], "--request matches=hi --every 20");
-    next_answer(&mut quiet, "hi");
     let _flood = dials("flood", &[&at_a], "--send matches=noise --flood");
     for _ in 0..200 {
         a.next_about("message", "flood");
     }
-    quiet.snapshot();
-    for _ in 0..10 {
-        quiet.next_if("completed", |line| line["outcome"] == "Reply");
-    }
+    // Each request follows a reply. At a fixed pace, the quiet peer would itself overload a slow machine.
+    let to = format!("--mesh lobby --channel matches --connect {at_a} --timeout 60000");
+    let flags =
+        format!("request {to} --lines --rid quiet --transport {}", transport::name(transport::next()));
+    assert_eq!(Call::start(&flags, &numbers(10, 1)).succeeds(), numbers(10, 1));
     super::has_short_shares(&mut a, |peer| peer["rid"] == "flood");
-    assert!(a.all("lost").is_empty() && quiet.all("lost").is_empty());
+    assert!(told(&a, "lost").iter().all(|rid| rid == "quiet") && told(&a, "ready") == ["flood", "quiet"]);
 }
 
 // ---- Freezing and killing ----
@@ -146,13 +150,11 @@ fn a_mesh_node_frozen_for_less_than_the_deadline_stays_connected() {
     b.signal(Signal::STOP);
     // The first second of a gap counts as watched.
     std::thread::sleep(ms(1_100));
-    c.until(|seen| seen["requests"].as_u64() > Some(10));
+    // At least half of these are for `b`.
+    c.until(|seen| seen["requests"].as_u64() > Some(20));
     b.signal(Signal::CONT);
     let stall = b.next("stall");
-    assert!(
-        (1..stall["at_ms"].as_u64().unwrap()).contains(&stall["unwatched_ms"].as_u64().unwrap()),
-        "{stall}"
-    );
+    assert!((1..at_ms(&stall)).contains(&stall["unwatched_ms"].as_u64().unwrap()), "{stall}");
     // Requests sent to `b` during the freeze stayed queued for `b`. None was redirected to another node.
     c.command("drain 60");
     assert_eq!(c.next("stopped")["requests"], 0);
@@ -174,13 +176,12 @@ fn a_killed_node_is_lost_at_once_and_reconnects_with_a_new_generation() {
     c.next_about("ready", "b");
     a.next_about("ready", "b");
     next_answer(&mut c, "hi");
-    b.signal(Signal::KILL);
+    drop(b);
     for node in [&mut a, &mut c] {
         assert_eq!(node.next_about("lost", "b")["reason"], "Transport");
         assert!(node.all("missed").is_empty());
     }
     next_answer(&mut c, "hi");
-    drop(b);
     let (mut b, _) =
         listens_at(&at_b, "b", &format!("--serve matches=300 --echo --connect {at_a} --generation 2"));
     for node in [&mut a, &mut c] {

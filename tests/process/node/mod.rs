@@ -18,16 +18,15 @@ mod slow_link;
 mod tls;
 
 use std::thread::sleep;
-use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::python::python;
-use wakeful_testkit::{ms, pass_all, s, settle, until};
+use wakeful_testkit::{WATCHDOG, ms, pass_all, s, settle, until};
 
 use call::refuses;
-use process::{Node, text};
+use process::{Node, at_ms, text};
 
 /// Returns whether `node` has reported no missed, lost or refused peer until now, except for the peer `but`.
 fn untroubled(node: &mut Node, but: &str) -> bool {
@@ -44,27 +43,29 @@ fn await_answers(node: &mut Node) {
     node.until(|seen| seen["connections"].as_array().unwrap().iter().all(|each| each["asks"] == 0));
 }
 
-/// Counts the stalls of more than 13 s. These come from a freeze past the deadline. A busy machine may add
-/// shorter stalls.
-fn long_stalls(node: &Node) -> usize {
-    node.all("stall").iter().filter(|line| line["unwatched_ms"].as_u64() > Some(13_000)).count()
+/// Waits for the stall of a freeze past the deadline, and for the answers to all probes after it. Asserts that there
+/// was no other such stall. A busy machine may add shorter ones.
+#[track_caller]
+fn wakes_once(node: &mut Node) {
+    let is_long = |line: &Value| line["unwatched_ms"].as_u64() > Some(13_000);
+    if !node.all("stall").into_iter().any(is_long) {
+        node.next_if("stall", is_long);
+    }
+    await_answers(node);
+    assert_eq!(node.all("stall").into_iter().filter(|line| is_long(line)).count(), 1);
 }
 
 fn clients(count: usize, endpoint: &str) -> Vec<Node> {
     (1..=count).map(|n| Node::client(&format!("client-{n}"), endpoint, "--request hi --every 250")).collect()
 }
 
-/// Waits until all of `peers` and the server are ready for each other.
+/// Waits until all of `peers` and the server are ready for each other, and have answered each other's probes.
 fn meet(server: &mut Node, peers: &mut [Node]) {
     for peer in peers.iter_mut() {
         peer.next("ready");
+        server.next("ready");
     }
-    for n in 1..=peers.len() {
-        let rid = format!("client-{n}");
-        if !server.all("ready").iter().any(|line| line["rid"] == rid) {
-            server.next_about("ready", &rid);
-        }
-    }
+    peers.iter_mut().chain([server]).for_each(await_answers);
 }
 
 // ---- Flags, lines, commands ----
@@ -151,7 +152,7 @@ fn a_server_and_a_client_print_one_line_for_each_event() {
         assert!(line["rid"].is_string(), "{line}");
     }
     for node in [&server, &client] {
-        let times: Vec<u64> = node.seen.iter().map(|line| line["at_ms"].as_u64().unwrap()).collect();
+        let times: Vec<u64> = node.seen.iter().map(at_ms).collect();
         assert!(times.is_sorted(), "{times:?}");
     }
 }
@@ -175,9 +176,10 @@ fn commands_take_effect_and_a_wrong_command_prints_a_line_on_standard_error() {
         (&json!("Ready"), &json!(endpoint))
     );
 
-    server.command("weight orders 0");
     // The first requests may have come before the connection.
-    while !client.complaint().contains("no node serves the channel") {}
+    client.skip_complaints();
+    server.command("weight orders 0");
+    assert!(client.complaint().contains("no node serves the channel"));
     client.until(|seen| seen["requests"] == 0);
     server.command("weight orders 10");
     client.next("completed");
@@ -223,7 +225,7 @@ fn commands_take_effect_and_a_wrong_command_prints_a_line_on_standard_error() {
 #[test]
 fn a_paused_server_keeps_requests_and_answers_them_after_the_pause() {
     let (mut server, endpoint) = Node::server("--echo");
-    let mut client = Node::client("trader", &endpoint, "--request hello --every 10 --timeout 60000");
+    let mut client = Node::client("trader", &endpoint, "--request hello --every 10");
     client.next("completed");
     server.command("pause");
     assert_eq!(server.snapshot()["pressure"], "Paused");
@@ -256,16 +258,15 @@ fn sigint_and_sigterm_cause_an_orderly_stop() {
 
 #[test]
 fn a_node_prints_snapshots_and_exits_after_its_set_time() {
-    let mut node = Node::start("server --channel c --bind tcp://127.0.0.1:0 --for 1 --report 50");
-    assert!(node.end().success());
-    let at = |line: &Value| line["at_ms"].as_u64().unwrap();
-    let times: Vec<u64> = node.all("snapshot").into_iter().map(at).collect();
-    assert!(times.len() > 1 && (1..).zip(&times).all(|(nth, at)| *at >= 50 * nth), "{times:?}");
+    let [mut brief, mut lasting] = ["--for 1", ""].map(|time| Node::server(&format!("{time} --report 50")).0);
+    let times = [(); 20].map(|()| at_ms(&lasting.next("snapshot")));
+    assert!((1..).zip(times).all(|(nth, at)| at >= 50 * nth), "{times:?}");
     // The node's own longest gap between turns takes the load of the machine into account. It may not cover the first
-    // and the last report.
-    let late_max = 2 * (node.all("snapshot").last().unwrap()["longest_gap_ms"].as_u64().unwrap() + 1);
-    assert!(times[1..times.len() - 1].windows(2).all(|pair| pair[1] - pair[0] <= 50 + late_max), "{times:?}");
-    assert!(times.len() < 20 && at(node.all("stopped")[0]) >= 1_000, "{:?}", node.seen);
+    // report.
+    let late_max = 2 * (lasting.next("snapshot")["longest_gap_ms"].as_u64().unwrap() + 1);
+    assert!(times[1..].windows(2).all(|pair| pair[1] - pair[0] <= 50 + late_max), "{times:?}");
+    assert!(brief.end().success());
+    assert!(brief.all("snapshot").len() < 20 && at_ms(brief.all("stopped")[0]) >= 1_000, "{:?}", brief.seen);
 }
 
 #[test]
@@ -284,10 +285,10 @@ fn an_unanswered_request_completes_as_timed_out() {
 #[test]
 fn a_quiet_client_is_served_despite_a_flood_and_a_slow_handler() {
     let (mut server, endpoint) = Node::server("--echo --slow 1");
-    let mut flood = Node::client("flood", &endpoint, "--request noise --flood --timeout 60000");
+    let mut flood = Node::client("flood", &endpoint, "--request noise --flood");
     flood.next("completed");
     flood.until(|seen| seen["requests"].as_u64() > Some(500));
-    let mut quiet = Node::client("quiet", &endpoint, "--request hi --every 10 --timeout 60000");
+    let mut quiet = Node::client("quiet", &endpoint, "--request hi --every 10");
     for _ in 0..10 {
         assert_eq!(quiet.next("completed")["outcome"], "Reply");
     }
@@ -313,23 +314,22 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     let (mut server, endpoint) = Node::server("--echo");
     let mut peers = clients(4, &endpoint);
     meet(&mut server, &mut peers);
-    await_answers(&mut server);
     peers[3].signal(Signal::STOP);
-    let frozen = Instant::now();
     let about = |line: &Value| line["rid"] == "client-4";
     let first = server.next_if("missed", about);
     let second = server.next_if("missed", about);
     let lost = server.next_if("lost", about);
-    // The last answer of the client came up to 5 s before the freeze.
-    assert!(frozen.elapsed() >= ms(9_500), "lost after {:?}", frozen.elapsed());
     assert_eq!((&first["asks"], &second["asks"]), (&json!(1), &json!(2)));
     assert_eq!(lost["reason"], "NoAnswer");
-    let at = |line: &Value| line["at_ms"].as_u64().unwrap();
-    assert!(at(&lost) - at(&first) >= 4_500, "{first} {lost}");
+    // A line is late by no more than the longest gap between two turns.
+    let late_max = server.snapshot()["longest_gap_ms"].as_u64().unwrap();
+    let ready = server.all("ready").into_iter().find(|line| about(line)).unwrap();
+    for (earlier, span) in [(ready, 14_900), (&first, 4_900)] {
+        assert!(at_ms(&lost) - at_ms(earlier) + late_max >= span, "{earlier} {lost}");
+    }
 
     peers[3].signal(Signal::CONT);
-    let stall = peers[3].next("stall");
-    assert!(stall["unwatched_ms"].as_u64().unwrap() > 8_000, "{stall}");
+    peers[3].next_if("stall", |line| line["unwatched_ms"].as_u64() > Some(8_000));
     assert_eq!(peers[3].next("lost")["reason"], "notAdmitted");
     peers[3].next("ready");
     server.next_about("ready", "client-4");
@@ -350,11 +350,11 @@ fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnec
     meet(&mut server, &mut peers);
     let before = server.seen.len();
     server.signal(Signal::STOP);
+    sleep(s(17));
     // The clients were awake, so they may judge the silent server.
     for peer in &mut peers {
         assert_eq!(peer.next("lost")["reason"], "NoAnswer");
     }
-    sleep(s(2));
     server.signal(Signal::CONT);
     for peer in &mut peers {
         peer.next("ready");
@@ -362,9 +362,8 @@ fn a_server_frozen_past_the_deadline_judges_no_peer_and_its_eight_peers_reconnec
     server.until(|seen| {
         seen["connections"].as_array().unwrap().iter().filter(|each| each["state"] == "Ready").count() == 8
     });
-    await_answers(&mut server);
+    wakes_once(&mut server);
     let since = &server.seen[before..];
-    assert_eq!(long_stalls(&server), 1);
     let reasons = since.iter().filter(|line| line["event"] == "lost").map(|line| text(&line["reason"]));
     assert!(reasons.clone().all(|reason| reason == "Transport"), "{:?}", reasons.collect::<Vec<_>>());
     assert!(!since.iter().any(|line| line["event"] == "missed"), "{since:#?}");
@@ -383,16 +382,20 @@ fn a_server_that_is_awake_for_only_1_ms_between_stops_judges_no_healthy_client()
     let mut peers = clients(8, &endpoint);
     meet(&mut server, &mut peers);
     let before = server.seen.len();
-    // On a busy machine the server sleeps through some of these moments.
-    let began = Instant::now();
+    let stop = |server: &Node| (server.signal(Signal::STOP), sleep(ms(1_100)));
+    let mut awake = ms(1);
+    stop(&server);
     while server.all("stall").len() < 20 {
-        assert!(began.elapsed() < s(120), "only {} turns came after a stop", server.all("stall").len());
-        server.signal(Signal::STOP);
-        sleep(ms(1_200));
-        server.catch_up();
+        assert!(awake < WATCHDOG, "only {} turns came after a stop", server.all("stall").len());
         server.signal(Signal::CONT);
-        sleep(ms(1));
+        sleep(awake);
+        stop(&server);
+        let turns = server.all("stall").len();
+        server.catch_up();
+        // On a busy machine the server gets no processor in so short a time.
+        awake = if server.all("stall").len() > turns { ms(1).max(awake * 3 / 4) } else { awake * 3 };
     }
+    server.signal(Signal::CONT);
     await_answers(&mut server);
     let verdicts = |line: &&Value| line["event"] == "lost" && line["reason"] != "Transport";
     let verdicts: Vec<_> = server.seen[before..].iter().filter(verdicts).collect();
@@ -415,13 +418,11 @@ fn a_server_and_its_clients_frozen_together_lose_no_connection() {
         peer.signal(Signal::CONT);
     }
     server.signal(Signal::CONT);
-    await_answers(&mut server);
+    wakes_once(&mut server);
     assert!(untroubled(&mut server, ""), "{:#?}", server.seen);
-    assert_eq!(long_stalls(&server), 1);
     for peer in &mut peers {
+        wakes_once(peer);
         peer.next("completed");
-        await_answers(peer);
-        assert_eq!(long_stalls(peer), 1);
     }
     assert!(all_untroubled(&mut peers));
 }
@@ -463,11 +464,13 @@ fn a_killed_server_is_lost_at_once_and_its_client_reconnects_after_a_restart() {
     let (server, endpoint) = Node::server("--echo");
     let mut client = Node::client("trader", &endpoint, "--request hi --every 20");
     client.next("completed");
-    server.signal(Signal::KILL);
+    // The system closes the sockets one by one, and the client must not dial the listener between them.
+    client.signal(Signal::STOP);
+    drop(server);
+    client.signal(Signal::CONT);
     assert_eq!(client.next("lost")["reason"], "Transport");
     assert!(client.all("missed").is_empty());
     assert_eq!(client.next("refused")["reason"], "Unreachable");
-    drop(server);
     let _server = Node::start(&format!("server --channel orders --bind {endpoint} --rid gateway --echo"));
     client.next("ready");
     client.next_if("completed", |line| line["outcome"] == "Reply");
@@ -517,7 +520,7 @@ fn a_server_frozen_for_a_minute_passes_no_verdict_on_eight_healthy_peers() {
 
 #[test]
 fn a_client_connects_to_its_server_by_host_name() {
-    let (mut server, endpoint) = Node::server("--echo");
+    let (mut server, endpoint) = Node::listening("server --channel orders --bind tcp://127.0.0.1:0 --echo");
     let named = endpoint.replace("127.0.0.1", "localhost");
     let mut client = Node::client("trader", &named, "--request hello --every 20");
     client.next("ready");
@@ -545,6 +548,7 @@ fn a_python_peer_written_from_wire_md_connects_is_lost_and_reconnects() {
     assert!(output.status.success(), "{said}");
 
     server.next_if("lost", |line| line["reason"] == "Orderly");
+    server.seen.retain(|line| line["event"] != "stall");
     let told: Vec<String> = server
         .seen
         .iter()

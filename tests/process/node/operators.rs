@@ -2,9 +2,9 @@
 
 use rustix::process::Signal;
 use wakeful::{ChannelName, Config, Publisher, host_fn};
-use wakeful_testkit::transport;
+use wakeful_testkit::{transport, wait_until};
 
-use super::call::{Call, eventually, times_out};
+use super::call::{Call, times_out};
 use super::keys::File;
 use super::process::Node;
 
@@ -21,7 +21,8 @@ fn request_prints_only_the_reply_or_fails_with_the_reason() {
     let (_server, at) = Node::server("--echo");
     assert_eq!(run(&format!("request --channel orders --connect {at} one two")), "one\ntwo\n");
     let (_server, at) = Node::server("");
-    times_out(&format!("request --channel orders --connect {at} one"), "declined");
+    let declined = format!("request --channel orders --connect {at} --timeout 60000 one");
+    Call::start(&declined, b"").says("declined").unwrap();
     let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
     let (_node, at) = Node::listening(&format!("mesh --mesh m --rid a --serve c --echo {lanes}"));
     assert_eq!(run(&format!("request --mesh m --channel c --connect {at} one")), "one\n");
@@ -110,18 +111,18 @@ fn a_numbered_subscriber_prints_what_it_missed_while_it_was_frozen() {
         node.catch_up();
         !node.all(event).is_empty()
     };
-    eventually("published", || (publish(b"x"), has(&mut node, "published")).1);
+    wait_until("published", || (publish(b"x"), has(&mut node, "published")).1);
     node.signal(Signal::STOP);
     (0..1_000).for_each(|_| publish(&[b'x'; 10_000]));
     node.signal(Signal::CONT);
-    eventually("gap", || (publish(b"x"), has(&mut node, "gap")).1);
+    wait_until("gap", || (publish(b"x"), has(&mut node, "gap")).1);
     assert!(node.all("gap")[0]["missed"].as_u64() > Some(0));
 }
 
 #[test]
 fn a_flood_that_met_a_full_queue_goes_on_when_there_is_room() {
     let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
-    let (mut sink, at) = Node::listening(&format!("mesh --mesh m --rid a --serve c {lanes}"));
+    let (mut sink, at) = Node::listening(&format!("mesh --mesh m --rid a --serve c --quiet {lanes}"));
     sink.command("pause");
     let long = "x".repeat(8_000);
     let mut flood =

@@ -2,29 +2,36 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Signal;
 use serde_json::Value;
+use wakeful_testkit::wait_until;
 
-use super::call::{Call, command, eventually, numbers, side_by_side};
+use super::call::{Call, command, numbers, side_by_side};
 use super::process::{Node, text};
 
 const SERVER: &str = "server --channel orders --bind tcp://127.0.0.1:0";
 
-/// Returns a stream whose reader has gone.
+/// Returns a stream whose reader has gone. A mere close would not do: each process that another test is starting holds
+/// a copy of the reader for a moment.
 fn closed() -> OwnedFd {
-    UnixStream::pair().unwrap().0.into()
+    let (reader, writer) = UnixStream::pair().unwrap();
+    reader.shutdown(Shutdown::Both).unwrap();
+    writer.into()
 }
 
-/// Starts a server whose lines the test reads itself. Returns its endpoint, too.
-fn raw_server() -> (Call, String) {
-    let mut server = Call::spawn(&mut command(&format!("{SERVER} --echo")));
-    let line = BufReader::new(server.child().stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
-    (server, text(&serde_json::from_str::<Value>(&line).unwrap()["endpoint"]))
+/// Starts a server whose lines the test reads itself. Returns its endpoint and its output, too.
+fn raw_server() -> (Call, String, BufReader<UnixStream>) {
+    let (reader, writer) = UnixStream::pair().unwrap();
+    let server = Call::spawn(command(&format!("{SERVER} --echo")).stdout(OwnedFd::from(writer)));
+    let mut output = BufReader::new(reader);
+    let line = (&mut output).lines().next().unwrap().unwrap();
+    (server, text(&serde_json::from_str::<Value>(&line).unwrap()["endpoint"]), output)
 }
 
 #[test]
@@ -32,7 +39,7 @@ fn raw_server() -> (Call, String) {
 fn a_full_disk_is_an_error_of_every_command_and_a_closed_pipe_of_none() {
     let (_server, at) = Node::server("--echo");
     let to = format!("--channel orders --connect {at} --timeout 30000");
-    let calls = ["ping -c 3", "request hi", "bench -c 1"].map(|verb| format!("{verb} {to}"));
+    let calls = ["ping -c 3", "request hi", "bench -c 1 --quiet"].map(|verb| format!("{verb} {to}"));
     for flags in calls.iter().map(String::as_str).chain([SERVER, "completions bash", "--help"]) {
         let full = File::create("/dev/full").unwrap();
         Call::spawn(command(flags).stdout(full)).fails(1, "standard output: No space left");
@@ -54,12 +61,11 @@ fn a_closed_pipe_is_no_success_while_lines_are_unsent() {
 
 #[test]
 fn a_node_that_cannot_print_confirms_no_further_message() {
-    let (mut server, at) = raw_server();
+    let (_server, at, mut output) = raw_server();
     let mut call =
         Call::spawn(&mut command(&format!("send --channel orders --connect {at} --timeout 30000 --lines")));
-    let mut lines = BufReader::new(server.child().stdout.take().unwrap()).lines();
-    lines.find(|line| line.as_ref().unwrap().contains("\"ready\"")).unwrap().unwrap();
-    drop(lines);
+    (&mut output).lines().find(|line| line.as_ref().unwrap().contains("\"ready\"")).unwrap().unwrap();
+    output.get_ref().shutdown(Shutdown::Both).unwrap();
     call.child().stdin.take().unwrap().write_all(&numbers(20, 2)).unwrap();
     call.fails(1, "messages sent: 20");
 }
@@ -77,7 +83,7 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
         let mut client = Call::spawn(flags.stdout(own()));
         let has_room =
             || poll(&mut [PollFd::new(&pipe, PollFlags::OUT)], Some(&Timespec::default())) != Ok(0);
-        eventually("a full pipe", || !has_room());
+        wait_until("a full pipe", || !has_room());
         client.signal(signal);
         let output = client.end_unread();
         assert_eq!(output.status.code(), Some(1));
@@ -89,11 +95,12 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
 #[test]
 fn no_name_or_part_can_steer_the_terminal_that_shows_the_lines() {
     const NAME: &str = "a\u{9b}2J\u{202e}\u{7f}\u{2066}\u{e0041}é";
-    let (mut server, at) = raw_server();
+    let (mut server, at, output) = raw_server();
     let flags = format!("request --channel orders --connect {at} --timeout 30000 --rid {NAME} {NAME}");
     assert_eq!(Call::start(&flags, b"").succeeds(), format!("{NAME}\n").as_bytes());
     server.signal(Signal::TERM);
-    let lines = String::from_utf8(server.succeeds()).unwrap();
+    let lines = io::read_to_string(output).unwrap();
+    server.succeeds();
     assert!(lines.chars().all(|char| matches!(char, ' '..='~' | '\n' | 'é')), "{lines:?}");
     let line: Value =
         serde_json::from_str(lines.lines().find(|line| line.contains("\"parts\"")).unwrap()).unwrap();
@@ -108,7 +115,7 @@ fn the_metrics_of_two_nodes_share_no_series_and_show_a_stop() {
     let files = ["one.prom", "t\"w\\o.prom"].map(|name| folder.path().join(name));
     let mut nodes =
         files.each_ref().map(|file| Node::server(&format!("--metrics-file {}", file.display())).0);
-    eventually("the files", || files.iter().all(|file| file.exists()));
+    wait_until("the files", || files.iter().all(|file| file.exists()));
     let series = |index: usize| -> BTreeSet<String> {
         let all = fs::read_to_string(&files[index]).unwrap();
         let samples = all.lines().filter(|line| !line.starts_with('#'));

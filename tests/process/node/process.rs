@@ -2,21 +2,18 @@
 //! output lines.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
+use std::{fs, thread};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
-use wakeful_testkit::{example, transport};
-
-use super::call::eventually;
-
-/// The longest wait for anything. Only a test that fails comes near it.
-pub const WATCHDOG: Duration = Duration::from_secs(60);
+use wakeful_testkit::{WATCHDOG, example, transport, wait_until};
 
 /// Returns the path of the node example. The first call builds it.
 pub fn binary() -> &'static PathBuf {
@@ -24,9 +21,26 @@ pub fn binary() -> &'static PathBuf {
     BINARY.get_or_init(|| example::build("node"))
 }
 
+/// Returns an endpoint at an address that no other test has. So it can be dialled before it is bound and after its node
+/// has ended, and nobody else takes its port or answers there.
+pub fn vacant() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(1);
+    let (process, number) = (std::process::id(), u32::from(NEXT.fetch_add(1, Ordering::Relaxed)));
+    let own = Ipv4Addr::from(127 << 24 | (1 + process % 250) << 16 | number);
+    let address = if cfg!(target_os = "linux") { own } else { Ipv4Addr::LOCALHOST };
+    format!("tcp://{address}:{}", 10_000 + (process + number) % 10_000)
+}
+
+/// Returns whether each thread of a process sleeps. Then none of them has anything left to pass on.
+pub fn sleeps(process: &Child) -> bool {
+    fs::read_dir(format!("/proc/{}/task", process.id())).unwrap().flatten().all(|thread| {
+        fs::read_to_string(thread.path().join("status")).is_ok_and(|status| status.contains("State:\tS"))
+    })
+}
+
 /// A running node example. Dropping it kills the process.
 pub struct Node {
-    child: Child,
+    pub child: Child,
     input: ChildStdin,
     lines: Receiver<Value>,
     errors: Receiver<String>,
@@ -69,17 +83,18 @@ impl Node {
 
     /// Starts a server of channel `orders` with RID `gateway`.
     pub fn server(more: &str) -> (Self, String) {
-        Self::listening(&format!("server --channel orders --bind tcp://127.0.0.1:0 --rid gateway {more}"))
+        Self::listening(&format!("server --channel orders --bind {} --rid gateway {more}", vacant()))
     }
 
-    /// Starts a client of channel `orders`.
+    /// Starts a client of channel `orders`. Its requests time out only if the test says when.
     pub fn client(rid: &str, endpoint: &str, more: &str) -> Self {
-        Self::start(&format!("client --channel orders --connect {endpoint} --rid {rid} {more}"))
+        let timeout = if more.contains("--timeout") { "" } else { "--timeout 60000" };
+        Self::start(&format!("client --channel orders --connect {endpoint} --rid {rid} {timeout} {more}"))
     }
 
     /// Starts a publisher of channel `ticks`.
     pub fn publisher(more: &str) -> (Self, String) {
-        Self::listening(&format!("publisher --channel ticks --bind tcp://127.0.0.1:0 {more}"))
+        Self::listening(&format!("publisher --channel ticks --bind {} {more}", vacant()))
     }
 
     /// Starts a subscriber of channel `ticks`.
@@ -116,7 +131,7 @@ impl Node {
     }
 
     pub fn until(&mut self, wanted: impl Fn(&Value) -> bool) {
-        eventually("such a snapshot", || wanted(&self.snapshot()));
+        wait_until("such a snapshot", || wanted(&self.snapshot()));
     }
 
     /// Reads the lines that have already arrived.
@@ -141,6 +156,12 @@ impl Node {
         self.errors.recv_timeout(WATCHDOG).expect("a line on standard error")
     }
 
+    /// Skips all that the node has written to standard error so far. A wrong command serves as the marker.
+    pub fn skip_complaints(&mut self) {
+        self.command("marker");
+        while !self.complaint().starts_with("marker") {}
+    }
+
     /// Writes a command to the node's standard input.
     pub fn command(&mut self, line: &str) {
         writeln!(self.input, "{line}").unwrap();
@@ -150,9 +171,16 @@ impl Node {
         self.input.write_all(bytes).unwrap();
     }
 
+    /// Sends a signal. `STOP` and `KILL` have reached every thread when this returns.
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
+        let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).unwrap();
+        let state = match signal {
+            Signal::STOP => WaitIdOptions::STOPPED,
+            Signal::KILL => WaitIdOptions::EXITED,
+            _ => return,
+        };
+        waitid(WaitId::Pid(pid), state | WaitIdOptions::NOWAIT).unwrap();
     }
 
     /// Waits until the process exits, and reads its last lines.
@@ -187,6 +215,11 @@ fn read<T: Send + 'static>(from: impl Read + Send + 'static, take: fn(String) ->
         }
     });
     receiver
+}
+
+/// Returns when a line was printed, in milliseconds since its node began.
+pub fn at_ms(line: &Value) -> u64 {
+    line["at_ms"].as_u64().unwrap()
 }
 
 pub fn text(value: &Value) -> String {

@@ -1,25 +1,17 @@
 //! Tests `publish`, `ping --fanout`, and the hints of a subscriber.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
+use rustix::io::ioctl_fionread;
 use rustix::process::Signal;
 use serde_json::json;
 use wakeful::{OwnedEvent, Publisher, SendError, Subscriber, Transport};
-use wakeful_testkit::{Node as Engine, any, ms, transport};
+use wakeful_testkit::{Node as Engine, any, transport, wait_until};
 
-use super::call::{Call, command, eventually, numbers, patiently, side_by_side, times_out, turn_until};
-use super::process::Node;
-
-/// Returns an endpoint that subscribers can dial before it is bound. No other test uses its address.
-fn vacant() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    let address = Ipv4Addr::new(127, 59, std::process::id() as u8, NEXT.fetch_add(1, Ordering::Relaxed));
-    let address = if cfg!(target_os = "linux") { address } else { Ipv4Addr::LOCALHOST };
-    format!("tcp://{}", TcpListener::bind((address, 0)).unwrap().local_addr().unwrap())
-}
+use super::call::{Call, command, numbers, patiently, side_by_side, times_out, turn_until};
+use super::process::{Node, sleeps, vacant};
 
 /// Starts to publish lines to two subscribers. `N` are in this process, and stand still unless the test turns them.
 /// Returns when these have got a record.
@@ -36,9 +28,11 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
     for node in &mut nodes {
         node.engine.subscribe(subscriber.clone()).unwrap();
     }
-    eventually("the first records", || {
+    wait_until("the first records", || {
         writeln!(call.child().stdin.as_ref().unwrap(), "first").unwrap();
-        nodes.iter_mut().for_each(turn);
+        for node in &mut nodes {
+            turn(node);
+        }
         nodes
             .iter()
             .all(|node| node.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Published { .. })))
@@ -46,18 +40,23 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
     (call, nodes)
 }
 
-fn feed(call: &mut Call, count: usize) {
+/// Writes lines to the command. Its input ends when they are written and the result is dropped.
+fn feed(call: &mut Call, count: usize) -> OwnedFd {
     let mut input = call.child().stdin.take().unwrap();
+    let copy = input.as_fd().try_clone_to_owned().unwrap();
     std::thread::spawn(move || input.write_all(&numbers(count, 1_000)));
+    copy
 }
 
-fn turn(node: &mut Engine) {
+/// Returns whether the turn had nothing to read.
+fn turn(node: &mut Engine) -> bool {
     node.now = Instant::now();
-    let _ = node.turn();
+    let report = node.turn();
+    report.records == 0 && !report.work_left
 }
 
 /// Returns the numbers that a subscriber has got.
-fn got(node: &Engine) -> impl Iterator<Item = usize> {
+fn got(node: &Engine) -> impl DoubleEndedIterator<Item = usize> {
     node.inbox.events.iter().filter_map(|event| match event {
         OwnedEvent::Published { parts, .. } => std::str::from_utf8(parts[0].get(990..)?).ok()?.parse().ok(),
         _ => None,
@@ -65,7 +64,10 @@ fn got(node: &Engine) -> impl Iterator<Item = usize> {
 }
 
 fn has_lost(node: &Engine) -> bool {
-    node.inbox.events.iter().rev().take(3).any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
+    let events = node.inbox.events.iter().rev();
+    events
+        .take_while(|event| !matches!(event, OwnedEvent::Published { .. }))
+        .any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
 }
 
 #[test]
@@ -75,15 +77,15 @@ fn publish_loses_nothing_to_a_subscriber_that_stands_still() {
     side_by_side([(false, "direct"), (true, "direct"), (false, "libzmq")], |(is_numbered, transport)| {
         let (mut call, [mut frozen, mut other]) =
             begin(&vacant(), is_numbered, &format!("--transport {transport}"));
-        feed(&mut call, COUNT);
-        // The other subscriber gets records until the frozen one holds the publisher up.
-        let (mut events, mut since) = (0, Instant::now());
-        turn_until(&mut other, |other| {
-            if std::mem::replace(&mut events, other.inbox.events.len()) != events {
-                since = Instant::now();
-            }
-            since.elapsed() > ms(100)
+        let input = feed(&mut call, COUNT);
+        // The frozen subscriber holds the publisher up when that sleeps beside unread input and owes the other nothing.
+        // libzmq shows no queue, so there the other gets all.
+        wait_until("the publisher stands still", || {
+            while !turn(&mut other) {}
+            let is_held = ioctl_fionread(&input).unwrap() > 0 && sleeps(call.child()) && turn(&mut other);
+            is_held && transport == "direct" || got(&other).next_back() == Some(COUNT - 1)
         });
+        drop(input);
         assert!(call.is_running() || transport == "libzmq");
         turn_until(&mut frozen, |frozen| (turn(&mut other), has_lost(frozen) && !call.is_running()).1);
         call.succeeds();
@@ -93,14 +95,14 @@ fn publish_loses_nothing_to_a_subscriber_that_stands_still() {
 
 #[test]
 fn publish_fails_if_a_subscriber_dies_with_unread_records() {
-    // The few records fit the sockets, and the many do not.
-    side_by_side([1, 20_000], |count| {
-        let at = vacant();
+    // The one record fits the sockets. The many do not, because the buffers of a path do not grow.
+    let path = wakeful_testkit::any_path().to_string();
+    side_by_side([(1, vacant(), "it had read all"), (2_000, path, "the end")], |(count, at, before)| {
         let mut dying = Node::subscriber(&[&at], "--subscribe t --transport direct");
         let (mut call, [mut witness]) = begin(&at, false, "");
         dying.next("published");
         dying.signal(Signal::STOP);
-        feed(&mut call, count);
+        drop(feed(&mut call, count));
         turn_until(
             &mut witness,
             |witness| if count == 1 { has_lost(witness) } else { got(witness).next().is_some() },
@@ -108,7 +110,7 @@ fn publish_fails_if_a_subscriber_dies_with_unread_records() {
         assert!(call.is_running());
         drop(dying);
         turn_until(&mut witness, |_| !call.is_running());
-        call.fails(1, "a subscriber left before");
+        call.fails(1, &format!("a subscriber left before {before}"));
     });
 }
 
@@ -128,7 +130,7 @@ fn publish_counts_only_subscribers_of_its_topic() {
 #[test]
 fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
     let (_publisher, at) = Node::publisher("--numbered");
-    let ready = Call::start(&format!("ping --fanout ticks --connect {at}"), b"").succeeds();
+    let ready = Call::start(&format!("ping --fanout ticks --connect {at} --timeout 60000"), b"").succeeds();
     assert_eq!(ready, format!("the publisher at {at} is ready\n").as_bytes());
     let began = Instant::now();
     times_out(&format!("ping --fanout nosuch --connect {at}"), "another channel");
@@ -139,9 +141,9 @@ fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
 fn ping_finds_a_classic_publisher_by_its_beacon() {
     let mut publisher = Engine::new();
     let at = publisher.engine.broadcast(Publisher::new("other".parse().unwrap(), any())).unwrap();
-    let mut ping = Call::start(&format!("ping --fanout ticks --connect {at}"), b"");
+    let mut ping = Call::start(&format!("ping --fanout ticks --connect {at} --timeout 60000"), b"");
     assert_eq!(publisher.engine.send_beacon(&"ticks".parse().unwrap()), Err(SendError::UnknownChannel));
-    eventually("the end of ping", || {
+    wait_until("the end of ping", || {
         let _ = publisher.turn();
         publisher.engine.send_beacon(&"other".parse().unwrap()).unwrap();
         !ping.is_running()
@@ -180,15 +182,22 @@ fn a_subscriber_of_another_channel_does_not_take_the_place_of_the_right_one() {
             let mut call = Call::start(&format!("publish --channel ticks {flags} --settle {millis} x"), b"");
             let mut stray =
                 Node::start(&format!("subscriber --channel other --connect {at} --subscribe t --numbered"));
-            stray.next_if("refused", |line| line["reason"] == "channelMismatch");
+            let mut has_refused = || {
+                stray.catch_up();
+                stray.all("refused").iter().any(|line| line["reason"] == "channelMismatch")
+            };
+            wait_until("the refusal", || has_refused() || !call.is_running());
+            if !has_refused() {
+                return Err("the stray subscriber has not refused in time".to_owned());
+            }
             drop(stray);
             let mut right = Node::subscriber(&[&at], "--subscribe t --numbered");
-            eventually("the end of publish", || !call.is_running());
-            if right.snapshot()["sources"] == json!([]) && right.all("published").is_empty() {
+            wait_until("the end of publish", || !call.is_running());
+            right.until(|seen| seen["sources"] == json!([]));
+            if right.all("published").is_empty() {
                 return Err("the record went to the stray subscriber".to_owned());
             }
             call.succeeds();
-            right.until(|seen| seen["sources"] == json!([]));
             assert_eq!(right.all("published")[0]["parts"], json!(["x"]));
             Ok(())
         });

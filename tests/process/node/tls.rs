@@ -63,8 +63,15 @@ impl Folder {
         (status.code().unwrap(), String::from_utf8([stdout, stderr].concat()).unwrap())
     }
 
+    /// Asks as `trader`.
+    fn request(&self, to: &str) -> (i32, String) {
+        self.run(&format!("request {to} --timeout 60000 {} hello", self.flags("trader")))
+    }
+
     fn server(&self, more: &str) -> (Node, String) {
-        Node::server(&format!("--transport direct --echo {} {more}", self.flags("orders")))
+        let server =
+            "server --channel orders --bind tcp://127.0.0.1:0 --rid gateway --transport direct --echo";
+        Node::listening(&format!("{server} {} {more}", self.flags("orders")))
     }
 
     fn sessions(&self, scheme: &str) -> (Node, String) {
@@ -115,8 +122,7 @@ fn a_node_reloads_its_files_and_keeps_its_peers_until_it_closes_the_untrusted() 
 fn a_request_takes_the_direct_transport_by_itself_and_says_what_it_lacks() {
     let folder = Folder::of(&Authority::new("ours"));
     let (_server, at) = folder.server("");
-    let request = |flags: &str| folder.run(&format!("request --channel orders --connect {at} {flags} hello"));
-    assert_eq!(request(&folder.flags("trader")), (0, "hello\n".into()));
+    assert_eq!(folder.request(&format!("--channel orders --connect {at}")), (0, "hello\n".into()));
     let flags = format!("request --channel orders --connect {at} --tls-ca {}/ca.pem hello", folder.path());
     times_out(&flags, "give --tls-cert");
 }
@@ -161,8 +167,11 @@ fn keys_of_each_kind_and_form_that_openssl_writes_work_or_are_refused_with_their
     ] {
         folder.shell(&format!("openssl {key}; {signed}"));
         let (_server, at) = folder.server("");
-        let request = format!("request --channel orders --connect {at} {} hello", folder.flags("trader"));
-        assert_eq!(folder.run(&request), (0, "hello\n".into()), "{key}");
+        assert_eq!(
+            folder.request(&format!("--channel orders --connect {at}")),
+            (0, "hello\n".into()),
+            "{key}"
+        );
     }
     let own = "-inkey trader.key -in trader.pem";
     for (script, why) in [
@@ -221,9 +230,10 @@ fn python_dials_each_kind_of_listener_and_answers_a_session_dialler() {
         }
         let mut listener = peer(["listen", "0", version]).stdout(Stdio::piped()).spawn().unwrap();
         let port = BufReader::new(listener.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        let request =
-            format!("request --session --connect tls://localhost:{port} {} hello", folder.flags("trader"));
-        assert_eq!(folder.run(&request), (0, "HELLO\n".into()));
+        assert_eq!(
+            folder.request(&format!("--session --connect tls://localhost:{port}")),
+            (0, "HELLO\n".into())
+        );
         assert!(listener.wait().unwrap().success());
     }
 }
