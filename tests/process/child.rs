@@ -7,9 +7,27 @@ use std::sync::{Mutex, OnceLock};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::{descriptor_counts, exhaustion, failing_poller, fork, leaks, log_volume, scarcity, wall_clock};
+use crate::{descriptor_counts, exhaustion, fork, scarcity};
 
 const SCENE: &str = "WAKEFUL_SCENE";
+
+/// Runs the calling test again in a child process, and there plays `scene`.
+pub fn alone(scene: impl FnOnce()) {
+    alone_with(|command| command, scene);
+}
+
+pub fn alone_with(prepare: impl FnOnce(&mut Command) -> &mut Command, scene: impl FnOnce()) {
+    if env::var_os(SCENE).is_some() {
+        return scene();
+    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    command
+        .args([std::thread::current().name().unwrap(), "--exact", "--include-ignored"])
+        .env(SCENE, "alone");
+    let output = prepare(&mut command).output().unwrap();
+    let [said, error] = [&output.stdout, &output.stderr].map(|said| String::from_utf8_lossy(said));
+    assert!(output.status.success() && said.contains(" 1 passed"), "{said}{error}");
+}
 
 /// Starts a scene. The first argument is its name.
 pub fn start(arguments: &[&str]) -> Process {
@@ -90,28 +108,18 @@ fn a_scene_runs_in_a_process_of_its_own() {
         return assert_eq!(scene.said("id"), scene.child.id().to_string());
     };
     let words: Vec<&str> = scene.split(' ').collect();
-    log::set_logger(&Lines).unwrap();
-    log::set_max_level(log::LevelFilter::Warn);
+    record_log(log::LevelFilter::Warn);
     match words[..] {
         ["open", what, limit] => scarcity::open(what, limit.parse().unwrap()),
         ["dial", limit, port] => exhaustion::dial(limit.parse().unwrap(), port.parse().unwrap()),
-        ["blind", file] => failing_poller::play(file),
-        ["direct-price"] => crate::direct::price(),
-        ["direct-pipe"] => crate::direct::broken_pipe(),
         ["id"] => println!("id: {}", std::process::id()),
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
         ["heartbeat", at] => crate::aborts::send_a_heartbeat(&at.parse().unwrap()),
-        ["interrupted"] => crate::listening::interrupted(),
-        ["abstract"] => crate::listening::beside_a_file(),
         ["link-local"] => crate::listening::link_local(),
         ["fork"] => fork::play(),
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         ["allocator", kind] => crate::memory::play(kind == "mesh"),
-        ["secret"] => crate::secret::play(),
-        ["noise"] => log_volume::play(),
         ["price"] => descriptor_counts::say(),
-        ["remains"] => leaks::play(),
-        ["set-back", file] => wall_clock::play(file),
         ["serve", limit] => exhaustion::serve(limit.parse().unwrap()),
         #[cfg(target_os = "linux")]
         ["starved"] => crate::starved::serve(),
@@ -162,8 +170,14 @@ pub fn per_context() -> usize {
     3 * per_mailbox() + 2
 }
 
-/// Returns how many lines the engine has logged under targets with this prefix. Only warnings and errors
-/// count, unless the scene sets another log level. The warning of a stall does not: a busy machine causes it.
+/// Records the engine's log lines up to this level.
+pub fn record_log(level: log::LevelFilter) {
+    log::set_logger(&Lines).unwrap();
+    log::set_max_level(level);
+}
+
+/// Returns how many lines the engine has logged under targets with this prefix. The warning of a stall does not
+/// count, because a busy machine causes it.
 pub fn logged(target: &str) -> usize {
     let counts = |line: &&String| line.starts_with(target) && !line.contains("the host turned too late");
     LOGGED.lock().unwrap().iter().filter(counts).count()

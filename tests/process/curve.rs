@@ -1,7 +1,6 @@
 //! Tests 10,000 refused connection attempts. The clients know the server's public key, but the server does
 //! not allow their own key.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, thread};
@@ -9,7 +8,7 @@ use std::{fs, thread};
 use wakeful::{Endpoint, KeyPair, OwnedEvent, RouteState, Server};
 use wakeful_testkit::{Node, any, channel, keys::pair, rid, s, settle, until, until_ready, wait_until};
 
-use crate::child::descriptors;
+use crate::child::{self, descriptors};
 
 const ATTEMPTS: u64 = 10_000;
 /// The attempts of the first round. They bring memory and descriptors to the level that refused clients need.
@@ -47,25 +46,14 @@ fn memory() -> usize {
     pages * 4 / 1024
 }
 
-/// The test below runs itself again in a new process, with this variable set. There, no other test changes
-/// the memory and the descriptors that it counts.
-const ALONE: &str = "KEYS_ALONE";
-
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
 fn ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors() {
+    child::alone(refuse_a_crowd);
+}
+
+fn refuse_a_crowd() {
     let (own, known) = (pair(), pair());
-    if std::env::var_os(ALONE).is_none() {
-        let name = "curve::ten_thousand_refused_clients_raise_neither_memory_nor_file_descriptors";
-        let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--ignored", "--nocapture", name])
-            .env(ALONE, "yes")
-            .output()
-            .unwrap();
-        let told = [output.stdout, output.stderr].map(|told| String::from_utf8_lossy(&told).into_owned());
-        assert!(output.status.success() && told[0].contains("1 passed"), "{told:?}");
-        return;
-    }
     let mut server = Node::new();
     let bound = Server::new(channel(), rid("server"), any()).keys(own.clone()).allowed_keys([known.public]);
     let bound = server.engine.serve(bound).unwrap();

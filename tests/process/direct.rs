@@ -13,75 +13,67 @@ use crate::child;
 #[test]
 #[cfg(target_os = "linux")]
 fn the_direct_transport_starts_no_thread_and_takes_one_file_descriptor_for_each_socket() {
-    let mut scene = child::start(&["direct-price"]);
-    for (what, descriptors) in
-        [("engine", 2), ("server", 1), ("publisher", 1), ("dials", 2), ("accepted", 1), ("dropped", -7)]
-    {
-        assert_eq!(scene.said(what), format!("{descriptors} file descriptors, 0 threads"), "{what}");
-    }
-}
-
-pub fn price() {
-    let held = || {
-        [child::descriptors(), std::fs::read_dir("/proc/self/task").unwrap().count()]
-            .map(|it| i64::try_from(it).unwrap())
-    };
-    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mute = Endpoint::try_from(mute.local_addr().unwrap()).map(|at| (mute, at)).unwrap();
-    let mut before = held();
-    let mut say = |what: &str, own: i64| {
-        let now = held();
-        println!("{what}: {} file descriptors, {} threads", now[0] - before[0] - own, now[1] - before[1]);
-        before = now;
-    };
-    transport::pin(Transport::Direct);
-    let mut engine = transport::engine(Config::default());
-    say("engine", 0);
-    let at = Endpoint::try_from(&engine.serve(Server::new(channel(), rid("a"), any())).unwrap()).unwrap();
-    say("server", 0);
-    engine.broadcast(Publisher::new("ticks".parse().unwrap(), any())).unwrap();
-    say("publisher", 0);
-    engine.connect(Client::new(channel(), rid("a")).server(mute.1.clone())).unwrap();
-    engine.subscribe(Subscriber::new("ticks".parse().unwrap()).publisher(mute.1.clone())).unwrap();
-    let _ = engine.turn(&mut Inbox::default());
-    say("dials", 0);
-    let _stranger = connect(&at);
-    wait_until("accepted", || {
+    child::alone(|| {
+        let held = || {
+            [child::descriptors(), std::fs::read_dir("/proc/self/task").unwrap().count()]
+                .map(|it| i64::try_from(it).unwrap())
+        };
+        let mute = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mute = Endpoint::try_from(mute.local_addr().unwrap()).map(|at| (mute, at)).unwrap();
+        let mut before = held();
+        let mut takes = |what: &str, descriptors: i64| {
+            let now = held();
+            assert_eq!([now[0] - before[0], now[1] - before[1]], [descriptors, 0], "{what}");
+            before = now;
+        };
+        transport::pin(Transport::Direct);
+        let mut engine = transport::engine(Config::default());
+        takes("engine", 2);
+        let at = Endpoint::try_from(&engine.serve(Server::new(channel(), rid("a"), any())).unwrap()).unwrap();
+        takes("server", 1);
+        engine.broadcast(Publisher::new("ticks".parse().unwrap(), any())).unwrap();
+        takes("publisher", 1);
+        engine.connect(Client::new(channel(), rid("a")).server(mute.1.clone())).unwrap();
+        engine.subscribe(Subscriber::new("ticks".parse().unwrap()).publisher(mute.1.clone())).unwrap();
         let _ = engine.turn(&mut Inbox::default());
-        engine.snapshot().silent == 1
+        takes("dials", 2);
+        let _stranger = connect(&at);
+        wait_until("accepted", || {
+            let _ = engine.turn(&mut Inbox::default());
+            engine.snapshot().silent == 1
+        });
+        takes("accepted, and the socket of the stranger", 1 + 1);
+        drop(engine);
+        takes("dropped", -7);
     });
-    say("accepted", 1);
-    drop(engine);
-    say("dropped", 0);
 }
 
 /// A host in C does not ignore `SIGPIPE`, as one in Rust does.
 #[test]
 fn a_write_to_a_peer_that_has_gone_raises_no_signal() {
-    assert_eq!(child::start(&["direct-pipe"]).said("raised"), "false");
-}
-
-pub fn broken_pipe() {
-    let raised = std::sync::Arc::default();
-    signal_hook::flag::register(signal_hook::consts::SIGPIPE, std::sync::Arc::clone(&raised)).unwrap();
-    transport::pin(Transport::Direct);
-    for bytes in [1, 100_000] {
-        let (mut node, at) = Node::server("server");
-        let hello = head(HELLO, &Admission::client("peer").bytes());
-        let requests = record(&[&channel_request(1, CHANNEL), b"?"]).repeat(20);
-        let mut peer = connect(&at);
-        peer.write_all(
-            &[greeting(), ready("DEALER", b""), record(&[&hello]), record(&[&probe(1)]), requests].concat(),
-        )
-        .unwrap();
-        until(&mut [&mut node], "the requests", |nodes| nodes[0].engine.snapshot().replies == 20);
-        drop(peer);
-        for event in node.events() {
-            if let wakeful::OwnedEvent::Request { token, .. } = event {
-                node.engine.reply(token, &[&vec![0; bytes]]).unwrap();
+    child::alone(|| {
+        let raised = std::sync::Arc::default();
+        signal_hook::flag::register(signal_hook::consts::SIGPIPE, std::sync::Arc::clone(&raised)).unwrap();
+        transport::pin(Transport::Direct);
+        for bytes in [1, 100_000] {
+            let (mut node, at) = Node::server("server");
+            let hello = head(HELLO, &Admission::client("peer").bytes());
+            let requests = record(&[&channel_request(1, CHANNEL), b"?"]).repeat(20);
+            let mut peer = connect(&at);
+            peer.write_all(
+                &[greeting(), ready("DEALER", b""), record(&[&hello]), record(&[&probe(1)]), requests]
+                    .concat(),
+            )
+            .unwrap();
+            until(&mut [&mut node], "the requests", |nodes| nodes[0].engine.snapshot().replies == 20);
+            drop(peer);
+            for event in node.events() {
+                if let wakeful::OwnedEvent::Request { token, .. } = event {
+                    node.engine.reply(token, &[&vec![0; bytes]]).unwrap();
+                }
             }
+            until_lost(&mut [&mut node]);
         }
-        until_lost(&mut [&mut node]);
-    }
-    println!("raised: {}", raised.load(std::sync::atomic::Ordering::SeqCst));
+        assert!(!raised.load(std::sync::atomic::Ordering::SeqCst));
+    });
 }

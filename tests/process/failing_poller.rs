@@ -12,34 +12,21 @@ use crate::child;
 #[test]
 #[ignore = "needs a C compiler"]
 fn each_wait_and_turn_reports_a_failing_poller_but_the_log_gets_one_line() {
-    let shim = child::shim();
     let file = env::temp_dir().join(format!("wakeful-blind-{}", process::id()));
-    let file = file.to_str().unwrap();
-    let mut scene = child::start_with(&["blind", file], &[("LD_PRELOAD", &shim), ("WAKEFUL_BLIND", file)]);
-    assert_eq!(scene.said("seeing"), "Ok(()) None");
-    let _ = scene.said("blind now");
-    assert_eq!(scene.said("blind"), format!("{:?} {:?}", Err::<(), _>(EBADF), Some(EBADF)));
-    assert_eq!(scene.said("log lines"), "1");
-    assert_eq!(scene.said("seeing again"), "Ok(()) None");
-}
-
-const EBADF: IoError = IoError::System { errno: 9 };
-
-/// Waits and turns with a working poller, then a hundred times with a failing one, then with a working one
-/// again.
-pub fn play(file: &str) {
-    let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
-    let mut look = || {
-        let waited = engine.wait(Some(ms(1)));
-        format!("{waited:?} {:?}", engine.turn(&mut inbox).poll_error)
-    };
-    println!("seeing: {}", look());
-    File::create(file).unwrap();
-    println!("blind now: yes");
-    let last = (0..100).map(|_| look()).last().unwrap();
-    println!("blind: {last}");
-    println!("log lines: {}", child::logged("wakeful"));
-    std::fs::remove_file(file).unwrap();
-    println!("seeing again: {}", look());
-    process::exit(0);
+    child::alone_with(
+        |command| command.env("LD_PRELOAD", child::shim()).env("WAKEFUL_BLIND", file),
+        || {
+            const EBADF: IoError = IoError::System { errno: 9 };
+            child::record_log(log::LevelFilter::Warn);
+            let file = env::var("WAKEFUL_BLIND").unwrap();
+            let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
+            let mut look = || (engine.wait(Some(ms(1))), engine.turn(&mut inbox).poll_error);
+            assert_eq!(look(), (Ok(()), None));
+            File::create(&file).unwrap();
+            (0..100).for_each(|_| assert_eq!(look(), (Err(EBADF), Some(EBADF))));
+            assert_eq!(child::logged("wakeful"), 1);
+            std::fs::remove_file(file).unwrap();
+            assert_eq!(look(), (Ok(()), None));
+        },
+    );
 }

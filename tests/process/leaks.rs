@@ -15,12 +15,47 @@ use crate::child;
 #[test]
 #[cfg(target_os = "linux")]
 fn unregistering_or_stopping_everything_leaves_no_file_descriptor_and_no_thread() {
-    let mut scene = child::start(&["remains"]);
-    let context = scene.said("context");
-    for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
-        assert_eq!(scene.said(what), context, "{what}");
-        assert_eq!(scene.said("dropped"), "0", "{what}");
-    }
+    child::alone(|| {
+        let chosen = transport::next();
+        transport::pin(chosen);
+        // On libzmq the engine keeps one context, with two threads, until it is dropped.
+        let context = if chosen == wakeful::Transport::Libzmq { (child::per_context(), 2) } else { (0, 0) };
+        for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
+            let outside = held();
+            let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
+            let engine_alone = held();
+            register_all(&mut engine);
+            come_to_be_ready(&mut engine, &mut inbox);
+            engine.request(&channel(), &[b"?"], s(60)).unwrap();
+            match what {
+                "unregistered" => unregister_all(&mut engine),
+                "unregistered again" => {
+                    for _ in 0..3 {
+                        unregister_all(&mut engine);
+                        register_all(&mut engine);
+                        come_to_be_ready(&mut engine, &mut inbox);
+                    }
+                    unregister_all(&mut engine);
+                }
+                "relocated" => engine.relocate(std::time::Instant::now() + ms(300)).unwrap(),
+                "drained" => engine.drain(std::time::Instant::now() + ms(300)).unwrap(),
+                _ => engine.stop(&mut inbox),
+            }
+            // A background close gives the last records 200 ms, and then needs a little more time.
+            wait_until(what, || {
+                engine.wait(Some(ms(1))).unwrap();
+                let _ = engine.turn(&mut inbox);
+                let stops = what.ends_with("ed") && !what.starts_with("un");
+                let is_over = !stops || engine.snapshot().host == HostState::Stopped;
+                is_over && beyond(engine_alone) == context
+            });
+            assert_eq!(beyond(engine_alone), context, "{what}");
+            drop(engine);
+            assert_eq!(beyond(outside).0, 0, "{what}");
+            // The system lists a thread for a moment after it was joined.
+            wait_until("no thread is left", || beyond(outside).1 == 0);
+        }
+    });
 }
 
 /// Returns the numbers of open descriptors and of threads of this process.
@@ -69,49 +104,4 @@ fn come_to_be_ready(engine: &mut Engine, inbox: &mut Inbox) {
         let _ = engine.turn(inbox);
         engine.snapshot().connections.len() == 2
     });
-}
-
-pub fn play() {
-    let chosen = transport::next();
-    transport::pin(chosen);
-    // On libzmq the engine keeps one context, with two threads, until it is dropped.
-    let context = if chosen == wakeful::Transport::Libzmq { (child::per_context(), 2) } else { (0, 0) };
-    println!("context: {context:?}");
-    for what in ["unregistered", "unregistered again", "relocated", "drained", "stopped"] {
-        let outside = held();
-        let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
-        let engine_alone = held();
-        register_all(&mut engine);
-        come_to_be_ready(&mut engine, &mut inbox);
-        engine.request(&channel(), &[b"?"], s(60)).unwrap();
-        match what {
-            "unregistered" => unregister_all(&mut engine),
-            "unregistered again" => {
-                for _ in 0..3 {
-                    unregister_all(&mut engine);
-                    register_all(&mut engine);
-                    come_to_be_ready(&mut engine, &mut inbox);
-                }
-                unregister_all(&mut engine);
-            }
-            "relocated" => engine.relocate(std::time::Instant::now() + ms(300)).unwrap(),
-            "drained" => engine.drain(std::time::Instant::now() + ms(300)).unwrap(),
-            _ => engine.stop(&mut inbox),
-        }
-        // A background close gives the last records 200 ms, and then needs a little more time.
-        wait_until(what, || {
-            engine.wait(Some(ms(1))).unwrap();
-            let _ = engine.turn(&mut inbox);
-            let stops = what.ends_with("ed") && !what.starts_with("un");
-            let is_over = !stops || engine.snapshot().host == HostState::Stopped;
-            is_over && beyond(engine_alone) == context
-        });
-        println!("{what}: {:?}", beyond(engine_alone));
-        drop(engine);
-        let descriptors = beyond(outside).0;
-        // The system lists a thread for a moment after it was joined.
-        wait_until("no thread is left", || beyond(outside).1 == 0);
-        println!("dropped: {descriptors}");
-    }
-    std::process::exit(0);
 }

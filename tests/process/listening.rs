@@ -11,41 +11,39 @@ use crate::child;
 
 #[test]
 fn signals_fail_no_registration_and_leak_no_file_descriptor() {
-    let variables = [("LD_PRELOAD", &*child::shim()), ("WAKEFUL_INTERRUPTED", "yes")];
-    assert_eq!(child::start_with(&["interrupted"], &variables).said("leaked"), "0");
-}
-
-pub fn interrupted() {
-    let before = child::descriptors();
-    let bare = zmq::Context::new().socket(zmq::PUB).unwrap();
-    assert!((0..100).any(|at| bare.bind(&format!("inproc://{at}")) == Err(zmq::Error::EINTR)));
-    drop(bare);
-    for _ in 0..20 {
-        let (mut server, at) = Node::server("server");
-        // No virtual time passes, so the first attempt must succeed.
-        until_ready(&mut [&mut server, &mut Node::client("client", &at)], 1);
-    }
-    // A node finishes its drop on another thread.
-    wait_until("no file descriptor is left", || child::descriptors() == before);
-    println!("leaked: {}", child::descriptors() - before);
+    child::alone_with(
+        |command| command.env("LD_PRELOAD", child::shim()).env("WAKEFUL_INTERRUPTED", "yes"),
+        || {
+            let before = child::descriptors();
+            let bare = zmq::Context::new().socket(zmq::PUB).unwrap();
+            assert!((0..100).any(|at| bare.bind(&format!("inproc://{at}")) == Err(zmq::Error::EINTR)));
+            drop(bare);
+            for _ in 0..20 {
+                let (mut server, at) = Node::server("server");
+                // No virtual time passes, so the first attempt must succeed.
+                until_ready(&mut [&mut server, &mut Node::client("client", &at)], 1);
+            }
+            // A node finishes its drop on another thread.
+            wait_until("no file descriptor is left", || child::descriptors() == before);
+        },
+    );
 }
 
 #[test]
 fn an_abstract_name_does_not_delete_a_file_of_that_name() {
-    assert_eq!(child::start(&["abstract"]).said("the file holds"), "precious");
-}
-
-pub fn beside_a_file() {
-    let folder = tempfile::tempdir().unwrap();
-    env::set_current_dir(&folder).unwrap();
-    let name = format!("@orders-{}", std::process::id());
-    fs::write(&name, "precious").unwrap();
-    let server = Server::new(channel(), rid("server"), format!("ipc://{name}").parse().unwrap());
-    let refused = Node::new().engine.serve(server);
-    assert!(matches!(refused, Err(RegisterError::Io { error: IoError::AddressInUse, .. })), "{refused:?}");
-    let content = fs::read_to_string(name).unwrap();
-    drop(folder);
-    println!("the file holds: {content}");
+    child::alone(|| {
+        let folder = tempfile::tempdir().unwrap();
+        env::set_current_dir(&folder).unwrap();
+        let name = format!("@orders-{}", std::process::id());
+        fs::write(&name, "precious").unwrap();
+        let server = Server::new(channel(), rid("server"), format!("ipc://{name}").parse().unwrap());
+        let refused = Node::new().engine.serve(server);
+        assert!(
+            matches!(refused, Err(RegisterError::Io { error: IoError::AddressInUse, .. })),
+            "{refused:?}"
+        );
+        assert_eq!(fs::read_to_string(name).unwrap(), "precious");
+    });
 }
 
 #[test]

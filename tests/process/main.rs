@@ -1,9 +1,8 @@
 //! Tests how an engine and its process affect each other. The tests cover file descriptors that run out, the
 //! number of descriptors for each topology, a fork, a wall clock that is set back, and a poller that fails.
 //!
-//! Each test runs its engine in a child process, called a scene. The child is this test program, started with
-//! the name of the scene. It needs its own process, because a limit of descriptors and an abort affect a
-//! whole process.
+//! Each test runs its engine in a child process, because a limit of descriptors and an abort affect a whole process.
+//! The child is this test program. It runs the same test alone, or a named scene with which the test talks.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 mod aborts;
@@ -25,6 +24,7 @@ mod node;
 mod resend_example;
 mod scarcity;
 mod secret;
+mod sessions;
 #[cfg(target_os = "linux")]
 mod starved;
 mod wall_clock;

@@ -4,14 +4,16 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::{WATCHDOG, Watchdog, example, ms};
 
+use crate::node::call::Call;
+
 /// The running metrics example. Dropping it kills the process.
 struct Example {
-    child: Child,
+    _process: Call,
     at: SocketAddr,
 }
 
@@ -26,7 +28,7 @@ impl Example {
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let at =
             line.trim().strip_prefix("metrics at http://").and_then(|rest| rest.strip_suffix("/metrics"));
-        Self { child, at: at.expect(&line).parse().unwrap() }
+        Self { _process: Call(Some(child)), at: at.expect(&line).parse().unwrap() }
     }
 
     /// Sends `request` and returns the answer. The answer ends when the server closes the connection.
@@ -60,13 +62,6 @@ impl Example {
             watchdog.check(format_args!("{what}: {exposed:?}"));
             std::thread::sleep(ms(50));
         }
-    }
-}
-
-impl Drop for Example {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
     }
 }
 

@@ -8,44 +8,41 @@ use crate::child;
 
 #[test]
 fn a_secret_appears_in_no_debug_text_log_line_snapshot_or_metric() {
-    let printed = child::start(&["secret"]).said("printed");
-    assert!(printed.contains("Secret(..)") && printed.contains("SecretRefused"));
-    assert!(
-        !printed.contains("sesame") && !printed.contains(format!("{:?}", b"sesame").trim_matches(['[', ']']))
-    );
-}
-
-pub fn play() {
-    log::set_max_level(log::LevelFilter::Trace);
-    let [right, wrong] = ["sesame", "sesame seed"].map(|text| Secret::new(text).unwrap());
-    let server = Server::new(channel(), rid("a"), any()).secret(right.clone());
-    let publisher = Publisher::new(named("ticks"), any()).secret(right.clone());
-    let node = listening("a").secret(right.clone());
-    let mut printed = vec![format!("{server:?} {publisher:?} {node:?}")];
-    let (mut listener, node) = Node::listens(node);
-    let [server, publisher] = [listener.engine.serve(server), listener.engine.broadcast(publisher)]
-        .map(|bound| Endpoint::try_from(&bound.unwrap()).unwrap());
-    let [mut friend, mut stranger] = [right, wrong].map(|secret| {
-        let (mut dialler, _) = Node::join(plain("b").peer(node.clone()).secret(secret.clone()));
-        let client = Client::new(channel(), rid("b")).server(server.clone()).secret(secret.clone());
-        let subscriber = Subscriber::new(named("ticks")).publisher(publisher.clone()).secret(secret);
-        printed.push(format!("{client:?} {subscriber:?}"));
-        dialler.engine.connect(client).unwrap();
-        dialler.engine.subscribe(subscriber).unwrap();
-        dialler
+    child::alone(|| {
+        child::record_log(log::LevelFilter::Trace);
+        let [right, wrong] = ["sesame", "sesame seed"].map(|text| Secret::new(text).unwrap());
+        let server = Server::new(channel(), rid("a"), any()).secret(right.clone());
+        let publisher = Publisher::new(named("ticks"), any()).secret(right.clone());
+        let node = listening("a").secret(right.clone());
+        let mut printed = vec![format!("{server:?} {publisher:?} {node:?}")];
+        let (mut listener, node) = Node::listens(node);
+        let [server, publisher] = [listener.engine.serve(server), listener.engine.broadcast(publisher)]
+            .map(|bound| Endpoint::try_from(&bound.unwrap()).unwrap());
+        let [mut friend, mut stranger] = [right, wrong].map(|secret| {
+            let (mut dialler, _) = Node::join(plain("b").peer(node.clone()).secret(secret.clone()));
+            let client = Client::new(channel(), rid("b")).server(server.clone()).secret(secret.clone());
+            let subscriber = Subscriber::new(named("ticks")).publisher(publisher.clone()).secret(secret);
+            printed.push(format!("{client:?} {subscriber:?}"));
+            dialler.engine.connect(client).unwrap();
+            dialler.engine.subscribe(subscriber).unwrap();
+            dialler
+        });
+        until(&mut [&mut listener, &mut friend, &mut stranger], "admitted or refused", |nodes| {
+            nodes[0].ready_peers() == 2 && nodes[2].inbox.events.len() >= 3
+        });
+        for Node { engine, inbox, .. } in [&listener, &friend, &stranger] {
+            printed.push(format!(
+                "{engine:?} {0} {0:?} {1} {2:?}",
+                engine.snapshot(),
+                engine.metrics(),
+                inbox.events
+            ));
+        }
+        drop([listener, friend, stranger].map(Node::into_engine));
+        assert!(child::logged("wakeful") > 0);
+        let printed = format!("{printed:?} {:?}", child::LOGGED.lock().unwrap());
+        assert!(printed.contains("Secret(..)") && printed.contains("SecretRefused"));
+        let bytes = format!("{:?}", b"sesame");
+        assert!(!printed.contains("sesame") && !printed.contains(bytes.trim_matches(['[', ']'])));
     });
-    until(&mut [&mut listener, &mut friend, &mut stranger], "admitted or refused", |nodes| {
-        nodes[0].ready_peers() == 2 && nodes[2].inbox.events.len() >= 3
-    });
-    for Node { engine, inbox, .. } in [&listener, &friend, &stranger] {
-        printed.push(format!(
-            "{engine:?} {0} {0:?} {1} {2:?}",
-            engine.snapshot(),
-            engine.metrics(),
-            inbox.events
-        ));
-    }
-    drop([listener, friend, stranger].map(Node::into_engine));
-    assert!(child::logged("wakeful") > 0);
-    println!("printed: {printed:?} {:?}", child::LOGGED.lock().unwrap());
 }

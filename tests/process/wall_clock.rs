@@ -15,19 +15,16 @@ use crate::child;
 #[test]
 #[ignore = "needs a C compiler"]
 fn setting_the_wall_clock_back_does_not_delay_a_drop() {
-    let shim = child::shim();
     let file = env::temp_dir().join(format!("wakeful-set-back-{}", process::id()));
-    let file = file.to_str().unwrap();
-    let mut scene =
-        child::start_with(&["set-back", file], &[("LD_PRELOAD", &shim), ("WAKEFUL_SET_BACK", file)]);
-    let took: u64 = scene.said("took ms").parse().unwrap();
+    child::alone_with(
+        |command| command.env("LD_PRELOAD", child::shim()).env("WAKEFUL_SET_BACK", &file),
+        play,
+    );
     let _ = std::fs::remove_file(file);
-    assert!(took >= 150, "the drop did not wait for the peer, so this test shows nothing: {took} ms");
-    assert!(took < 30_000, "the drop took {took} ms");
 }
 
 /// Drops an engine while it sends to a peer that reads nothing, and sets the clock back meanwhile.
-pub fn play(file: &str) {
+fn play() {
     transport::only_libzmq("only its timers follow the wall clock");
     let mut engine = transport::engine(Config::default());
     let any = "tcp://127.0.0.1:0".parse().unwrap();
@@ -51,13 +48,14 @@ pub fn play(file: &str) {
     });
     // The reply is larger than the kernel's buffers.
     engine.outbox().reply(token.expect("the request arrives"), &[&vec![7; 64 << 20]]).unwrap();
-    let file = file.to_owned();
+    let file = env::var("WAKEFUL_SET_BACK").unwrap();
     thread::spawn(move || {
         thread::sleep(ms(100));
         File::create(file).unwrap();
     });
     let begin = Instant::now();
     drop(engine);
-    println!("took ms: {}", begin.elapsed().as_millis());
-    process::exit(0);
+    let took = begin.elapsed().as_millis();
+    assert!(took >= 150, "the drop did not wait for the peer, so this test shows nothing: {took} ms");
+    assert!(took < 30_000, "the drop took {took} ms");
 }

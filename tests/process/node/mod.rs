@@ -4,7 +4,7 @@
 
 mod bytes;
 mod cable;
-mod call;
+pub mod call;
 mod curve;
 mod fanout;
 mod keys;

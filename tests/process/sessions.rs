@@ -1,43 +1,22 @@
 //! Tests of STREAM sessions that need a process of their own.
 
 #[expect(dead_code, reason = "the tests of the engine use the rest")]
-#[path = "engine/sessions/kit.rs"]
+#[path = "../engine/sessions/kit.rs"]
 mod kit;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
-use std::{env, thread};
 
 use log::Level;
-use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process, setrlimit};
+use rustix::process::{Signal, WaitOptions};
 use wakeful::{CloseReason, Failure, OwnedEvent, SessionDialler};
-use wakeful_testkit::{channel, example, ms, s, wait_until};
+use wakeful_testkit::{channel, example, ms, s};
 
+use crate::child::{self, alone, alone_with};
+use crate::node::call::Call;
 use kit::{HI, Rig, Told, closing, endpoint, listener, message, response};
-
-/// Runs the calling test again in a child process, and there plays `scene`.
-fn alone(scene: impl FnOnce()) {
-    alone_with(|_| {}, scene);
-}
-
-fn alone_with(prepare: impl FnOnce(&mut Command), scene: impl FnOnce()) {
-    const IS_CHILD: &str = "WAKEFUL_ALONE";
-    if env::var_os(IS_CHILD).is_some() {
-        return scene();
-    }
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args([thread::current().name().unwrap(), "--exact", "--include-ignored"]).env(IS_CHILD, "yes");
-    prepare(&mut command);
-    let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
-}
-
-fn limit_descriptors(most: u64) {
-    setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..getrlimit(Resource::Nofile) }).unwrap();
-}
 
 fn take_all_descriptors() -> Vec<File> {
     std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
@@ -46,7 +25,7 @@ fn take_all_descriptors() -> Vec<File> {
 #[test]
 fn without_descriptors_a_listener_rests_and_accepts_later() {
     alone(|| {
-        limit_descriptors(64);
+        child::limit(64);
         let mut rig = Rig::with(listener().heartbeat(s(60), s(120)));
         let ((earlier, _), waiting) = (rig.open(), rig.connect());
         let taken = take_all_descriptors();
@@ -69,7 +48,7 @@ fn without_descriptors_a_listener_rests_and_accepts_later() {
 #[test]
 fn without_descriptors_a_dialler_says_so_and_connects_later() {
     alone(|| {
-        limit_descriptors(64);
+        child::limit(64);
         let mut rig = Rig::new();
         let taken = take_all_descriptors();
         rig.node.engine.dial_session(SessionDialler::new(channel(), endpoint(rig.address))).unwrap();
@@ -83,7 +62,7 @@ fn without_descriptors_a_dialler_says_so_and_connects_later() {
 #[test]
 fn clients_that_ignore_their_refusal_hold_at_most_1024_descriptors_and_only_for_2_s() {
     alone(|| {
-        limit_descriptors(2_500);
+        child::limit(2_500);
         let mut rig = Rig::new();
         rig.node.engine.prepare().unwrap();
         let free = take_all_descriptors().len();
@@ -103,7 +82,7 @@ fn clients_that_ignore_their_refusal_hold_at_most_1024_descriptors_and_only_for_
 #[test]
 fn a_whole_crowd_that_the_host_closes_keeps_its_sockets_for_the_last_frames() {
     alone(|| {
-        limit_descriptors(2_500);
+        child::limit(2_500);
         let mut rig = Rig::with(listener().sessions_max(1_100).sessions_per_address_max(1_100));
         let clients: Vec<_> = (0..1_100).map(|_| rig.open()).collect();
         let free = take_all_descriptors().len();
@@ -115,7 +94,7 @@ fn a_whole_crowd_that_the_host_closes_keeps_its_sockets_for_the_last_frames() {
 #[test]
 fn one_address_cannot_pile_up_closing_sockets() {
     alone(|| {
-        limit_descriptors(300);
+        child::limit(300);
         let mut rig = Rig::with(listener().sessions_per_address_max(2));
         let (free, mut clients) = (take_all_descriptors().len(), Vec::new());
         for _ in 0..100 {
@@ -131,7 +110,7 @@ fn one_address_cannot_pile_up_closing_sockets() {
 #[test]
 fn a_crowd_gets_its_pushes_and_the_notice_of_a_drain() {
     alone(|| {
-        limit_descriptors(2_500);
+        child::limit(2_500);
         let mut rig = Rig::new();
         let clients: Vec<_> = (0..1_100).map(|_| rig.open()).collect();
         let mut outbox = rig.outbox();
@@ -149,41 +128,32 @@ fn a_crowd_gets_its_pushes_and_the_notice_of_a_drain() {
 #[test]
 #[ignore = "needs a C compiler"]
 fn a_forked_child_leaves_the_sessions_of_its_parent_alone() {
-    let load_shim = |command: &mut Command| {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/shim.c");
-        let shim = concat!(env!("CARGO_TARGET_TMPDIR"), "/sessions-shim.so");
-        assert!(
-            Command::new("cc")
-                .args(["-shared", "-fPIC", "-o", shim, source, "-ldl"])
-                .status()
-                .unwrap()
-                .success()
-        );
-        command.env("LD_PRELOAD", shim);
-    };
-    alone_with(load_shim, || {
-        // A panic in the forked thread would end the child with 0.
-        const INERT: i32 = 42;
-        let mut rig = Rig::new();
-        let (client, id) = rig.open();
-        let token = rig.asked(&client, 1);
-        rig.write(&client, &message(b"unread"));
-        // With the shim loaded, `parent_id` calls `fork`. It returns 0 in the child.
-        if std::os::unix::process::parent_id() == 0 {
-            assert!(rig.outbox().push(id, HI).is_err() && rig.outbox().session_reply(token, HI).is_err());
-            rig.is_quiet();
-            assert_eq!(rig.node.engine.next_due(), None);
-            drop(rig);
-            std::process::exit(INERT);
-        }
-        let (_, status) = rustix::process::wait(WaitOptions::empty()).unwrap().unwrap();
-        assert_eq!(status.exit_status(), Some(INERT));
-        assert_eq!(rig.payload(), b"unread");
-        rig.outbox().session_reply(token, HI).unwrap();
-        rig.sends(&client, &response(1, b"hi"));
-        rig.answers_ping(&client);
-        rig.open();
-    });
+    alone_with(
+        |command| command.env("LD_PRELOAD", child::shim()),
+        || {
+            // A panic in the forked thread would end the child with 0.
+            const INERT: i32 = 42;
+            let mut rig = Rig::new();
+            let (client, id) = rig.open();
+            let token = rig.asked(&client, 1);
+            rig.write(&client, &message(b"unread"));
+            // With the shim loaded, `parent_id` calls `fork`. It returns 0 in the child.
+            if std::os::unix::process::parent_id() == 0 {
+                assert!(rig.outbox().push(id, HI).is_err() && rig.outbox().session_reply(token, HI).is_err());
+                rig.is_quiet();
+                assert_eq!(rig.node.engine.next_due(), None);
+                drop(rig);
+                std::process::exit(INERT);
+            }
+            let (_, status) = rustix::process::wait(WaitOptions::empty()).unwrap().unwrap();
+            assert_eq!(status.exit_status(), Some(INERT));
+            assert_eq!(rig.payload(), b"unread");
+            rig.outbox().session_reply(token, HI).unwrap();
+            rig.sends(&client, &response(1, b"hi"));
+            rig.answers_ping(&client);
+            rig.open();
+        },
+    );
 }
 
 struct Lines(Mutex<Vec<(Level, String)>>);
@@ -229,39 +199,22 @@ fn clients_cause_few_log_lines_and_put_no_text_into_them() {
     });
 }
 
-/// Dropping this ends the process.
-struct Program(Child);
-
-impl Program {
-    /// Starts a program, and returns its first line, too.
-    fn start(command: &mut Command) -> (Self, String) {
-        let (mut program, mut line) = (Self(command.stdout(Stdio::piped()).spawn().unwrap()), String::new());
-        BufReader::new(program.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        (program, line.trim().to_owned())
-    }
-
-    fn ends_well(&mut self) -> bool {
-        wait_until("the program's end", || self.0.try_wait().unwrap().is_some());
-        self.0.wait().unwrap().success()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
+/// Starts a program, and returns its first line, too.
+fn start(command: &mut Command) -> (Call, String) {
+    let mut program = Call::spawn(command.stdout(Stdio::piped()));
+    let line = BufReader::new(program.child().stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    (program, line)
 }
 
 #[test]
 #[ignore = "needs python3"]
 fn a_python_client_plays_against_the_game_gateway() {
-    let (mut gateway, line) =
-        Program::start(Command::new(example::build("game_gateway")).args(["--seconds", "60"]));
+    let (mut gateway, line) = start(Command::new(example::build("game_gateway")).args(["--seconds", "60"]));
     let port = line.strip_prefix("listening tcp://127.0.0.1:").unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/player.py");
     // These two flags leave Python only its standard library.
-    let (mut player, line) = Program::start(Command::new("python3").args(["-I", "-S", script, port]));
+    let (player, line) = start(Command::new("python3").args(["-I", "-S", script, port]));
     assert_eq!(line, "played");
-    kill_process(Pid::from_child(&gateway.0), Signal::TERM).unwrap();
-    assert!(player.ends_well() && gateway.ends_well());
+    gateway.signal(Signal::TERM);
+    assert!(player.end_unread().status.success() && gateway.end_unread().status.success());
 }
