@@ -12,7 +12,7 @@ use crate::arguments::{Parts, SMALL_BYTES_MAX, choose};
 use crate::errors;
 use crate::events::{Content, Copied, Origin, record};
 use crate::shared::{Shared, lock};
-use crate::values::{Packet, Peer, Session};
+use crate::values::{Packet, Session};
 
 const REASONS: [(&str, DeclineReason); 13] = [
     ("NotFound", DeclineReason::NotFound),
@@ -101,6 +101,15 @@ impl Unsent {
             }
             sent => sent,
         }
+    }
+
+    /// Declines a request that the program will not answer.
+    pub(crate) fn decline(&mut self, engine: &mut w::Engine, token: w::ReplyToken, reason: DeclineReason) {
+        let mut outbox = engine.outbox();
+        if let Err(refused) = self.send(&mut outbox, token, Answer::Decline(reason), usize::MAX) {
+            outbox.forget(refused.token);
+        }
+        outbox.flush();
     }
 
     pub(crate) fn retry(&mut self, engine: &mut w::Engine) {

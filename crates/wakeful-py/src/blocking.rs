@@ -125,7 +125,7 @@ impl Engine {
     }
 
     /// Waits for what was sent, stops the engine, and frees its sockets. Without a time-out it waits as long as the
-    /// backlog moves. Returns the number of messages that are not confirmed. Any thread may call this.
+    /// backlog moves. Returns the final value of `unconfirmed`. Any thread may call this.
     #[pyo3(signature = (timeout = None))]
     fn close(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.0.close(py, time_out(timeout)?)

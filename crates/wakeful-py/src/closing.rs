@@ -18,18 +18,26 @@ pub(crate) struct Linger {
     backlog: Backlog,
     /// The accepted sessions that may not have read all yet.
     sessions: usize,
+    /// The received messages that the close has given up.
+    untaken: u64,
 }
 
 impl Linger {
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
-        Self { timeout, end: now() + timeout.unwrap_or(PATIENCE), backlog: Backlog::default(), sessions: 0 }
+        Self {
+            timeout,
+            end: now() + timeout.unwrap_or(PATIENCE),
+            backlog: Backlog::default(),
+            sessions: 0,
+            untaken: 0,
+        }
     }
 
     /// Runs the engine for a moment. Returns whether the wait goes on.
     pub(crate) fn step(&mut self, state: &mut State) -> bool {
-        // Nobody will take another message.
-        state.engine.set_pressure(w::Pressure::Paused);
-        state.inbox.give_up(&mut state.engine);
+        // A pause would keep a peer waiting that closes, too, and for which this engine waits.
+        self.untaken += state.inbox.give_up(&mut state.engine, &mut state.unsent);
+        state.regulate();
         state.settle();
         let (backlog, may_wait) = (state.backlog(), self.timeout != Some(Duration::ZERO));
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
@@ -39,6 +47,10 @@ impl Linger {
         (self.backlog, self.sessions) = (backlog, sessions);
         if (backlog, sessions) == Default::default() || now() >= self.end {
             return false;
+        }
+        for end in &state.inbox.pausable {
+            // Callers should stop. This fails only for a client, and after a stop.
+            let _ = state.engine.drain_registration(end, None);
         }
         let end = now() + SLICE;
         while let Some(left) = end.checked_duration_since(now()) {
@@ -52,7 +64,9 @@ impl Linger {
     /// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
     pub(crate) fn finish(&self, mut state: State) -> (u64, Vec<Line>) {
         state.engine.stop(&mut state.inbox);
-        let ((unconfirmed, untaken), mut lines) = (state.inbox.losses(), std::mem::take(&mut state.lines));
+        let untaken = self.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
+        let (unconfirmed, unhandled) = (state.inbox.unconfirmed, state.engine.snapshot().counters.unhandled);
+        let mut lines = std::mem::take(&mut state.lines);
         drop(state);
         logs::collect(&mut lines);
         let mut warn = |text: String| lines.push(logs::warning(format!("the engine has closed, and {text}")));
@@ -66,6 +80,9 @@ impl Linger {
         }
         if untaken > 0 {
             warn(format!("received messages were never taken: {untaken}"));
+        }
+        if unhandled > 0 {
+            warn(format!("received records were cut off before they reached the inbox: {unhandled}"));
         }
         (unconfirmed, lines)
     }

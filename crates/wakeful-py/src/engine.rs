@@ -56,7 +56,7 @@ impl Drop for BaseEngine {
 #[inline]
 pub(crate) fn take<'py>(py: Python<'py>, shared: &Arc<Shared>) -> PyResult<Option<Bound<'py, PyAny>>> {
     let pop = |state: &mut State| {
-        let item = state.inbox.pop(&mut state.engine);
+        let item = state.inbox.take(&mut state.engine);
         state.regulate();
         item
     };
@@ -385,12 +385,13 @@ impl BaseEngine {
         self.0.log(py)
     }
 
-    /// The number of sent messages that their receivers have not confirmed yet.
+    /// The number of sent messages that their receivers have not confirmed as taken, since the start of the engine. After
+    /// a loss it never returns to 0.
     #[getter]
     fn unconfirmed(&self) -> PyResult<u64> {
         self.0.with(|state| {
             state.keep_alive(now());
-            state.engine.delivery().unconfirmed()
+            state.inbox.unconfirmed + state.engine.delivery().unconfirmed()
         })
     }
 

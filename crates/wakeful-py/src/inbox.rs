@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use smallvec::SmallVec;
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
-use crate::answers::{Duty, Request, SessionRequest};
+use crate::answers::{Duty, Request, SessionRequest, Unsent};
 use crate::errors;
 use crate::events::{Copied, Message, Origin, Published, Reply};
 use crate::notices::{Field, Notice};
@@ -97,6 +97,8 @@ pub(crate) struct Inbox {
     /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
     pub(crate) wants_writable: bool,
     pub(crate) is_stopped: bool,
+    /// The sent messages that were not confirmed when their connections ended.
+    pub(crate) unconfirmed: u64,
 }
 
 impl Inbox {
@@ -106,15 +108,6 @@ impl Inbox {
 
     pub(crate) fn len(&self) -> usize {
         self.items.len()
-    }
-
-    /// Returns what the program would never hear of if the inbox went now: its unconfirmed messages, and those to it.
-    pub(crate) fn losses(&self) -> (u64, u64) {
-        self.items.iter().fold((0, 0), |(sent, received), (item, ..)| match item {
-            Item::Notice(notice) => (sent + notice.unconfirmed(), received),
-            Item::Message(..) | Item::SessionPacket(..) => (sent, received + 1),
-            _ => (sent, received),
-        })
     }
 
     pub(crate) fn ceiling_bytes(&self) -> usize {
@@ -179,18 +172,22 @@ impl Inbox {
         self.items.push_back((item, kind, bytes));
     }
 
-    /// Takes the oldest event. Only now is a message confirmed to its sender.
+    /// Takes the oldest event for the program. Only now is a message confirmed to its sender.
     #[inline]
-    pub(crate) fn pop(&mut self, engine: &mut w::Engine) -> Option<Item> {
+    pub(crate) fn take(&mut self, engine: &mut w::Engine) -> Option<Item> {
+        let mut item = self.pop();
+        if let Some(Item::Message(.., confirmation)) = &mut item {
+            confirmation.take().into_iter().for_each(|message| engine.confirm(message));
+        }
+        item
+    }
+
+    #[inline]
+    fn pop(&mut self) -> Option<Item> {
         let (mut item, kind, bytes) = self.items.pop_front()?;
         let load = &mut self.loads[kind as usize];
         (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
         match &mut item {
-            Item::Message(.., confirmation) => {
-                if let Some(message) = confirmation.take() {
-                    engine.confirm(message);
-                }
-            }
             Item::Dropped { published, other } => {
                 (*published, *other) = self.dropped.take().unwrap_or_default();
             }
@@ -207,13 +204,21 @@ impl Inbox {
         Some(item)
     }
 
-    /// Tells the senders that nobody will take their messages, so that they need not wait.
-    pub(crate) fn give_up(&mut self, engine: &mut w::Engine) {
-        for (item, ..) in &mut self.items {
-            if let Item::Message(.., confirmation) = item {
-                confirmation.take().into_iter().for_each(|message| engine.confirm_discarded(message));
+    /// Empties the inbox, because nobody will take its events. Tells the senders, so that none waits for this engine.
+    /// Returns the number of messages and packets.
+    pub(crate) fn give_up(&mut self, engine: &mut w::Engine, unsent: &mut Unsent) -> u64 {
+        let mut messages = 0;
+        while let Some(item) = self.pop() {
+            messages += u64::from(matches!(item, Item::Message(..) | Item::SessionPacket(..)));
+            match item {
+                Item::Message(.., Some(message)) => engine.confirm_discarded(message),
+                Item::Request(.., token) | Item::SessionRequest(.., token) => {
+                    unsent.decline(engine, token, w::DeclineReason::ShuttingDown);
+                }
+                _ => {}
             }
         }
+        messages
     }
 
     fn count_dropped(&mut self, published: u64, other: u64) {
@@ -303,7 +308,10 @@ impl Inbox {
         self.has_changed = true;
         match event {
             Event::Writable { .. } if !self.wants_writable => return,
-            Event::Lost { peer, .. } => drop(self.origins.remove(&peer.connection())),
+            Event::Lost { peer, .. } => {
+                self.origins.remove(&peer.connection());
+                self.unconfirmed += peer.delivery().map_or(0, w::Delivery::unconfirmed);
+            }
             Event::Failed { topology, endpoint, failure, .. } => {
                 self.failures.insert(topology.as_str().into(), format!("{endpoint}: {failure}"));
             }

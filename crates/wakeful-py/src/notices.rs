@@ -32,15 +32,6 @@ impl Notice {
         events.bind(py).call_method1(self.0, PyTuple::new(py, self.1)?)
     }
 
-    /// Returns how many sent messages it reports as unconfirmed.
-    pub(crate) fn unconfirmed(&self) -> u64 {
-        if let ("Lost", [_, _, Field::Count(unconfirmed), ..]) = (self.0, &self.1[..]) {
-            *unconfirmed
-        } else {
-            0
-        }
-    }
-
     /// Returns the notice of an event that carries no record.
     pub(crate) fn of(event: &Event<'_>) -> Option<Self> {
         let from = |class, publisher: &w::PublisherInfo, more: Vec<Field>| {

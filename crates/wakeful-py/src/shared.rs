@@ -287,7 +287,7 @@ impl Shared {
     }
 
     /// Waits for the backlog, stops the engine, and frees all that it holds. Any thread may call this. Returns the
-    /// number of unconfirmed messages of which no event has told the program.
+    /// number of messages that were never confirmed.
     pub(crate) fn close(self: &Arc<Self>, py: Python<'_>, timeout: Option<Duration>) -> PyResult<u64> {
         if self.is_forked() {
             // The fork may have copied the engine in the middle of a turn, so not even its destructor may run.

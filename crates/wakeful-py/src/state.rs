@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use wakeful as w;
 use wakeful_dns::{Follower, Notice};
 
-use crate::answers::{Answer, Unsent};
+use crate::answers::Unsent;
 use crate::inbox::Inbox;
 use crate::logs;
 
@@ -114,12 +114,7 @@ impl State {
             self.unsent.retry(&mut self.engine);
         }
         for token in self.abandoned.try_iter() {
-            let answer = Answer::Decline(w::DeclineReason::InternalFailure);
-            let mut outbox = self.engine.outbox();
-            if let Err(refused) = self.unsent.send(&mut outbox, token, answer, usize::MAX) {
-                outbox.forget(refused.token);
-            }
-            outbox.flush();
+            self.unsent.decline(&mut self.engine, token, w::DeclineReason::InternalFailure);
         }
     }
 

@@ -4,9 +4,10 @@ import asyncio
 import signal
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
+from kit import ANY, PATIENCE, Make, count, ending, eventually, line, pair, program, until
 
 import wakeful as w
 
@@ -66,14 +67,14 @@ def test_the_end_of_a_script_waits_for_a_slow_receiver(make: Make, source: str) 
 def test_a_close_counts_what_it_cuts_off(make: Make, caplog: pytest.LogCaptureFixture) -> None:
     server, client = pair(make, inbox_records_max=1)
     for _ in range(10):
-        client.send("orders", b"x")
-    while client.unconfirmed == 10:
-        time.sleep(0.005)
+        client.send("orders", KIB)
+    eventually(lambda: client.unconfirmed == 9 and count(server, "wakeful_unhandled_bytes") >= 9 * len(KIB))
     assert client.close(timeout=0.05) == 9
     assert server.close() == 0
     assert [text for text in caplog.messages if text.startswith("the engine has closed")] == [
         "the engine has closed, and sent messages were never confirmed: 9",
         "the engine has closed, and received messages were never taken: 1",
+        "the engine has closed, and received records were cut off before they reached the inbox: 9",
     ]
 
 
@@ -96,6 +97,28 @@ def test_only_the_messages_that_a_program_has_taken_are_confirmed(make: Make, en
         assert process.stdin
         print(file=process.stdin, flush=True)
         assert until(client, w.Lost).unconfirmed == 3
+    assert (client.unconfirmed, client.close()) == (3, 3)
+
+
+def test_two_programs_that_close_do_not_wait_for_each_other(make: Make) -> None:
+    source = f"""
+        engine = w.Engine(thread=True, inbox_records_max=1)
+        print(engine.serve("orders", "{ANY}"))
+        peer = next(event for event in engine if isinstance(event, w.Ready)).peer
+        [engine.send(peer, b"crossing") for _ in range(3)]
+        print("sent")
+        input()
+        print(engine.close(timeout=1000))
+    """
+    client = make(thread=True, inbox_records_max=1)
+    with program(source) as process, ThreadPoolExecutor() as pool:
+        client.connect("orders", line(process))
+        assert line(process) == "sent" and process.stdin
+        for _ in range(3):
+            client.send("orders", b"crossing", timeout=PATIENCE)
+        closing = pool.submit(client.close, 2 * PATIENCE)
+        print(file=process.stdin, flush=True)
+        assert closing.result(PATIENCE) == 3 and ending(process)[1].endswith("\n3\n")
 
 
 def test_a_close_gets_its_confirmation_from_an_engine_of_the_same_thread(make: Make) -> None:

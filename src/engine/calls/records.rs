@@ -200,6 +200,7 @@ calls!(
 
     #[inline]
     #[allow(clippy::needless_pass_by_value, reason = "a message is confirmed only once")]
+    #[allow(clippy::needless_borrow, reason = "the engine owns its core")]
     fn settle(&mut self, message: Confirmation, is_handled: bool) {
         // Most calls join a confirmation that is due already. They need no outbox, and so no system call.
         if confirmation::settle(&mut self.core, &message, is_handled) {
