@@ -4,23 +4,27 @@
 //! holds back the fates of all later ones.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// The fates of the messages on one lane. They are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Fates {
     count: u64,
+    /// The messages that the host never got.
+    refused: u64,
     /// The discards that no deferred message holds back.
     discarded: u64,
     /// No message up to this number can be deferred any more.
     fixed: u64,
-    /// By ascending number.
-    deferred: VecDeque<Deferred>,
+    /// By ascending number. A backlog that is settled in order takes one entry, however long it is.
+    deferred: VecDeque<Run>,
 }
 
+/// Deferred messages that follow each other.
 #[derive(Debug)]
-struct Deferred {
-    number: u64,
-    /// The discards between this message and the next deferred one.
+struct Run {
+    numbers: Range<u64>,
+    /// The discards between these messages and the next deferred one.
     discarded_behind: u64,
 }
 
@@ -30,9 +34,16 @@ impl Fates {
     pub(crate) fn add(&mut self, is_handled: bool) {
         self.count += 1;
         if !is_handled {
-            self.fixed = self.count;
+            self.refused += 1;
+            self.fix();
             self.add_discards(self.deferred.len(), 1);
         }
+    }
+
+    /// Makes it too late to defer the last message.
+    #[inline]
+    pub(crate) fn fix(&mut self) {
+        self.fixed = self.count;
     }
 
     /// Leaves the fate of the last message open, and returns its number. Returns `None` if it is too late for that.
@@ -40,7 +51,10 @@ impl Fates {
     pub(crate) fn defer(&mut self) -> Option<u64> {
         let number = self.count;
         (std::mem::replace(&mut self.fixed, number) < number).then(|| {
-            self.deferred.push_back(Deferred { number, discarded_behind: 0 });
+            match self.deferred.back_mut().filter(|last| last.numbers.end == number) {
+                Some(last) => last.numbers.end += 1,
+                None => self.deferred.push_back(Run { numbers: number..number + 1, discarded_behind: 0 }),
+            }
             number
         })
     }
@@ -48,17 +62,32 @@ impl Fates {
     /// Decides the fate of a deferred message. Returns whether there is more to tell now.
     #[inline]
     pub(crate) fn settle(&mut self, number: u64, is_handled: bool) -> bool {
-        let is_first = self.deferred.front().is_some_and(|first| first.number == number);
-        let found =
-            if is_first { Ok(0) } else { self.deferred.binary_search_by_key(&number, |it| it.number) };
-        let Some((at, settled)) = found.ok().and_then(|at| Some((at, self.deferred.remove(at)?))) else {
+        let at = self.deferred.partition_point(|run| run.numbers.end <= number);
+        let Some(run) = self.deferred.get_mut(at).filter(|run| run.numbers.contains(&number)) else {
             return false;
         };
-        self.add_discards(at, settled.discarded_behind + u64::from(!is_handled));
-        is_first
+        let (later, mut discards) = (number + 1..run.numbers.end, u64::from(!is_handled));
+        if later.is_empty() {
+            discards += std::mem::take(&mut run.discarded_behind);
+        }
+        if number > run.numbers.start {
+            run.numbers.end = number;
+            let discarded_behind = std::mem::replace(&mut run.discarded_behind, discards);
+            if !later.is_empty() {
+                self.deferred.insert(at + 1, Run { numbers: later, discarded_behind });
+            }
+            return false;
+        }
+        if later.is_empty() {
+            self.deferred.remove(at);
+        } else {
+            run.numbers = later;
+        }
+        self.add_discards(at, discards);
+        at == 0
     }
 
-    /// Counts discards that lie behind so many deferred messages.
+    /// Counts discards that lie behind so many runs.
     fn add_discards(&mut self, behind: usize, discards: u64) {
         let holder = behind.checked_sub(1).and_then(|at| self.deferred.get_mut(at));
         *holder.map_or(&mut self.discarded, |it| &mut it.discarded_behind) += discards;
@@ -66,21 +95,21 @@ impl Fates {
 
     /// Returns how many of the messages before the first deferred one were handled, and how many were discarded.
     pub(crate) fn known(&self) -> (u64, u64) {
-        let count = self.deferred.front().map_or(self.count, |first| first.number - 1);
+        let count = self.deferred.front().map_or(self.count, |first| first.numbers.start - 1);
         (count - self.discarded, self.discarded)
     }
 
     /// Returns the same for a grant, which cannot be taken back.
     pub(crate) fn tell(&mut self) -> (u64, u64) {
         if self.deferred.is_empty() {
-            self.fixed = self.count;
+            self.fix();
         }
         self.known()
     }
 
     /// Returns whether the host has got any message.
     pub(crate) fn has_any(&self) -> bool {
-        self.count > self.discarded
+        self.count > self.refused
     }
 
     pub(crate) fn has_deferred(&self) -> bool {
@@ -93,6 +122,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_backlog_leaves_no_memory_behind() {
+        let mut fates = Fates::default();
+        for number in 1..=10_000 {
+            fates.add(true);
+            assert_eq!(fates.defer(), Some(number));
+        }
+        assert!((1..=10_000).all(|number| fates.settle(number, true)));
+        assert_eq!(fates.known(), (10_000, 0));
+        assert!(fates.deferred.capacity() <= 4);
+    }
 
     proptest! {
         /// The model has a fate for each message: handled, discarded, or none yet.
@@ -122,6 +163,7 @@ mod tests {
                         let at = *pick.get(&open);
                         model[at] = Some(is_handled);
                         prop_assert_eq!(fates.settle(at as u64 + 1, is_handled), at == open[0]);
+                        prop_assert!(!fates.settle(at as u64 + 1, false));
                     }
                     _ => told = fates.tell(),
                 }

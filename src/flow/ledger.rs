@@ -10,7 +10,8 @@ use crate::wire::{Record, pack};
 /// with an event of its own.
 ///
 /// A message is confirmed when the peer's engine has passed it to its host and has said so, which it does
-/// within 50 ms unless that host [defers](crate::Outbox::defer_confirmation) it. A peer without flow control confirms nothing. The engine never sends a message again.
+/// within 50 ms unless that host [defers](crate::Outbox::defer_confirmation) it. A peer without flow control confirms
+/// nothing. The engine never sends a message again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
