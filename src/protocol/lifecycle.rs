@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::transfer::{credit, egress};
+use super::transfer::{confirmation, credit, egress};
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
@@ -340,6 +340,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             connection.enter(Phase::HalfClosed(HalfClosed { reason, ..half_closed }));
             continue;
         }
+        confirmation::forget(&mut core.topologies, connection);
         connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until, frames_left)));
         core.ends.half_closed.push(each);
         core.ends.touch(connection);
@@ -367,6 +368,7 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         egress::flush_before_end(core, each);
         let Some(connection) = core.table.get_mut(each) else { continue };
         if !matches!(connection.phase(), Phase::Closing(_)) {
+            confirmation::forget(&mut core.topologies, connection);
             connection.enter(Phase::Closing(end));
             connection.linger = linger;
             core.ends.forget(connection);

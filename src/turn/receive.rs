@@ -106,6 +106,10 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
         taken.bytes += received.bytes as u64;
         handle(core, index, &received, host);
         core.loopback.give_back(record);
+        // No grant tells a node of its own messages: each is confirmed unless its handler has deferred it.
+        if let Some(own) = core.table.get_mut(index) {
+            own.ledger.fates.fix();
+        }
     }
     flushing::flush_open(core);
     writable::emit_loopbacks(core);

@@ -59,7 +59,7 @@ impl Outbox<'_> {
     /// the peer has no flow control, or the message is deferred or confirmed already.
     #[inline]
     pub fn defer_confirmation(&mut self, connection: ConnectionId) -> Option<Confirmation> {
-        confirmation::defer(&mut self.core.table, connection)
+        confirmation::defer(self.core, connection)
     }
 
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the

@@ -76,9 +76,9 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
         |owner| core.table.get(ConnectionIx::of_number(owner)).is_some_and(|it| it.topology == index);
-    !last_call::awaits_any(core, index)
+    !confirmation::is_deferred_in(core, index)
+        && !last_call::awaits_any(core, index)
         && !core.replies.owners().any(is_here)
-        && !confirmation::is_deferred_in(&core.table, index)
 }
 
 /// Gives a topology the state of the host, or that of its own drain. Notifies its peers of a change.

@@ -9,7 +9,7 @@ use crate::logs::{About, Level};
 use crate::protocol::fanout::publishing;
 use crate::protocol::handshake::mesh;
 use crate::protocol::session::{accepting, closing, draining};
-use crate::protocol::transfer::writable;
+use crate::protocol::transfer::{confirmation, writable};
 use crate::protocol::{deadlines, flushing, lifecycle};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -250,8 +250,7 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()
         && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
-        && !core.table.iter().any(|(_, it)| {
-            it.awaits_confirmation() || it.source.is_some() && half_close::has_backlog(core, it)
-        });
+        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
+        && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));
     Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
 }

@@ -9,7 +9,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::{Confirmation, ConnectionId};
-use crate::state::table::Table;
+use crate::state::topology::Topologies;
 
 /// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
 const DELAY: Duration = Duration::from_millis(50);
@@ -40,9 +40,14 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 
 /// Leaves the fate of a connection's last message to the host.
 #[inline]
-pub(crate) fn defer(table: &mut Table, id: ConnectionId) -> Option<Confirmation> {
-    let connection = table.find_mut(id).filter(|it| it.has_credit() || matches!(it.side, Side::Loopback))?;
+pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
+    let connection =
+        core.table.find_mut(id).filter(|it| it.has_credit() || matches!(it.side, Side::Loopback))?;
+    let has_awaited = connection.awaits_confirmation();
     let number = connection.ledger.fates.defer()?;
+    if !has_awaited && connection.awaits_confirmation() {
+        core.topologies.get_mut(connection.topology).deferring += 1;
+    }
     if !connection.has_credit() {
         connection.ledger.confirm_own();
     }
@@ -55,6 +60,9 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
     let Some(connection) = core.table.find_mut(message.connection) else { return false };
     if !connection.ledger.fates.settle(message.number, is_handled) || !connection.stands() {
         return false;
+    }
+    if !connection.awaits_confirmation() {
+        core.topologies.get_mut(connection.topology).deferring -= 1;
     }
     if connection.has_credit() {
         connection.ledger.owes_confirmation = true;
@@ -76,9 +84,16 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
     true
 }
 
-/// Returns whether a peer of a topology waits for a confirmation that the host has deferred.
-pub(crate) fn is_deferred_in(table: &Table, topology: TopologyIx) -> bool {
-    table.iter().any(|(_, it)| it.topology == topology && it.awaits_confirmation())
+/// Waits no longer for the deferred confirmations of a connection. Call this just before it ends.
+pub(crate) fn forget(topologies: &mut Topologies, connection: &Connection) {
+    if connection.awaits_confirmation() {
+        topologies.get_mut(connection.topology).deferring -= 1;
+    }
+}
+
+/// Returns whether a peer of a topology waits for a confirmation that the host has deferred. A drain asks after each call.
+pub(crate) fn is_deferred_in(core: &Core, topology: TopologyIx) -> bool {
+    core.topologies.get(topology).deferring > 0
 }
 
 /// Queues the confirmations that are due.

@@ -60,6 +60,8 @@ pub(crate) struct Topology {
     pub(crate) pressure: Pressure,
     /// Set while the host drains this registration alone.
     pub(crate) drain: Option<Drain>,
+    /// How many of its connections await a confirmation that the host has deferred.
+    pub(crate) deferring: usize,
     /// The keyed calls of each channel, if their order is kept.
     pub(crate) handovers: BTreeMap<ChannelName, Handover>,
 }
@@ -117,6 +119,7 @@ impl Topology {
             tls: None,
             pressure: Pressure::Running,
             drain: None,
+            deferring: 0,
             handovers: BTreeMap::new(),
         }
     }

@@ -1,6 +1,6 @@
 //! A host that only queues messages, and confirms each when it has dealt with it.
 
-use wakeful::{Confirmation, DueReason, Event, LostReason, OwnedEvent, host_fn};
+use wakeful::{Confirmation, ConnectionId, DueReason, Event, LostReason, Outbox, OwnedEvent, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, weight};
 use wakeful_testkit::stream::{End, TCP, Way, pass, pass_seconds, ready, run};
 use wakeful_testkit::{Node, channel, ms, s, transport};
@@ -19,6 +19,19 @@ fn send_and_defer<const N: usize>(ends: &mut [End; 2], receiver: usize) -> [Conf
     ends[1 - receiver].burst(N as u64);
     run(ends, |ends| ends[receiver].host.messages == N as u64);
     ends[receiver].host.deferred.take().unwrap().try_into().unwrap()
+}
+
+/// Returns the confirmation of a message from a server to its client.
+fn push_and_defer(ends: &mut [End; 2]) -> Confirmation {
+    ends[1].host.deferred = Some(Vec::new());
+    let client = ends[0].status().peer.connection();
+    ends[0].engine.send(wakeful::Target::Peer(client), &[&[0; 8]]).unwrap();
+    run(ends, |[_, client]| client.host.messages == 1);
+    ends[1].host.deferred.take().unwrap().remove(0)
+}
+
+fn is_drained(end: &End) -> bool {
+    end.host.others.iter().any(|it| matches!(it, OwnedEvent::Drained { .. }))
 }
 
 /// Returns how many of the sender's messages are pending and discarded, behind the answer to a later probe.
@@ -73,11 +86,7 @@ fn a_drain_of_either_end_waits_for_a_deferred_confirmation() {
             let [message] = send_and_defer(&mut ends, 0);
             message
         } else {
-            ends[1].host.deferred = Some(Vec::new());
-            let client = ends[0].status().peer.connection();
-            ends[0].engine.send(wakeful::Target::Peer(client), &[&[0; 8]]).unwrap();
-            run(&mut ends, |[_, client]| client.host.messages == 1);
-            ends[1].host.deferred.take().unwrap().remove(0)
+            push_and_defer(&mut ends)
         };
         let deadline = ends[leaver].now + s(600);
         ends[leaver].engine.drain(deadline).unwrap();
@@ -94,7 +103,6 @@ fn a_drain_of_either_end_waits_for_a_deferred_confirmation() {
 
 #[test]
 fn the_drain_of_a_registration_waits_for_a_deferred_confirmation() {
-    let is_drained = |end: &End| end.host.others.iter().any(|it| matches!(it, OwnedEvent::Drained { .. }));
     for way in TCP {
         let (mut ends, [message]) = with_deferred(way);
         ends[0].engine.drain_registration(&way.registration(), None).unwrap();
@@ -106,21 +114,68 @@ fn the_drain_of_a_registration_waits_for_a_deferred_confirmation() {
 }
 
 #[test]
-fn a_node_defers_its_messages_to_itself() {
+fn no_drain_waits_for_the_confirmations_of_a_connection_that_has_ended() {
+    for (way, closer) in TCP.into_iter().flat_map(|way| [(way, 0), (way, 1)]) {
+        let (mut ends, [first, _second]) = with_deferred(way);
+        ends[0].engine.drain_registration(&way.registration(), None).unwrap();
+        let connection = ends[closer].status().peer.connection();
+        ends[closer].engine.outbox().close(connection);
+        run(&mut ends, |[receiver, _]| !receiver.host.lost.is_empty());
+        ends[0].engine.confirm(first);
+        pass(&mut ends, s(1));
+        run(&mut ends[..1], |ends| is_drained(&ends[0]));
+    }
+}
+
+#[test]
+fn a_client_that_has_given_a_message_up_still_waits_for_the_last_call_of_its_server() {
+    let mut ends = TCP[0].pair();
+    pass(&mut ends, s(3_600));
+    let message = push_and_defer(&mut ends);
+    let [_, client] = &mut ends;
+    client.engine.confirm_discarded(message);
+    client.engine.drain(client.now + s(600)).unwrap();
+    for _ in 0..2 {
+        client.now += s(1);
+        client.turn();
+    }
+    assert!(!client.host.has_stopped);
+    run(&mut ends, |[_, client]| client.host.has_stopped);
+}
+
+/// Returns a node that has got a message from itself, and what the handler of that message has returned.
+fn after_own_message<T>(handler: impl Fn(ConnectionId, &mut Outbox<'_>) -> T) -> (Node, T) {
     let (mut node, _) = Node::join(listening("a").serve(channel(), weight(100)));
     node.engine.send((&mesh(), &channel()), &[b"!"]).unwrap();
-    let mut deferred = Vec::new();
-    let _ = node.engine.turn(&mut host_fn(|event, outbox| {
-        if let Event::Message { peer, .. } = event {
-            deferred.extend([
-                outbox.defer_confirmation(peer.connection()),
-                outbox.defer_confirmation(peer.connection()),
-            ]);
+    let mut result = None;
+    // A turn that is preempted may end before its first record.
+    for _ in 0..1_000 {
+        let _ = node.engine.turn(&mut host_fn(|event, outbox| {
+            if let Event::Message { peer, .. } = event {
+                result = Some(handler(peer.connection(), outbox));
+            }
+        }));
+        if let Some(result) = result {
+            return (node, result);
         }
-    }));
-    assert_eq!((deferred.pop(), node.engine.delivery().pending), (Some(None), 1));
-    node.engine.confirm(deferred.remove(0).unwrap());
+    }
+    panic!("the message never comes");
+}
+
+#[test]
+fn a_node_defers_its_messages_to_itself() {
+    let (mut node, [first, again]) =
+        after_own_message(|own, outbox| [outbox.defer_confirmation(own), outbox.defer_confirmation(own)]);
+    assert_eq!((again, node.engine.delivery().pending), (None, 1));
+    node.engine.confirm(first.unwrap());
     assert!(node.engine.delivery().is_confirmed());
+}
+
+#[test]
+fn a_node_cannot_take_back_the_confirmation_of_its_own_message() {
+    let (mut node, own) = after_own_message(|own, _| own);
+    assert!(node.engine.delivery().is_confirmed());
+    assert_eq!(node.engine.outbox().defer_confirmation(own), None);
 }
 
 #[test]
