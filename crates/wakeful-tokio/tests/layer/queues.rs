@@ -5,10 +5,15 @@ use std::pin::Pin;
 
 use futures_core::Stream;
 use tokio::task::JoinSet;
-use wakeful::{DeclineReason, MeshName, MeshNode, Transport, Weight};
-use wakeful_tokio::RequestError;
+use wakeful::{DeclineReason, MeshName, MeshNode, Pressure, Transport, Weight};
+use wakeful_tokio::{Handle, RequestError};
 
 use crate::support::*;
+
+/// Returns whether a full queue has paused the only registration of an engine.
+fn is_paused(handle: &Handle) -> bool {
+    handle.with(|engine| engine.snapshot().topologies[0].pressure == Pressure::Paused)
+}
 
 #[test]
 fn a_gateway_with_a_full_front_gets_the_replies_of_its_back() {
@@ -113,7 +118,7 @@ fn messages_wait_for_a_stream_that_comes_late_or_comes_back() {
             })
         };
         sender.await.unwrap();
-        until(|| client.with(|engine| engine.delivery().pending) <= 26).await;
+        until(|| is_paused(&server)).await;
         for number in 0..1050_u32 {
             assert_eq!(server.messages(&work).recv().await.unwrap().parts[0], number.to_be_bytes());
         }
@@ -172,7 +177,7 @@ fn messages_without_a_stream_slow_their_sender_until_it_asks_for_a_reply() {
         for number in 0..100 {
             server.send(&peer, &[&[number]]).await.unwrap();
         }
-        until(|| server.with(|engine| engine.delivery().pending) == 99).await;
+        until(|| is_paused(&client)).await;
         tokio::spawn(echo(server.requests(&work)));
         client.request(&work, &[b"behind them"], LONG).await.unwrap();
         let messages = client.messages(&work);
