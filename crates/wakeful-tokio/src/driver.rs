@@ -144,7 +144,7 @@ impl Driver {
         let mut state = self.state.lock();
         self.is_lingering = state.has_undelivered();
         if self.is_lingering {
-            // Nobody could take a message, so none may be confirmed.
+            // Nobody could take another message.
             state.engine.set_pressure(Pressure::Paused);
             if !state.host.is_draining {
                 state.drain(LINGER);
@@ -158,8 +158,9 @@ impl Drop for Driver {
     /// Stops the engine, which ends every future and stream. This also runs when the runtime drops the task.
     fn drop(&mut self) {
         self.state.lend(|State { engine, host }| {
-            engine.stop(&mut with_sessions(host, &mut self.sessions));
             host.is_driven = false;
+            host.give_up_unread(engine);
+            engine.stop(&mut with_sessions(host, &mut self.sessions));
             host.wake_lines();
         });
     }

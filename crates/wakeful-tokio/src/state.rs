@@ -72,6 +72,8 @@ pub(crate) struct Dispatcher {
     pub(crate) is_draining: bool,
     /// The messages of this host that were not confirmed when their connections ended.
     pub(crate) unconfirmed: u64,
+    /// Whether a queue without a stream may hold unconfirmed messages. It spares most turns a look at every queue.
+    may_have_unread: bool,
     news: News,
 }
 
@@ -92,6 +94,7 @@ impl State {
             is_driven: true,
             is_draining: false,
             unconfirmed: 0,
+            may_have_unread: false,
             news: News::default(),
         };
         Self { engine, host }
@@ -135,7 +138,9 @@ impl Dispatcher {
     /// Wakes the waiting calls for which the turn may have changed something.
     pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
         let News { records, has_ended_request, has_change, has_departure } = mem::take(&mut self.news);
-        self.give_up_unread(engine);
+        if self.may_have_unread {
+            self.give_up_unread(engine);
+        }
         if has_departure {
             self.resume_after_change(engine);
         }
@@ -154,12 +159,13 @@ impl Dispatcher {
 
     /// Reports the messages as discarded that no stream is likely to take. They stay in their queues.
     pub(crate) fn give_up_unread(&mut self, engine: &mut Engine) {
+        self.may_have_unread = false;
         for queue in &mut self.messages.all {
-            if queue
-                .unread_since()
-                .is_some_and(|since| self.is_draining || clock::now() >= since + UNREAD_TIME_MAX)
-            {
+            let Some(since) = queue.unread_since() else { continue };
+            if self.is_draining || !self.is_driven || clock::now() >= since + UNREAD_TIME_MAX {
                 queue.take_confirmations().for_each(|message| engine.confirm_discarded(message));
+            } else {
+                self.may_have_unread = true;
             }
         }
     }
@@ -251,6 +257,7 @@ impl Host for Dispatcher {
                 let queue = &mut self.messages.all[index];
                 if queue.streams.is_empty() {
                     queue.make_room(queue.bounds.with_reserve(), outbox);
+                    self.may_have_unread = true;
                 }
                 let (bytes, confirmation) = (parts.size(), outbox.defer_confirmation(peer.connection()));
                 queue.push(

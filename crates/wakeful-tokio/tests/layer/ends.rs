@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    Config, DeclineReason, EngineBuilder, LostReason, OwnedEvent, SendError, Transport, Unanswered,
+    Config, DeclineReason, Endpoint, EngineBuilder, Lanes, LostReason, MeshName, MeshNode, OwnedEvent,
+    SendError, Transport, Unanswered, Weight,
 };
 use wakeful_tokio::{Drained, RequestError};
 
@@ -197,6 +198,28 @@ fn the_messages_that_no_stream_has_taken_are_unconfirmed_at_the_end_of_their_rec
             let delivery = event(&client, lost).await;
             assert_eq!((delivery.pending, delivery.discarded), if has_stream { (3, 0) } else { (0, 3) });
         }
+    });
+}
+
+#[test]
+fn a_message_that_is_never_read_does_not_leave_later_ones_unconfirmed_at_the_last_handle() {
+    everywhere(async |transport| {
+        let (mesh, work) = (MeshName::new("mesh").unwrap(), channel("work"));
+        let (receiver, sender) = (start(transport), start(transport));
+        let node = MeshNode::new(mesh.clone(), rid("a")).serve(work.clone(), Weight::new(1).unwrap());
+        let node = node.listen(Lanes { application: any_port(), completion: any_port() });
+        let bound = receiver.with(|engine| engine.join(node)).unwrap().unwrap();
+        let node =
+            MeshNode::new(mesh.clone(), rid("b")).peer(Endpoint::try_from(&bound.application).unwrap());
+        sender.with(|engine| engine.join(node)).unwrap();
+
+        sender.send((&mesh, &rid("a")), &[b"unread"]).await.unwrap();
+        sender.send((&mesh, &work), &[b"read"]).await.unwrap();
+        receiver.messages(&work).recv().await.unwrap();
+        drop(receiver);
+        let lost = |it| if let OwnedEvent::Lost { peer, .. } = it { peer.delivery() } else { None };
+        let delivery = event(&sender, lost).await;
+        assert_eq!((delivery.pending, delivery.discarded), (0, 1));
     });
 }
 
