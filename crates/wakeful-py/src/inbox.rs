@@ -365,7 +365,7 @@ impl w::Host for Inbox {
             Event::Message { peer, channel, parts } => {
                 let ((origin, kind), copied) = (self.origin(peer, channel), Copied::of(parts));
                 let bytes = copied.bytes();
-                // A sender in this process cannot outlive the inbox, and its close may hold the thread that would take it.
+                // The close of a sender in this process may hold the thread that would take the message.
                 let confirmation =
                     if self.process.has(peer) { None } else { outbox.defer_confirmation(peer.connection()) };
                 self.push(Item::Message(origin, copied, confirmation), kind, bytes);
