@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Sleep;
-use wakeful::{Engine, Event, Host, Outbox, Pressure, Report, SessionEvent, host_fn};
+use wakeful::{Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
 use crate::clock;
 use crate::handle::{Handle, Shared};
@@ -143,12 +143,8 @@ impl Driver {
     fn begin_linger(&mut self) -> bool {
         let mut state = self.state.lock();
         self.is_lingering = state.has_undelivered();
-        if self.is_lingering {
-            // Nobody could take another message.
-            state.engine.set_pressure(Pressure::Paused);
-            if !state.host.is_draining {
-                state.drain(LINGER);
-            }
+        if self.is_lingering && !state.host.is_draining {
+            state.drain(LINGER);
         }
         self.is_lingering
     }

@@ -49,10 +49,13 @@ pub struct Drained {
     /// The messages and published records that are still in their queues. Streams can still take them.
     pub queued: usize,
     /// The messages of this host that no peer has confirmed as handled, since the start of the engine. They may be lost.
-    /// A peer without flow control confirms none.
+    /// This includes those that a peer has discarded. A peer without flow control confirms none.
     pub unconfirmed: u64,
-    /// The messages and published records that the queues have discarded, since the start of the engine.
+    /// The messages and published records that this host's queues have discarded, since the start of the engine.
     pub discarded: u64,
+    /// The records of peers that the end of their connection cut off before they reached a queue, since the start of the
+    /// engine.
+    pub unhandled: u64,
 }
 
 impl Handle {
@@ -229,10 +232,11 @@ impl Handle {
             is_done.then_some(()).ok_or(SendError::WouldBlock)
         };
         let _ = tokio::time::timeout(time, self.until(Wait::State, is_done)).await;
-        let result = |State { host, .. }: &mut State| {
+        let result = |State { engine, host }: &mut State| {
             let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
             let discarded = host.messages.discarded() + host.published.discarded();
-            Ok(Drained { unfinished, queued: host.queued(false), unconfirmed: host.unconfirmed, discarded })
+            let (queued, unhandled) = (host.queued(false), engine.snapshot().counters.unhandled);
+            Ok(Drained { unfinished, queued, unconfirmed: host.unconfirmed, discarded, unhandled })
         };
         self.until(Wait::State, result).await.unwrap_or_default()
     }

@@ -113,9 +113,10 @@ impl Dispatcher {
         match place {
             _ if level.has_stream => !(level.has_reserve && self.holds_own_calls(end, outbox)),
             Place::Requests(_) => false,
-            // Messages that the program may never read must not hold up what it does use.
+            // Messages that the program may never read must not hold up what it does use, nor the end.
             Place::Messages(_) => {
-                !(self.has_stream_at(end)
+                !(self.is_draining
+                    || self.has_stream_at(end)
                     || self.pauses.has_departed(end)
                     || self.holds_own_calls(end, outbox))
             }

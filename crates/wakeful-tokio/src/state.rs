@@ -112,6 +112,7 @@ impl State {
             queue.is_abandoned = queue.streams.is_empty();
         }
         self.decline_abandoned(DeclineReason::ShuttingDown);
+        self.host.resume_after_change(&mut self.engine);
     }
 
     /// Returns whether a stop now could lose an answer or a message that a call has accepted.

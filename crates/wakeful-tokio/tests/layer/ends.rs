@@ -230,3 +230,37 @@ async fn messages_that_are_never_read_do_not_hold_up_the_drain_of_their_sender()
     assert_eq!(tokio::time::timeout(LONG, client.drain(Duration::MAX)).await.unwrap().unconfirmed, 1);
     assert_eq!(&server.messages(&work).recv().await.unwrap().parts[0], b"unread");
 }
+
+#[test]
+fn two_engines_whose_handles_are_dropped_do_not_wait_for_each_other() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (witness, other) = (start(transport), channel("other"));
+        connect(&client, &other, "client", serve(&witness, &other));
+        let peer = ready(&server).await;
+        ready(&witness).await;
+        let streams = [&server, &client].map(|end| end.messages(&work).bounded(1, 1));
+        for _ in 0..3 {
+            client.send(&work, &[b"crossing"]).await.unwrap();
+            server.send(&peer, &[b"crossing"]).await.unwrap();
+        }
+        until(|| streams.iter().all(|stream| stream.queued() == 1)).await;
+        drop((streams, server, client));
+        event(&witness, |event| matches!(event, OwnedEvent::Lost { .. }).then_some(())).await;
+    });
+}
+
+#[test]
+fn a_drain_counts_the_records_that_never_reach_a_queue() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let _messages = server.messages(&work).bounded(1, 1);
+        for _ in 0..3 {
+            client.send(&work, &[b"queued"]).await.unwrap();
+        }
+        until(|| server.with(|engine| engine.snapshot().connections.iter().any(|it| it.unhandled == 2)))
+            .await;
+        let drained = server.drain(Duration::ZERO).await;
+        assert_eq!((drained.queued, drained.unhandled), (1, 2));
+    });
+}
