@@ -23,6 +23,7 @@ fn secret() -> Secret {
 
 /// Listens, and begins to turn when its standard input ends.
 pub fn serve(bind: &str, guard: &str) {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
     child::limit(64);
     transport::pin(if guard == "direct" { Transport::Direct } else { Transport::Libzmq });

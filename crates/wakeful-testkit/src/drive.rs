@@ -1,13 +1,14 @@
 //! The waits of all tests. Each ends with an event, or with the evidence that nothing is on its way. A watchdog
 //! ends a wait that hangs.
 
+use std::cell::Cell;
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, DueReason, Engine, Transport};
 
-use crate::{Node, ms, s, threads};
+use crate::{Node, ms, s, tcp, threads};
 
 /// How long a wait may last before it counts as a hang.
 pub const WATCHDOG: Duration = s(60);
@@ -58,13 +59,20 @@ fn due(engine: &mut Engine) -> Option<DueReason> {
     engine.next_due().map(|due| due.reason)
 }
 
-/// Waits between two rounds of a loop that has its own end: until an engine has work, or no thread carries anything.
+/// Waits between two rounds of a loop that has its own end: until an engine has work, or nothing is on its way.
 pub fn pause<'e>(engines: impl IntoIterator<Item = &'e mut Engine>) {
+    thread_local!(static IDLE: Cell<u32> = const { Cell::new(0) });
+    // A look at TCP is dear. So virtual time may run ahead of its timers, but only by a few rounds.
+    let is_sending = || {
+        let is_sending = IDLE.get() % 8 == 7 && tcp::is_sending();
+        IDLE.set(IDLE.get() + u32::from(!is_sending));
+        is_sending
+    };
     let (mut engines, begin) = (Vec::from_iter(engines), Instant::now());
     while engines.iter_mut().all(|engine| due(engine) != Some(DueReason::WorkLeft)) {
         nap(begin);
         // A thread that floods never sleeps.
-        if threads::rest().is_some() || begin.elapsed() > ms(20) {
+        if threads::rest().is_some() && !is_sending() || begin.elapsed() > ms(20) {
             return;
         }
     }
@@ -130,7 +138,9 @@ fn rest() -> threads::Rest {
 #[track_caller]
 pub fn arrive() {
     let mut last = rest();
-    wait_until("all threads of the test stay asleep", || std::mem::replace(&mut last, rest()) == last);
+    wait_until("nothing is on its way", || {
+        !tcp::is_sending() && std::mem::replace(&mut last, rest()) == last
+    });
 }
 
 /// Repeats `round` until nothing is left to do or on its way. A round turns engines, and returns whether one of them
@@ -139,6 +149,9 @@ pub fn arrive() {
 pub fn settle_by(mut round: impl FnMut() -> bool) {
     let (watchdog, mut last, mut was_busy) = (Watchdog::new(), rest(), true);
     loop {
+        if !was_busy {
+            wait_until("TCP has sent what it can", || !tcp::is_sending());
+        }
         let is_busy = round();
         let has_moved = std::mem::replace(&mut last, rest()) != last;
         // The second idle round shows that the first has freed no slot, for which no engine reports work.

@@ -18,16 +18,18 @@ pub mod raw;
 pub mod scene;
 pub mod steps;
 pub mod stream;
+mod tcp;
 mod threads;
 pub mod tls;
 pub mod transport;
 pub mod zmtp;
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use wakeful::{
     BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Generation, Host, KeyPair, Outbox,
-    OwnedEvent, ReplyToken, Report, Rid, Server,
+    OwnedEvent, Pressure, ReplyToken, Report, Rid, Server,
 };
 
 pub use drive::*;
@@ -89,6 +91,11 @@ pub fn token_in<T>(events: &mut Vec<(T, OwnedEvent)>) -> Option<ReplyToken> {
 
 impl Host for Log {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        match &event {
+            Event::Ready { peer } => peer.endpoint().into_iter().for_each(|at| tcp::claim(at.as_str())),
+            Event::PublisherReady { publisher } => tcp::claim(publisher.endpoint().as_str()),
+            _ => {}
+        }
         match event {
             Event::Request { token, parts, .. } if self.echo => {
                 let parts: Vec<&[u8]> = parts.iter().collect();
@@ -99,16 +106,23 @@ impl Host for Log {
     }
 }
 
-/// The default settings, with a fixed seed.
-pub fn seeded() -> Config {
-    Config { seed: Some(7), ..Config::default() }
+thread_local! {
+    static IS_IN_REAL_TIME: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Settings with long time caps. Even a slow build on a busy machine does not reach them, so only the caps on
-/// count and bytes end a share.
-pub fn unhurried() -> Config {
-    let (share_time_max, receiving_time_max) = (ms(10), ms(100));
-    Config { share_time_max, receiving_time_max, seed: Some(7), ..Config::default() }
+/// Lets real time act on all further nodes of this test, because the test is about it: they keep the default time caps,
+/// and their virtual time begins at the present.
+pub fn in_real_time(_why: &str) {
+    IS_IN_REAL_TIME.set(true);
+}
+
+/// The default settings, with a fixed seed and the longest time caps. So a busy machine hardly ever cuts a turn short.
+pub fn seeded() -> Config {
+    let usual = Config { seed: Some(7), ..Config::default() };
+    if IS_IN_REAL_TIME.get() {
+        return usual;
+    }
+    Config { share_time_max: ms(10), receiving_time_max: ms(100), ..usual }
 }
 
 impl Node {
@@ -125,14 +139,14 @@ impl Node {
         Self::of(transport::builder(seeded()).flow_control(false).build().unwrap())
     }
 
+    /// A call between turns counts from the real clock if that is ahead of the last turn. So a first turn puts virtual
+    /// time an hour ahead.
     pub fn of(engine: Engine) -> Self {
-        Self { engine, inbox: Log::default(), now: Instant::now() }
-    }
-
-    /// Returns a near deadline. On a slow machine the real clock can be ahead, and the engine would find it passed.
-    pub fn deadline(&mut self, span: Duration) -> Instant {
-        self.now = self.now.max(Instant::now());
-        self.now + span
+        let mut node = Self { engine, inbox: Log::default(), now: Instant::now() };
+        if !IS_IN_REAL_TIME.get() {
+            let _ = node.pass(s(3_600));
+        }
+        node
     }
 
     /// Returns the engine, for a test that needs the whole wait of its drop.
@@ -164,6 +178,7 @@ impl Node {
         let keys = std::env::var_os(UNDER_KEYS).map(|_| KeyPair::generate().unwrap());
         let server = keys.iter().fold(server, |server, keys| server.keys(keys.clone()));
         let endpoint = Endpoint::try_from(&self.engine.serve(server).unwrap()).unwrap();
+        tcp::claim(endpoint.as_str());
         keys.map_or(endpoint.clone(), |keys| endpoint.with_key(keys.public))
     }
 
@@ -183,8 +198,20 @@ impl Node {
     }
 
     /// Turns the engine once. No virtual time passes.
+    ///
+    /// Only a paused node records the early report of an end. Otherwise the pace of the turn decides whether it comes.
     pub fn turn(&mut self) -> Report {
-        self.engine.turn_at(self.now, &mut self.inbox)
+        let before = self.inbox.events.len();
+        let report = self.engine.turn_at(self.now, &mut self.inbox);
+        let is_early = |event: &OwnedEvent| {
+            matches!(event, OwnedEvent::Disconnected { .. } | OwnedEvent::PublisherDisconnected { .. })
+        };
+        let events = &mut self.inbox.events;
+        if events[before..].iter().any(is_early) && self.engine.snapshot().pressure == Pressure::Running {
+            let told = events.split_off(before);
+            events.extend(told.into_iter().filter(|event| !is_early(event)));
+        }
+        report
     }
 
     /// Turns the engine once, `span` later.

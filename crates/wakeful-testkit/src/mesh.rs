@@ -5,7 +5,7 @@ use wakeful::{
     ObjectRole, Outbox, OwnedEvent, SecurityId, Weight,
 };
 
-use super::{Node, generation, rid, until};
+use super::{Node, generation, rid, seeded, tcp, until};
 
 pub const MESH: &str = "lobby";
 
@@ -40,12 +40,15 @@ pub fn application(bound: &Lanes<BindEndpoint>) -> Endpoint {
 impl Node {
     /// Creates an engine with this mesh node. Returns the endpoints where the node listens, if it does.
     pub fn join(node: MeshNode) -> (Self, Option<Lanes<BindEndpoint>>) {
-        Self::join_with(Config { seed: Some(7), ..Config::default() }, node)
+        Self::join_with(seeded(), node)
     }
 
     pub fn join_with(config: Config, node: MeshNode) -> (Self, Option<Lanes<BindEndpoint>>) {
         let mut engine = Self::with(config);
         let bound = engine.engine.join(node).unwrap();
+        for lane in bound.iter().flat_map(|lanes| [&lanes.application, &lanes.completion]) {
+            tcp::claim(lane.as_str());
+        }
         (engine, bound)
     }
 
@@ -102,11 +105,6 @@ pub fn kinds(events: &[OwnedEvent]) -> Vec<&'static str> {
         _ => "other",
     };
     events.iter().map(kind).collect()
-}
-
-/// Returns whether this is the early report of an end. How much a turn has handled before the end decides if it comes.
-pub fn is_early_report(event: &OwnedEvent) -> bool {
-    matches!(event, OwnedEvent::Disconnected { .. })
 }
 
 /// Puts a host into the state with this number, if the host's current state allows that. `Stopped` has no

@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use wakeful::Endpoint;
 
-use crate::{threads, tls};
+use crate::{tcp, threads, tls};
 
 /// A direction through the proxy.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -59,7 +59,9 @@ impl Proxy {
         let shared = Arc::new(Shared::default());
         let accepting = shared.clone();
         let acceptor = Acceptor::new(address, move |dialler| pass_on(&accepting, dialler));
-        Self { endpoint: acceptor.address.try_into().unwrap(), shared, _acceptor: acceptor }
+        let endpoint: Endpoint = acceptor.address.try_into().unwrap();
+        tcp::claim(endpoint.as_str());
+        Self { endpoint, shared, _acceptor: acceptor }
     }
 
     pub fn to(target: &Endpoint) -> Self {
@@ -74,6 +76,7 @@ impl Proxy {
 
     /// Sets where later connections go.
     pub fn leads_to(&self, target: &Endpoint) {
+        tcp::claim(target.as_str());
         self.state().target = Some(tls::address(target));
     }
 

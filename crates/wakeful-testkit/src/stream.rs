@@ -157,6 +157,7 @@ impl End {
         } else {
             self.engine.serve(server(Server::new(channel(), rid(&unique()), self.way.bind()))).unwrap()
         };
+        crate::tcp::claim(bound.as_str());
         (self, Endpoint::try_from(&bound).unwrap())
     }
 

@@ -1,7 +1,7 @@
 //! The threads that carry a test's bytes: those of libzmq, of proxies and of terminators.
 //!
-//! On loopback, a write wakes its reader before it returns. So nothing is on its way while all these threads sleep.
-//! Linux shows that in `/proc`, however busy the machine is.
+//! On loopback, a write wakes its reader before it returns. So while all these threads sleep, only what [TCP holds
+//! back](crate::tcp) is on its way. Linux shows their sleep in `/proc`, however busy the machine is.
 //!
 //! Several tests run in one process, and each must wait only for its own threads. A thread inherits the nice value of
 //! its creator. So each test takes a nice value that no other running test has, and knows its threads by it.

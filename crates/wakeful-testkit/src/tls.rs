@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerCo
 use wakeful::{Endpoint, Tls};
 
 use crate::proxy::Acceptor;
-use crate::transport;
+use crate::{tcp, transport};
 
 /// A raw peer listens at the first address, and its terminator at the same port of the second.
 const BEHIND: &str = "127.0.0.1";
@@ -152,6 +152,7 @@ pub fn behind(endpoint: &str) -> String {
 
 /// Returns where engines reach a raw peer that listens at `raw`. In a run under TLS, that is a terminator.
 pub fn front(raw: Endpoint) -> (Endpoint, Option<Front>) {
+    tcp::claim(raw.as_str());
     if !transport::is_under_tls() {
         return (raw, None);
     }
@@ -167,12 +168,14 @@ pub fn front(raw: Endpoint) -> (Endpoint, Option<Front>) {
 
 /// Returns what a raw peer dials to reach an engine. In a run under TLS, that is a terminator for one connection.
 pub fn through(engine: &Endpoint) -> Endpoint {
+    tcp::claim(engine.as_str());
     if !transport::is_under_tls() {
         return engine.clone();
     }
     crate::threads::own();
     let (listener, to) = (TcpListener::bind((BEHIND, 0)).unwrap(), address(engine));
-    let endpoint = listener.local_addr().unwrap().try_into().unwrap();
+    let endpoint: Endpoint = listener.local_addr().unwrap().try_into().unwrap();
+    tcp::claim(endpoint.as_str());
     thread::spawn(move || {
         let connection = ClientConnection::new(USUAL.0.dialler(&USUAL.1), to.ip().into()).unwrap();
         if let (Ok((plain, _)), Ok(secured)) = (listener.accept(), TcpStream::connect(to)) {

@@ -11,6 +11,7 @@ use wakeful_testkit::*;
 /// Turns a server that two flooders have filled. Returns how many records each turn took from each flooder.
 /// The host works for `work` on each record.
 fn turns(work: Duration) -> Vec<[usize; 2]> {
+    in_real_time("a slow handler must reach the time caps");
     let (mut server, endpoint) = Node::server("server");
     let flooders = ["0", "1"].map(|name| Raw::join(name, &endpoint, &mut server));
     for _ in 0..20 {

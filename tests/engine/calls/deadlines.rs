@@ -47,8 +47,7 @@ fn a_server_that_stood_still_skips_and_counts_expired_requests() {
     for kind in KINDS {
         // Of a hundred small writes to a socket that nobody reads, TCP would hold the last ones back for a timer.
         let caller = Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
-        let (mut caller, mut server) =
-            kind.pair_of(caller, Node::with(wakeful_testkit::unhurried()), Policy::SkipExpired);
+        let (mut caller, mut server) = kind.pair_of(caller, Node::new(), Policy::SkipExpired);
         give_up_a_hundred(kind, &mut caller);
         settle(&mut [&mut caller]);
         server.now += ms(100);
@@ -141,7 +140,8 @@ fn held_requests_expire_or_are_shed_by_their_own_age() {
 #[test]
 fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
     for kind in KINDS {
-        let (mut caller, mut server) = kind.pair(Policy::WaitAtMost(STEP * 5));
+        let server = Node::with(wakeful::Config::default());
+        let (mut caller, mut server) = kind.pair_of(Node::new(), server, Policy::WaitAtMost(STEP * 5));
         let mut handled = 0;
         for _ in 0..150 {
             kind.ask(&mut caller, STEP * 40);
@@ -174,8 +174,6 @@ fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
 #[test]
 fn a_mesh_node_skips_its_own_expired_requests() {
     let (mut node, _) = Kind::Mesh.serve(Node::new(), "alone", 100, Policy::SkipExpired);
-    // A time-out counts from the real clock, unless virtual time is ahead of it.
-    let _ = node.pass(s(60));
     for round in 1..=3 {
         let [cancelled, ..] = [s(9), ms(50), s(1), Duration::MAX].map(|time| Kind::Mesh.ask(&mut node, time));
         assert!(node.engine.cancel(cancelled));

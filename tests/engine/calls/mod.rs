@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use wakeful::{Balancing, Client, Endpoint, OwnedEvent, Peer, ReplyToken, RequestId, Server, Target};
 use wakeful_testkit::mesh::{application, listening, mesh, plain, weight};
-use wakeful_testkit::{Node, any, channel, rid, s, until};
+use wakeful_testkit::{Node, any, channel, rid, until};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
@@ -27,14 +27,8 @@ enum Policy {
     WaitAtMost(Duration),
 }
 
-/// Sets the virtual time so far ahead that the real clock decides no deadline.
-fn ahead(mut node: Node) -> Node {
-    let _ = node.pass(s(3_600));
-    node
-}
-
 impl Kind {
-    fn serve(self, node: Node, name: &str, share: u32, policy: Policy) -> (Node, Endpoint) {
+    fn serve(self, mut node: Node, name: &str, share: u32, policy: Policy) -> (Node, Endpoint) {
         macro_rules! with_policy {
             ($end:expr) => {
                 match policy {
@@ -44,7 +38,6 @@ impl Kind {
                 }
             };
         }
-        let mut node = ahead(node);
         let at = if self == Self::Mesh {
             let end = with_policy!(listening(name).serve(channel(), weight(share)));
             application(&node.engine.join(end).unwrap().unwrap())
@@ -62,8 +55,8 @@ impl Kind {
         weights.iter().enumerate().map(serve).unzip()
     }
 
-    fn dial(self, node: Node, name: &str, to: &[Endpoint], balancing: Balancing) -> Node {
-        let (mut node, to) = (ahead(node), to.iter().cloned());
+    fn dial(self, mut node: Node, name: &str, to: &[Endpoint], balancing: Balancing) -> Node {
+        let to = to.iter().cloned();
         if self == Self::Mesh {
             node.engine.join(to.fold(plain(name).balancing(balancing), wakeful::MeshNode::peer)).unwrap();
         } else {

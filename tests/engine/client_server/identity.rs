@@ -15,13 +15,7 @@ use wakeful_testkit::*;
 #[test]
 fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
     const BACKLOG: usize = 5_000;
-    // The time caps are as wide as possible, so that only the number of records ends a share.
-    let mut server = Node::with(Config {
-        queue_frames_max: 10_000,
-        share_time_max: ms(10),
-        receiving_time_max: ms(100),
-        ..seeded()
-    });
+    let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();

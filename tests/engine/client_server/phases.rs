@@ -133,6 +133,7 @@ fn a_paused_host_is_not_woken_for_a_half_closed_connection_with_held_records() {
 /// turn's time for receiving, and no other record follows.
 #[test]
 fn a_peer_is_lost_even_if_its_last_held_message_used_up_a_turn() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut raw, mut node) = Raw::ready_client("raw");
     node.engine.set_pressure(Pressure::Paused);
     raw.send(&raw::channel_send(CHANNEL), &[&vec![0; 20_000]]);

@@ -16,12 +16,7 @@ use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.
 fn two_clients() -> Scene {
-    let config = Config {
-        share_time_max: ms(10),
-        receiving_time_max: ms(100),
-        share_bytes_max: 16 << 20,
-        ..Config::default()
-    };
+    let config = Config { share_bytes_max: 16 << 20, ..wakeful_testkit::seeded() };
     let (mut node, endpoint) = Node::server_with(config, "server");
     let raws = (0..2).map(|peer| Raw::join(&name(peer), &endpoint, &mut node)).collect();
     Scene::begin(node, raws)
@@ -103,6 +98,7 @@ fn a_flood_does_not_disturb_the_probes_of_other_peers() {
 fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
     const PEERS: usize = 3;
     const EACH: usize = 64;
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let mut scene = Scene::at_client(PEERS);
     for _ in 0..PEERS * EACH {
         scene.node.engine.outbox().request(&channel(), &[b"who?"], s(60)).unwrap();
@@ -151,6 +147,7 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
 fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
     const PUBLISHERS: usize = 3;
     const EACH: usize = 200;
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let traps = [(); PUBLISHERS].map(|()| Trap::new());
     let options = Subscriber::new(channel()).filter(b"t");
     let options = traps.iter().fold(options, |options, trap| options.publisher(trap.endpoint.clone()));

@@ -50,9 +50,7 @@ fn a_half_open_pair_is_closed_on_both_lanes_when_it_is_lost() {
 #[test]
 fn an_orderly_close_before_a_pair_is_ready_takes_effect_at_once() {
     for is_whole in [false, true] {
-        // A share that ends by time would add an early report of the end.
-        let (mut node, bound) = Node::join_with(wakeful_testkit::unhurried(), host("node"));
-        let at = wakeful_testkit::mesh::application(&bound.unwrap());
+        let (mut node, at) = Node::listens(host("node"));
         let mut raw = RawNode::dialling("raw", &at);
         raw.open_application(&mut node);
         if is_whole {
@@ -100,12 +98,7 @@ fn records_sent_before_a_nodes_orderly_close_are_delivered_first() {
         raw.send(COMPLETION, &reply(asked.number(), 0), &[b"!"]);
         raw.update(raw::STOPPED);
         scene.until_lost(1);
-        let events: Vec<&OwnedEvent> = scene
-            .events
-            .iter()
-            .map(|(_, event)| event)
-            .filter(|it| !wakeful_testkit::mesh::is_early_report(it))
-            .collect();
+        let events: Vec<&OwnedEvent> = scene.events.iter().map(|(_, event)| event).collect();
         let messages = events.iter().filter(|event| matches!(event, OwnedEvent::Message { .. })).count();
         assert_eq!((events.len(), messages), (202, 200));
         let replied = OwnedEvent::Replied { request, parts: vec![b"!".to_vec()] };

@@ -223,6 +223,7 @@ fn a_lost_peer_can_connect_again_during_a_pause() {
 /// message. (Failure isolation 1; contract §9)
 #[test]
 fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (flooder, mut node) = Raw::ready_client("flooder");
     let mut quiet = Raw::join("quiet", &flooder.endpoint, &mut node);
     hold(&flooder, &mut node, 500);

@@ -270,7 +270,7 @@ fn a_host_that_relocates_leaves_no_timer_behind() {
             scene.node.engine.request(&channel(), &[b"?"], s(60)).unwrap();
         }
         scene.hear();
-        let deadline = scene.node.deadline(s(3));
+        let deadline = scene.node.now + s(3);
         scene.node.engine.relocate(deadline).unwrap();
         scene.follow(s(10));
         let stopped = |event: &OwnedEvent| match event {

@@ -39,6 +39,7 @@ fn a_verdict_a_close_and_a_protocol_error_each_free_the_place_and_the_file_descr
 
 #[test]
 fn a_host_that_only_waits_and_turns_frees_the_file_descriptor_of_a_peer_that_says_nothing() {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let (mut node, at) = server();
     let mut wire = Wire::ready(&mut node, &at, "peer");
     close(&mut node);

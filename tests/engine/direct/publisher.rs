@@ -211,7 +211,7 @@ fn a_publisher_knows_whom_a_topic_reaches_and_whether_its_last_records_were_read
     }
     assert_eq!([reach(&node, b"t1"), reach(&node, b"other")], [Some((1, true)), Some((1, false))]);
 
-    node.engine.drain(std::time::Instant::now() + s(3_600)).unwrap();
+    node.engine.drain(node.now + s(3_600)).unwrap();
     node.engine.unregister(&wakeful::Registration::Publisher(ticks())).unwrap();
     assert_eq!(reach(&node, b"t1"), None);
     drop(unread);

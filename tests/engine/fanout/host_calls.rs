@@ -92,7 +92,7 @@ fn all_filters_reach_the_publisher_even_if_they_exceed_its_queue() {
     let filters: Vec<[u8; 4]> = (0..3_000_u32).map(u32::to_be_bytes).collect();
     let options = Subscriber::new(ticks()).publisher(raw.endpoint.clone());
     let options = filters.iter().fold(options, |options, filter| options.filter(filter));
-    let mut node = Node::with(Config { published_records_max: 2, seed: Some(1), ..Config::default() });
+    let mut node = Node::with(Config { published_records_max: 2, ..wakeful_testkit::seeded() });
     node.engine.subscribe(options).unwrap();
     let mut stage = Stage::with(node, vec![raw]);
     stage.until("all filters arrive", |stage| stage.raws[0].hear().len() == 3_001);
@@ -223,7 +223,7 @@ fn a_paused_host_still_gets_published_records() {
 /// The subscriber's queue holds two records. ZeroMQ sends each record on at once, so the queue is never full.
 #[test]
 fn a_publisher_with_a_short_queue_drops_no_record_while_the_queue_has_room() {
-    let mut publisher = Node::with(Config { published_records_max: 2, seed: Some(1), ..Config::default() });
+    let mut publisher = Node::with(Config { published_records_max: 2, ..wakeful_testkit::seeded() });
     let any = "tcp://127.0.0.1:0".parse().unwrap();
     let bound = publisher.engine.bind_publisher(Publisher::new(ticks(), any)).unwrap();
     let mut subscriber = Node::new();

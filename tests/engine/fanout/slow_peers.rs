@@ -65,6 +65,7 @@ fn most_of_one(events: &[OwnedEvent]) -> usize {
 /// minutes. This test has 100 for 1 s. `WAKEFUL_FLOODS="500 300"` runs the whole case. Reported in gattaca-com/flux#67.
 #[test]
 fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let whole = std::env::var("WAKEFUL_FLOODS").unwrap_or_else(|_| "100 1".to_owned());
     let (publishers, seconds) = whole.split_once(' ').expect("publishers and seconds");
     let (publishers, span): (usize, _) = (publishers.parse().unwrap(), s(seconds.parse().unwrap()));
@@ -226,7 +227,7 @@ fn a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
         publish(&raw);
     }
     let options = Subscriber::new(ticks()).publisher(raw.endpoint.clone()).filter(b"t");
-    let mut node = Node::with(Config { published_records_max: 500, seed: Some(1), ..Config::default() });
+    let mut node = Node::with(Config { published_records_max: 500, ..wakeful_testkit::seeded() });
     node.engine.subscribe(options).unwrap();
     let mut stage = Stage::with(node, vec![raw]);
     assert!(!stage.is_ready(0));

@@ -236,16 +236,9 @@ fn a_host_that_drains_without_a_deadline_stays_connected_and_can_resume() {
     });
 }
 
-/// A call between turns compares a deadline with real time, too. So the server's virtual time must lie ahead of that.
-fn pair_ahead() -> (Node, Node) {
-    let (mut server, client) = pair();
-    let _ = server.pass(2 * WATCHDOG);
-    (server, client)
-}
-
 #[test]
 fn a_draining_host_can_get_a_deadline_another_one_or_none() {
-    let (mut server, mut client) = pair_ahead();
+    let (mut server, mut client) = pair();
     client.engine.request(&channel(), &[b"?"], s(60)).unwrap();
     until(&mut [&mut server, &mut client], "the request arrives", |nodes| requests(nodes[0]) == 1);
     server.engine.drain(None).unwrap();
@@ -263,8 +256,8 @@ fn a_draining_host_can_get_a_deadline_another_one_or_none() {
 
 #[test]
 fn a_host_that_resumes_before_its_drain_deadline_does_not_stop() {
-    let (mut server, mut client) = pair_ahead();
-    let deadline = server.deadline(s(1));
+    let (mut server, mut client) = pair();
+    let deadline = server.now + s(1);
     server.engine.drain(deadline).unwrap();
     let _ = server.turn();
     server.engine.resume().unwrap();
@@ -277,6 +270,7 @@ fn a_host_that_resumes_before_its_drain_deadline_does_not_stop() {
 #[test]
 fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped() {
     const RECORDS: usize = 600;
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let body = vec![7_u8; 20_000];
     let mut node = Node::with(seeded());
     let ticks = named("ticks");

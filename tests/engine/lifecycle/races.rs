@@ -143,7 +143,7 @@ impl Race {
         if self.dice.roll(2) == 0 {
             self.client.engine.stop(&mut self.client.inbox);
         } else {
-            let deadline = self.client.deadline(s(1));
+            let deadline = self.client.now + s(1);
             self.client.engine.drain(deadline).unwrap();
             settle(&mut [&mut self.server, &mut self.client]);
             let _ = self.client.pass(s(1));

@@ -135,6 +135,7 @@ fn floods(bytes_max: usize) -> Vec<Flood> {
 #[test]
 #[ignore = "takes long in real time"]
 fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let bytes_max = 64 << 10;
     let config = || Config { share_bytes_max: bytes_max as u64, ..seeded() };
     for kind in KINDS {
@@ -169,6 +170,7 @@ fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
 /// proves nothing.
 #[test]
 fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         let config = seeded();
         let work = config.receiving_time_max + ms(1);
@@ -189,6 +191,7 @@ fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
 /// no turn has reached yet. That lane must not count as empty.
 #[test]
 fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let mut raws: Vec<_> = (0..5).map(|number| RawNode::listening(&format!("raw-{number}"))).collect();
     let options = raws.iter().fold(host("node"), |options, raw| options.peer(raw.at()));
     let (mut node, _) = Node::join(options);
@@ -238,6 +241,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
 #[test]
 #[ignore = "takes long in real time"]
 fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         for (flooders, micros, backlog) in
             [(10, 30, 70), (20, 5, 70), (4, 600, 40), (1, 300, 40), (1, 2_500, 20)]
@@ -259,6 +263,7 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
 /// Each turn takes 2 ms or more. The host gets the loss within 500 turns, and the peer can connect again while no time passes.
 #[test]
 fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         for (flooders, micros, backlog) in [(10, 30, 200), (4, 600, 40), (1, 2_500, 20)] {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };

@@ -189,6 +189,7 @@ fn shares_ended_by_time_beside_slow_records() -> u64 {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the handler takes real time")]
 fn slow_records_of_a_node_to_itself_end_with_the_turns_time() {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let config = Config {
         receiving_time_max: Duration::from_micros(100),
         share_time_max: ms(10),

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
-use wakeful_testkit::mesh::{count, is_early_report, listening, mesh};
+use wakeful_testkit::mesh::{count, listening, mesh};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{
     ADMIT, APPLICATION, COMPLETION, RawNode, STOPPED, UPDATE, head, node_send, probe,
@@ -96,7 +96,6 @@ fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
         };
         let numbers: Vec<u32> = before
             .iter()
-            .filter(|event| !is_early_report(event))
             .map(|event| match event {
                 OwnedEvent::Message { parts, .. } => u32::from_be_bytes(parts[0][..].try_into().unwrap()),
                 event => panic!("{event:?}"),
@@ -110,6 +109,7 @@ fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
 /// The host needs half a second for the last records of a peer, and still gets all of them.
 #[test]
 fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for first_is in [served, dialled] {
         for (records, takes) in [(100, ms(5)), (3, ms(250))] {
             let (mut node, _, mut first) = first_is();
@@ -142,6 +142,7 @@ fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
 /// records. The engine has not polled in that time.
 #[test]
 fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut node, at, mut leaving) = dialled();
     let other = RawNode::enter("other", &at, &mut node);
     node.events();
@@ -191,7 +192,7 @@ fn a_peer_receives_every_record_that_an_engine_sent_before_it_stopped() {
             let events = other.events();
             assert!(matches!(events.last(), Some(OwnedEvent::Lost { reason: LostReason::Orderly, .. })));
             assert_eq!(
-                count(&events, |event| !is_early_report(event)),
+                events.len(),
                 sent + 1,
                 "{stops} stops, {dials}: every record before the close arrives"
             );

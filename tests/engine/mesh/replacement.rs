@@ -512,9 +512,7 @@ fn a_node_connects_to_the_next_run_of_a_lost_peer_during_short_pauses() {
 #[test]
 fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_peer_itself() {
     for name in ["node", "zebra"] {
-        // A share that a busy machine ends early would leave a backlog, which has an event of its own.
-        let (mut node, bound) = Node::join_with(wakeful_testkit::unhurried(), listening(name));
-        let at = wakeful_testkit::mesh::application(&bound.unwrap());
+        let (mut node, at) = Node::listens(listening(name));
         let mut first = RawNode::enter("peer", &at, &mut node);
         answer(&mut first, &mut node);
         let mut newer = second(&at, &first, 1);
@@ -542,7 +540,7 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         finish_handshake(&mut newer, &mut node);
         assert_eq!(node.peers(), ["peer"]);
         let mut told = kinds(&node.events());
-        told.retain(|kind| !["message", "disconnected"].contains(kind));
+        told.retain(|kind| *kind != "message");
         assert_eq!(told, ["admitted", "ready", "orderly", "admitted", "ready"], "{name}");
     }
 }

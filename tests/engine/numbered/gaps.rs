@@ -159,6 +159,7 @@ fn work_slowly(sink: &mut wakeful_testkit::Node, (delivered, missed): &mut (u64,
 
 #[test]
 fn a_batch_that_takes_longer_than_the_deadline_brings_no_verdict() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, mut sink) = pair(publisher(true), subscriber(true));
     publish_together(&mut source, (0..200).map(|_| ("t", [0; 8])));
     let mut counts = (0, 0);
@@ -174,6 +175,7 @@ fn a_batch_that_takes_longer_than_the_deadline_brings_no_verdict() {
 
 #[test]
 fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, at) = broadcast(publisher(true));
     let mut sink = subscribe(subscriber(true), &at);
     expect(&mut source, &mut sink, &["ready"]);
@@ -192,6 +194,7 @@ fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
 
 /// Returns a publisher and its subscriber, whose socket has three frames with 30 records each.
 fn with_unread_frames() -> (wakeful_testkit::Node, wakeful_testkit::Node) {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, sink) = pair(publisher(true), subscriber(true));
     for topic in ["t0", "t1", "t0"] {
         publish_together(&mut source, (0..30).map(|_| (topic, [0; 8])));

@@ -62,6 +62,7 @@ fn a_stop_is_orderly_and_a_restart_is_no_gap() {
 
 #[test]
 fn a_slow_handler_at_60_hz_gets_every_record_before_the_stop() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, mut sink) = pair(publisher(true), subscriber(true).queue_records_max(2));
     publish_together(&mut source, (0..300).map(|number| (["t0", "t1"][number / 10 % 2], number.to_string())));
     source.engine.stop(&mut source.inbox);

@@ -29,7 +29,6 @@ fn broadcast(publisher: Publisher) -> (Node, Endpoint) {
 fn subscribe(subscriber: Subscriber, at: &Endpoint) -> Node {
     let mut node = Node::new();
     node.engine.subscribe(subscriber.publisher(at.clone())).unwrap();
-    node.now = std::time::Instant::now();
     node
 }
 
@@ -75,21 +74,15 @@ fn story(sink: &mut Node) -> Vec<String> {
     sink.events().into_iter().map(line).collect()
 }
 
-/// Returns whether so many events have come. An end is announced ahead of its backlog only if a turn was slow.
-fn has_told(sink: &mut Node, count: usize) -> bool {
-    sink.inbox.events.retain(|event| !matches!(event, OwnedEvent::PublisherDisconnected { .. }));
-    sink.inbox.events.len() >= count
-}
-
 #[track_caller]
 fn expect(source: &mut Node, sink: &mut Node, lines: &[&str]) {
-    step_until(source, sink, &lines.join("; "), |sink| has_told(sink, lines.len()));
+    step_until(source, sink, &lines.join("; "), |sink| sink.inbox.events.len() >= lines.len());
     assert_eq!(story(sink), lines);
 }
 
 /// Does the same as [`expect`] without turning a publisher.
 #[track_caller]
 fn hear(sink: &mut Node, lines: &[&str]) {
-    until(&mut [sink], &lines.join("; "), |nodes| has_told(nodes[0], lines.len()));
+    until(&mut [sink], &lines.join("; "), |nodes| nodes[0].inbox.events.len() >= lines.len());
     assert_eq!(story(sink), lines);
 }

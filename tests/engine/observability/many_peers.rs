@@ -10,7 +10,7 @@ use wakeful::{LostReason, Silence, Snapshot, Whom};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, PROBE, Seen, channel_send, head};
 use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
-use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s, unhurried};
+use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s};
 
 const PEERS: usize = 1_000;
 const FROZEN: usize = 20;
@@ -86,7 +86,7 @@ struct Crowd {
 
 impl Crowd {
     fn open() -> Self {
-        let (node, at) = Node::server_with(unhurried(), "server");
+        let (node, at) = Node::server("server");
         let name = |number| if number == PEERS - 1 { FLOODER.to_owned() } else { format!("peer-{number}") };
         let mut scene = Self { node, peers: Vec::new(), frozen: BTreeSet::new(), is_flooding: false };
         for number in 0..PEERS {

@@ -10,8 +10,7 @@ use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};
 use wakeful_testkit::{
-    CHANNEL, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, unhurried, until,
-    until_ready,
+    CHANNEL, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, until, until_ready,
 };
 
 const SERVER: [(&str, &str); 3] = [("topology", "ClientServer"), ("end", "server"), ("name", CHANNEL)];
@@ -257,7 +256,7 @@ fn missed_probes_round_trips_and_late_connections_are_counted() {
 
 #[test]
 fn a_flood_is_counted_as_ended_shares_and_a_refused_send_as_a_full_queue() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     let raw = Raw::join("flooder", &at, &mut node);
     until(&mut [&mut node], "more than a share in one turn", |nodes| {
         for _ in 0..500 {
@@ -291,6 +290,7 @@ fn refused_connections_and_failed_attempts_are_counted_by_reason() {
 
 #[test]
 fn metrics_show_turns_stalls_and_a_pause() {
+    wakeful_testkit::in_real_time("the first gap between turns counts");
     // While a handshake runs, the engine wants a turn within 1 s.
     let (_mute, at) = mute();
     let mut node = Node::client("client", &at);

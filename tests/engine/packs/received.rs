@@ -7,7 +7,7 @@ use wakeful_testkit::raw::{
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, WATCHDOG, arrive, channel, ms, rid, s, seeded, settle, token_in, unhurried, until,
+    self, CHANNEL, Node, WATCHDOG, arrive, channel, ms, rid, s, seeded, settle, token_in, until,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -92,7 +92,7 @@ fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
 /// The record cap of contract §4 counts each record in a pack.
 #[test]
 fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     let raw = Raw::join("raw", &at, &mut node);
     node.events();
     raw.send(&numbered(0, 20), &[]);
@@ -123,7 +123,7 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
 #[test]
 fn a_dialled_peers_share_can_end_within_a_pack_too() {
     let mut raw = RawNode::listening("raw");
-    let (mut node, _) = Node::join_with(unhurried(), wakeful_testkit::mesh::plain("node").peer(raw.at()));
+    let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
     raw.admit(&mut node);
     node.events();
     let texts: Vec<String> = numbers(0..100);
@@ -155,7 +155,7 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
 /// turn.
 #[test]
 fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     let loud = Raw::join("loud", &at, &mut node);
     let quiet = Raw::join("quiet", &at, &mut node);
     node.events();
@@ -187,7 +187,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
 /// the same socket has sent.
 #[test]
 fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     let loud = Raw::join("loud", &at, &mut node);
     let quiet = Raw::join("quiet", &at, &mut node);
     node.events();
@@ -419,6 +419,7 @@ impl Host for SlowToAdmit {
 /// the engine handles the probe. So the pack is held, too.
 #[test]
 fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let config = Config { receiving_time_max: ms(100), ..seeded() };
     let (mut node, at) = Node::server_with(config, "server");
     let neighbour = Raw::join("neighbour", &at, &mut node);

@@ -14,7 +14,7 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::{
     CHANNEL, Node, WATCHDOG, any_path, arrive, channel, fill_by, ms, rid, s, seeded, settle, transport,
-    unhurried, until, until_lost, until_ready,
+    until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -187,7 +187,7 @@ fn a_large_record_leaves_unpacked_and_in_order() {
 
 #[test]
 fn replies_of_one_share_leave_together() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     node.inbox.echo = true;
     let mut raw = join("raw", &at, &mut node);
     let heads: Vec<Vec<u8>> =
@@ -203,7 +203,7 @@ fn replies_of_one_share_leave_together() {
 /// refusals would fill the queue.
 #[test]
 fn refusals_of_one_share_leave_together() {
-    let (mut node, at) = Node::server_with(unhurried(), "server");
+    let (mut node, at) = Node::server("server");
     let mut raw = join("raw", &at, &mut node);
     node.engine.drain(None).unwrap();
     let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
@@ -217,7 +217,7 @@ fn refusals_of_one_share_leave_together() {
 
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
-    let (mut node, bound) = Node::join_with(unhurried(), listening("node"));
+    let (mut node, bound) = Node::join(listening("node"));
     let at = application(&bound.unwrap());
     node.inbox.echo = true;
     let mut raw = RawNode::dialling("raw", &at);
@@ -262,6 +262,7 @@ impl Host for Slow {
 
 #[test]
 fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
+    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let receiving_time_max = ms(100);
     let (mut node, at) = Node::server_with(Config { receiving_time_max, ..seeded() }, "server");
     let raws: Vec<Raw> = (0..20).map(|number| join(&format!("raw {number}"), &at, &mut node)).collect();
@@ -355,7 +356,7 @@ fn a_peer_that_withdraws_its_announcement_gets_plain_records() {
 /// The announcement of a node applies to both of its lanes. The replies go out on the completion lane.
 #[test]
 fn a_node_that_changes_its_announcement_gets_its_replies_accordingly() {
-    let (mut node, bound) = Node::join_with(unhurried(), listening("node"));
+    let (mut node, bound) = Node::join(listening("node"));
     node.inbox.echo = true;
     let mut raw = RawNode::dialling("raw", &application(&bound.unwrap()));
     raw.admission.extensions = takes(16 << 10);
@@ -490,8 +491,6 @@ fn cpu() -> Duration {
 fn a_drain_waits_for_the_records_that_found_no_slot() {
     for digits in [1, LARGE] {
         let (mut server, mut client, sent) = full(digits);
-        // The quiet time of a drain counts from the real clock, unless virtual time is ahead of it.
-        client.now = Instant::now();
         client.engine.drain(client.now + s(10)).unwrap();
         for _ in 0..20 {
             let _ = client.pass(ms(100));

@@ -45,7 +45,7 @@ fn the_deadline_ends_a_session_with_an_open_request() {
     let mut rig = Rig::new();
     let (client, id) = rig.open();
     let _token = rig.asked(&client, 1);
-    let deadline = rig.node.deadline(ms(500));
+    let deadline = rig.node.now + ms(500);
     rig.node.engine.drain(deadline).unwrap();
     rig.pass(ms(500));
     assert_eq!((stopped(&rig), rig.closed()), (Some(1), (id, SessionEnd::Stopped)));
@@ -224,7 +224,7 @@ fn the_messages_that_the_deadline_cuts_off_are_counted() {
         let mut rig = Rig::with(wire.listener());
         let (mut client, _) = rig.join(wire);
         (0..1_000).for_each(|_| client.send(&message(b"x")));
-        let deadline = rig.node.deadline(ms(300));
+        let deadline = rig.node.now + ms(300);
         rig.node.engine.drain(deadline).unwrap();
         rig.pass(ms(300));
         let handled =

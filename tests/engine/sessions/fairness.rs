@@ -5,7 +5,7 @@ use std::io::Write;
 use wakeful::{Config, Event, OwnedEvent, Pressure, SessionEvent, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::served;
-use wakeful_testkit::{Node, ms, s, unhurried, wait_until};
+use wakeful_testkit::{Node, ms, s, seeded, wait_until};
 
 use super::kit::*;
 
@@ -39,23 +39,23 @@ fn largest_share(config: Config, payload: &[u8], frames: usize, handle: impl Fn(
 
 #[test]
 fn a_share_ends_at_the_count_cap() {
-    assert_eq!(largest_share(unhurried(), b"x", 1_000, || {}), 64);
+    assert_eq!(largest_share(seeded(), b"x", 1_000, || {}), 64);
 }
 
 #[test]
 fn a_share_ends_at_the_byte_cap() {
-    assert_eq!(largest_share(Config { share_bytes_max: 4_096, ..unhurried() }, &[0; 1_024], 24, || {}), 4);
+    assert_eq!(largest_share(Config { share_bytes_max: 4_096, ..seeded() }, &[0; 1_024], 24, || {}), 4);
 }
 
 #[test]
 fn a_share_ends_at_the_time_cap() {
-    let config = Config { share_time_max: ms(1), ..unhurried() };
+    let config = Config { share_time_max: ms(1), ..seeded() };
     assert_eq!(largest_share(config, b"x", 20, || std::thread::sleep(ms(2))), 1);
 }
 
 #[test]
 fn a_frame_above_the_byte_cap_is_read_in_several_turns() {
-    let mut rig = Rig::on(Node::with(Config { share_bytes_max: 4_096, ..unhurried() }), listener());
+    let mut rig = Rig::on(Node::with(Config { share_bytes_max: 4_096, ..seeded() }), listener());
     let (client, _) = rig.open();
     rig.write(&client, &message(&LARGEST[..30_000]));
     rig.is_quiet();

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use wakeful::{Config, DueReason, OwnedEvent, SessionEnd, host_fn};
 use wakeful_testkit::mesh::mesh_pair;
-use wakeful_testkit::{Node, ms, s, seeded};
+use wakeful_testkit::{Node, ms, s};
 
 use super::kit::*;
 
@@ -69,7 +69,7 @@ fn a_host_that_was_stopped_drops_no_session() {
 
 #[test]
 fn unread_input_is_never_silence() {
-    let config = Config { receiving_time_max: ms(1), ..seeded() };
+    let config = Config { receiving_time_max: ms(1), ..Config::default() };
     let mut rig = Rig::on(Node::with(config), listener());
     let clients: Vec<_> = (0..12).map(|_| rig.open().0).collect();
     for client in &clients {

@@ -9,7 +9,7 @@ use wakeful::{
     Endpoint, Outbox, OwnedEvent, Packet, ReplyToken, SendError, SessionDialler, SessionEnd, SessionId,
     SessionListener,
 };
-use wakeful_testkit::{Node, any, channel, ms, s, unhurried, wait_until};
+use wakeful_testkit::{Node, any, channel, ms, wait_until};
 
 pub const PING: &[u8] = b"\x00\x1A\0\0\0\0\xF2\x05\0\0\x15$zlink.heartbeat.ping";
 pub const PONG: &[u8] = b"\x00\x1A\0\0\0\0\xF2\x05\0\0\x15$zlink.heartbeat.pong";
@@ -65,12 +65,12 @@ impl Rig {
     }
 
     pub fn with(listener: SessionListener) -> Self {
-        Self::on(Node::with(unhurried()), listener)
+        Self::on(Node::new(), listener)
     }
 
     pub fn on(mut node: Node, listener: SessionListener) -> Self {
         let bound = node.engine.listen_sessions(listener).unwrap();
-        Self::begin(node, bound.socket_addr().unwrap())
+        Self { node, address: bound.socket_addr().unwrap() }
     }
 
     pub fn dialling(address: SocketAddr) -> Self {
@@ -78,14 +78,8 @@ impl Rig {
     }
 
     pub fn dialling_with(dialler: SessionDialler, address: SocketAddr) -> Self {
-        let mut node = Node::with(unhurried());
+        let mut node = Node::new();
         node.engine.dial_session(dialler).unwrap();
-        Self::begin(node, address)
-    }
-
-    /// Virtual time begins far ahead, so the real clock never overtakes it.
-    fn begin(mut node: Node, address: SocketAddr) -> Self {
-        let _ = node.pass(s(3_600));
         Self { node, address }
     }
 

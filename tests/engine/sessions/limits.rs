@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use wakeful::{CloseReason, Config, Packet, SendError, SessionEnd};
-use wakeful_testkit::{Node, ms, s, unhurried};
+use wakeful_testkit::{Node, ms, s, seeded};
 
 use super::kit::*;
 
@@ -127,7 +127,7 @@ fn a_client_that_ignores_the_closing_notice_loses_its_socket_after_2_s() {
 
 #[test]
 fn one_client_cannot_take_all_places_for_requests() {
-    let mut rig = Rig::on(Node::with(Config { replies_max: 64, ..unhurried() }), listener());
+    let mut rig = Rig::on(Node::with(Config { replies_max: 64, ..seeded() }), listener());
     let ((greedy, _), (other, _)) = (rig.open(), rig.open());
     let _tokens: Vec<_> = (1..=16).map(|sequence| rig.asked(&greedy, sequence)).collect();
     rig.write(&greedy, &request(17, b""));

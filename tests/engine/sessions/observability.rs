@@ -2,13 +2,13 @@
 
 use wakeful::Config;
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{CHANNEL, Node, s, unhurried};
+use wakeful_testkit::{CHANNEL, Node, s, seeded};
 
 use super::kit::*;
 
 #[test]
 fn a_snapshot_lists_sessions_up_to_its_limit() {
-    let mut rig = Rig::on(Node::with(Config { snapshot_entries_max: 2, ..unhurried() }), listener());
+    let mut rig = Rig::on(Node::with(Config { snapshot_entries_max: 2, ..seeded() }), listener());
     let clients = [rig.open(), rig.open(), rig.open()];
     rig.pass(s(1));
     rig.write(&clients[0].0, &message(b"abc"));

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Node, channel, ms, s, seeded};
+use wakeful_testkit::{Node, channel, ms, s};
 
 use super::client::*;
 use super::kit::*;
@@ -260,7 +260,7 @@ fn a_session_that_the_host_does_not_mark_as_logged_in_is_closed() {
 
 #[test]
 fn a_login_that_waits_for_its_first_share_is_not_late() {
-    let config = Config { receiving_time_max: ms(1), ..seeded() };
+    let config = Config { receiving_time_max: ms(1), ..Config::default() };
     let mut rig = Rig::on(Node::with(config), listener().login_time_max(s(2)));
     let clients: Vec<_> = (0..12).map(|_| rig.open().0).collect();
     for client in &clients {

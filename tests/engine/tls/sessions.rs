@@ -27,7 +27,6 @@ fn listener(scheme: &str) -> SessionListener {
 fn listening(listener: SessionListener) -> (Node, Endpoint) {
     let mut node = Node::of(Engine::new(seeded()).unwrap());
     let bound = node.engine.listen_sessions(listener).unwrap();
-    node.now = std::time::Instant::now();
     (node, Endpoint::try_from(&bound).unwrap())
 }
 

@@ -17,9 +17,8 @@ fn payload(number: usize, bytes: usize) -> Vec<u8> {
 fn records_of_all_sizes_arrive_whole_and_in_order_through_a_full_socket() {
     let tls = Authority::new("ours").member("any");
     // Without flow control, only the socket holds the sender back.
-    let node = || {
-        Node::of(builder(wakeful_testkit::unhurried()).flow_control(false).tls(tls.clone()).build().unwrap())
-    };
+    let node =
+        || Node::of(builder(wakeful_testkit::seeded()).flow_control(false).tls(tls.clone()).build().unwrap());
     let (mut server, at) = serving(node());
     let mut client = node().dialling("client", &at);
     until_ready(&mut [&mut server, &mut client], 1);

@@ -15,7 +15,7 @@ const FLOOD: usize = 10_000;
 const QUIET: usize = 500;
 
 fn roomy() -> Config {
-    Config { queue_frames_max: 10_000, ..unhurried() }
+    Config { queue_frames_max: 10_000, ..seeded() }
 }
 
 /// Without credit, records wait in the transport.
@@ -271,6 +271,7 @@ fn the_file_descriptor_is_silent_after_an_idle_turn() {
 /// is rarely due.
 #[test]
 fn a_host_that_turns_when_due_has_no_stall_however_rarely_it_is_due() {
+    in_real_time("the first gap between turns counts");
     let mut node = Node::new();
     let any = || "tcp://127.0.0.1:0".parse().unwrap();
     node.engine.serve(wakeful::Server::new(channel(), rid("server"), any())).unwrap();
@@ -295,6 +296,7 @@ fn a_host_that_turns_when_due_has_no_stall_however_rarely_it_is_due() {
 /// lateness is measured only from the time at which it calls `next_due`.
 #[test]
 fn a_host_that_was_idle_and_then_connects_has_no_stall() {
+    in_real_time("the host follows the real clock");
     let mut node = Node::new();
     let _ = node.turn();
     std::thread::sleep(ms(1_300));

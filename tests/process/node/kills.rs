@@ -38,6 +38,7 @@ fn a_request_ends_exactly_once_whenever_its_mesh_node_is_killed() {
 }
 
 fn kill_answering(link: Link) {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let (orders, lobby) = (channel(), mesh());
     let outcomes = STEPS.map(|step| {
         let (answering, mut asking, target) = match link {
@@ -108,6 +109,7 @@ fn a_mesh_node_whose_peer_is_killed_keeps_no_request_and_serves_the_next_run() {
 }
 
 fn kill_asking(link: Link) {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     let (mut answering, flags) = match link {
         Link::ClientServer => {
             let (server, endpoint) = wakeful_testkit::Node::server("answering");

@@ -16,6 +16,7 @@ use super::process::{Node, sleeps, vacant};
 /// Starts to publish lines to two subscribers. `N` are in this process, and stand still unless the test turns them.
 /// Returns when these have got a record.
 fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Engine; N]) {
+    wakeful_testkit::in_real_time("the host follows the real clock");
     // libzmq's thread would go on reading for a subscriber that stands still, and would answer the close.
     transport::pin(Transport::Direct);
     let numbered = if is_numbered { "--numbered" } else { "" };
