@@ -11,7 +11,7 @@ use mio::{Events, Interest, Poll, Token};
 use zmq::{Context, DONTWAIT, Message, SNDMORE, Socket, SocketEvent, SocketType};
 
 /// The longest wait for an expected event. Only a loaded machine comes near it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Calls `look` until it returns something.
 ///

@@ -10,11 +10,13 @@ use wakeful::{
 };
 
 use crate::tls::{self, Front};
-use crate::{Node, Watchdog, ms, raw, s};
+use crate::{Node, WATCHDOG, Watchdog, ms, raw, s};
 
 /// The beacon's topic frame and its only payload frame.
 pub const TOPIC: &[u8] = &[0x01, 0x5A, 0x4C, 0x46, 0x31];
 pub const PAYLOAD: &[u8] = &[0x5A, 0x46, 0x01, 0x01];
+
+const WATCHDOG_MS: i32 = WATCHDOG.as_millis() as i32;
 
 pub type Record = Vec<Vec<u8>>;
 
@@ -79,7 +81,7 @@ impl RawPublisher {
 
     /// Closes the socket behind its last record.
     pub fn close(self) {
-        self.socket.set_linger(10_000).unwrap();
+        self.socket.set_linger(WATCHDOG_MS).unwrap();
     }
 
     pub fn beacon(&self) {
@@ -153,12 +155,12 @@ impl RawSubscriber {
         self.up_to(&last);
     }
 
-    /// Returns every record before `last`. `last` must arrive within 10 s.
+    /// Returns every record before `last`.
     pub fn up_to(&self, last: &[Vec<u8>]) -> Vec<Record> {
         let mut records = Vec::new();
         loop {
-            let polled = self.0.poll(zmq::POLLIN, 10_000).unwrap();
-            assert_eq!(polled, 1, "not in 10 s: {last:?}, after {} others", records.len());
+            let polled = self.0.poll(zmq::POLLIN, WATCHDOG_MS.into()).unwrap();
+            assert_eq!(polled, 1, "not in {WATCHDOG:?}: {last:?}, after {} others", records.len());
             let record = self.take().unwrap();
             if record == last {
                 return records;

@@ -33,6 +33,7 @@ use wakeful::{
 };
 
 pub use drive::*;
+pub use tcp::claim;
 
 pub const CHANNEL: &str = "orders";
 /// If this variable is set, every server of the usual channel listens under keys, and its clients dial with

@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{WATCHDOG, any, any_path, channel, pause, rid, s, transport};
+use crate::{WATCHDOG, any, any_path, channel, ms, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -312,4 +312,24 @@ pub fn assert_no_loss(ends: &[End]) {
     for end in ends {
         assert_eq!(end.host.lost, [], "{:?}", end.way);
     }
+}
+
+/// Returns the first attempt whose sender was not robbed of its time. A stop gives its last records 200 ms of real time,
+/// which a busy machine can take from it. An attempt returns its receiver, and how long the stop took.
+#[track_caller]
+pub fn with_time_to_stop(mut attempt: impl FnMut() -> (End, Duration)) -> End {
+    let had_time = |(receiver, took): &(End, Duration)| {
+        receiver.host.lost[0].0 == LostReason::Orderly || *took < ms(200)
+    };
+    (0..20).map(|_| attempt()).find(had_time).expect("no sender has ended in order").0
+}
+
+/// Stops and drops a sender on a thread of its own, and turns the receiver until it has lost that sender.
+pub fn stop_beside(receiver: End, mut sender: End) -> (End, Duration) {
+    let (begin, mut ends) = (Instant::now(), [receiver]);
+    let stop = std::thread::spawn(move || sender.engine.stop(&mut sender.host));
+    run(&mut ends, |[receiver]| !receiver.host.lost.is_empty());
+    let ([receiver], took) = (ends, begin.elapsed());
+    stop.join().unwrap();
+    (receiver, took)
 }

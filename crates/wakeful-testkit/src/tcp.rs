@@ -15,7 +15,7 @@ thread_local! {
 }
 
 /// Makes the waits of this test cover the connections to an endpoint, if that has an IPv4 address.
-pub(crate) fn claim(endpoint: &str) {
+pub fn claim(endpoint: &str) {
     if let Some(address) = endpoint.split_once("://").and_then(|(_, it)| it.parse::<SocketAddrV4>().ok()) {
         PORTS.with_borrow_mut(|ports| ports.insert(address.port()));
     }

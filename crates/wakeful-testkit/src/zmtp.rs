@@ -94,7 +94,9 @@ pub fn is_closed(stream: &mut TcpStream) -> bool {
 
 /// Connects to an engine's endpoint.
 pub fn connect(endpoint: &Endpoint) -> TcpStream {
-    TcpStream::connect(tls::address(&tls::through(endpoint))).unwrap()
+    let stream = TcpStream::connect(tls::address(&tls::through(endpoint))).unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
 }
 
 /// A bare TCP listener at a free port, for an engine to dial.
@@ -121,7 +123,7 @@ impl Trap {
             stream.is_some()
         });
         let stream = stream.unwrap().0;
-        stream.set_nonblocking(false).unwrap();
+        stream.set_nonblocking(false).and_then(|()| stream.set_nodelay(true)).unwrap();
         stream
     }
 

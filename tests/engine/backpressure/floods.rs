@@ -97,7 +97,7 @@ fn peers_that_come_and_go_leave_nothing_in_any_table() {
     }
 }
 
-/// Waits for the descriptor as a host's own poller does. Returns false after 5 s of silence.
+/// Waits for the descriptor as a host's own poller does. Returns false if the watchdog ends the wait.
 fn wait_readable(node: &Node) -> bool {
     use std::os::fd::AsRawFd;
     let mut poll = mio::Poll::new().unwrap();
@@ -105,6 +105,6 @@ fn wait_readable(node: &Node) -> bool {
     let descriptor = node.engine.as_raw_fd();
     let mut source = mio::unix::SourceFd(&descriptor);
     poll.registry().register(&mut source, mio::Token(0), mio::Interest::READABLE).unwrap();
-    poll.poll(&mut events, Some(s(5))).unwrap();
+    poll.poll(&mut events, Some(WATCHDOG)).unwrap();
     !events.is_empty()
 }

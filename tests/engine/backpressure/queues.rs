@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use wakeful::{Config, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run};
+use wakeful_testkit::stream::{
+    End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside, with_time_to_stop,
+};
 use wakeful_testkit::{Dice, ms, s, transport};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
@@ -149,13 +151,12 @@ fn small_messages_of_a_server_get_in_behind_its_upload() {
 #[test]
 fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
     for way in TCP {
-        let [server, mut client] = way.pair();
-        (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
-        client.send(8).unwrap();
-        let stop = std::thread::spawn(move || client.engine.stop(&mut client.host));
-        let mut ends = [server];
-        run(&mut ends, |[server]| !server.host.lost.is_empty());
-        stop.join().unwrap();
-        assert_eq!((ends[0].host.tokens.len(), ends[0].host.messages), (1, 1));
+        let End { host, .. } = &with_time_to_stop(|| {
+            let [server, mut client] = way.pair();
+            (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
+            client.send(8).unwrap();
+            stop_beside(server, client)
+        });
+        assert_eq!((host.tokens.len(), host.messages), (1, 1));
     }
 }

@@ -1,7 +1,9 @@
 //! Credit follows use, and a window's ceiling suits its link.
 
 use wakeful::{Config, Pressure, RegisterError, Secret, Server};
-use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run};
+use wakeful_testkit::stream::{
+    ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside, with_time_to_stop,
+};
 use wakeful_testkit::{any, channel, ms, rid, transport};
 
 /// With this budget, 25 clients are what 400 are with the default.
@@ -50,14 +52,14 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
 #[test]
 fn a_job_that_sends_and_stops_loses_nothing_while_others_have_the_budget() {
     for way in TCP {
-        let mut ends = once_busy(way);
-        let (mut job, before) = (ends.pop().unwrap(), ends[0].host.messages);
-        job.fill(1_000, 1_000);
-        assert_eq!(job.sent, 1_000);
-        let stop = std::thread::spawn(move || job.engine.stop(&mut job.host));
-        run(&mut ends[..1], |ends| !ends[0].host.lost.is_empty());
-        stop.join().unwrap();
-        assert_eq!(ends[0].host.messages - before, 1_000);
+        let server = with_time_to_stop(|| {
+            let mut ends = once_busy(way);
+            let mut job = ends.pop().unwrap();
+            job.fill(1_000, 1_000);
+            assert_eq!(job.sent, 1_000);
+            stop_beside(ends.remove(0), job)
+        });
+        assert_eq!(server.host.messages, 125 * CLIENTS as u64 + 1_000);
     }
 }
 

@@ -287,7 +287,8 @@ fn each_of_twenty_restarts_leaves_one_connection_and_one_ready_event() {
         let mut server = Node::new();
         let at = endpoint.to_string().parse().unwrap();
         let registered = Server::new(channel(), rid("server"), at).generation(generation(number));
-        server.engine.serve(registered).unwrap();
+        // The earlier run closes its port on the thread of its drop.
+        wait_until("the port is free", || server.engine.serve(registered.clone()).is_ok());
         until(&mut [&mut server, &mut client], "ready", |nodes| {
             let _ = nodes[1].pass(ms(20));
             nodes.iter().all(|node| node.ready_peers() == 1)

@@ -13,7 +13,7 @@ use wakeful_testkit::raw::{
     pack, probe, reply,
 };
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, settle, transport, until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, until};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 
@@ -297,25 +297,20 @@ fn a_lost_peer_can_connect_again_during_short_pauses() {
 #[test]
 fn a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message() {
     transport::only_libzmq("only a shared lane is read beyond a share");
-    let config = Config { share_bytes_max: 4 << 10, ..Config::default() };
-    // The hello and the probe must arrive before the same turn. That is likely, but not certain.
-    for _ in 0..100 {
-        let (mut node, at) = Node::server_with(config.clone(), "server");
-        let mut raw = Raw::client("raw", &at);
-        raw.admission.extensions = [&[200, 0, 0, 0x20, 0][..], &vec![0; 0x2000]].concat();
-        raw.send(&head(HELLO, &raw.admission.bytes()), &[]);
-        raw.send(&probe(1), &[]);
-        until(&mut [&mut node], "admitted", |nodes| nodes[0].engine.snapshot().connections.len() == 1);
-        if node.engine.snapshot().connections[0].held == 0 {
-            continue;
-        }
-        node.engine.set_pressure(Pressure::Paused);
-        raw.send(&channel_send(CHANNEL), &[b"word"]);
-        settle(&mut [&mut node]);
-        node.engine.set_pressure(Pressure::Running);
-        return until(&mut [&mut node], "the message", |nodes| {
-            nodes[0].events().iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
-        });
-    }
-    panic!("the first probe was never held");
+    let config = Config { share_bytes_max: 4 << 10, ..seeded() };
+    let (mut node, at) = Node::server_with(config, "server");
+    let mut raw = Raw::client("raw", &at);
+    raw.admission.extensions = [&[200, 0, 0, 0x20, 0][..], &vec![0; 0x2000]].concat();
+    raw.send(&head(HELLO, &raw.admission.bytes()), &[]);
+    raw.send(&probe(1), &[]);
+    arrive();
+    until(&mut [&mut node], "admitted", |nodes| nodes[0].engine.snapshot().connections.len() == 1);
+    assert_eq!(node.engine.snapshot().connections[0].held, 1, "the first probe is held");
+    node.engine.set_pressure(Pressure::Paused);
+    raw.send(&channel_send(CHANNEL), &[b"word"]);
+    settle(&mut [&mut node]);
+    node.engine.set_pressure(Pressure::Running);
+    until(&mut [&mut node], "the message", |nodes| {
+        nodes[0].events().iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
+    });
 }

@@ -3,7 +3,7 @@
 use wakeful::{Client, Secret, Server};
 use wakeful_testkit::raw::ADMIT;
 use wakeful_testkit::zmtp::{greeting, large, ready};
-use wakeful_testkit::{Node, any, channel, ms, rid, s, seeded, until, until_ready};
+use wakeful_testkit::{Node, any, arrive, channel, ms, rid, s, seeded, until, until_ready};
 
 use super::{Wire, hello, node_with, server};
 
@@ -64,7 +64,7 @@ fn a_hello_that_has_arrived_is_read_before_its_time_is_over() {
         let _ = node.pass(s(1));
     }
     wire.write(&mut node, &hello("peer"));
-    node.engine.wait(Some(s(10))).unwrap();
+    arrive();
     let _ = node.pass(s(1));
     wire.await_command(&mut node, ADMIT);
     wire.sync(&mut node);
@@ -78,7 +78,7 @@ fn a_listener_has_1024_handshakes_at_once_and_the_oldest_gives_way_after_a_secon
     until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == 1024);
     let mut client = node_with(seeded()).dialling("client", &at);
     let _ = client.turn();
-    node.engine.wait(Some(s(10))).unwrap();
+    arrive();
     assert!(!node.pass(ms(999)).work_left, "the listener rests");
     assert_eq!(node.engine.snapshot().counters.failed_handshakes, 0);
     node.now += ms(1);
@@ -91,7 +91,7 @@ fn a_listener_has_1024_handshakes_at_once_and_the_oldest_gives_way_after_a_secon
 fn a_turn_accepts_at_most_64_connections_and_the_next_turn_is_due_at_once() {
     let (mut node, at) = server();
     let _strangers: Vec<Wire> = (0..200).map(|_| Wire::connect(&at)).collect();
-    node.engine.wait(Some(s(10))).unwrap();
+    arrive();
     assert!(node.turn().work_left);
     assert_eq!(silent(&node), 64);
     until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == 200);
@@ -114,8 +114,7 @@ fn two_engines_are_ready_after_a_few_steps_with_and_without_a_secret() {
         let mut steps = 0;
         while server.ready_peers() == 0 {
             for node in [&mut client, &mut server] {
-                // On a busy machine, loopback may deliver late.
-                node.engine.wait(Some(ms(100))).unwrap();
+                arrive();
                 let _ = node.turn();
             }
             steps += 1;

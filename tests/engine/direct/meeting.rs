@@ -10,7 +10,7 @@ use wakeful_testkit::raw::{ADMIT, channel_send, probe};
 use wakeful_testkit::steps::{losses, texts};
 use wakeful_testkit::stream::{self, ALL, assert_no_loss, run};
 use wakeful_testkit::zmtp::{greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Node, any, channel, ms, rid, s, seeded, transport, until};
+use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, ms, rid, s, seeded, transport, until};
 
 use super::{Wire, hello, node_with, server};
 
@@ -108,7 +108,7 @@ fn a_peer_whose_bytes_arrive_one_by_one_is_understood() {
             .concat()
     {
         wire.write(&mut node, &[byte]);
-        node.engine.wait(Some(ms(100))).unwrap();
+        arrive();
         let _ = node.turn();
     }
     wire.pass_handshake(&mut node);
@@ -161,7 +161,7 @@ fn a_flood_of_pings_gets_a_small_part_of_each_turn() {
     let (mut node, at) = server();
     let mut wire = Wire::ready(&mut node, &at, "peer");
     wire.write(&mut node, &PING.repeat(2000));
-    node.engine.wait(Some(s(10))).unwrap();
+    arrive();
     assert!(node.turn().work_left);
     let pongs = wire.read().messages(usize::MAX).iter().filter(|it| it[0] == b"\x04PONGabc").count();
     assert!(pongs <= 17, "{pongs}");

@@ -41,7 +41,6 @@ struct Wire {
 impl Wire {
     fn connect(at: &Endpoint) -> Self {
         let stream = connect(at);
-        stream.set_nodelay(true).unwrap();
         stream.set_nonblocking(true).unwrap();
         Self { stream, input: Vec::new(), has_ended: false }
     }

@@ -4,13 +4,14 @@ use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber, SubscriberStatus, Tra
 use wakeful_testkit::fanout::{TOPIC, published, ticks};
 use wakeful_testkit::stream::STEP;
 use wakeful_testkit::zmtp::record;
-use wakeful_testkit::{Node, any, ms, s, seeded, transport, until};
+use wakeful_testkit::{Node, any, arrive, claim, ms, s, seeded, transport, until};
 
 use super::{Wire, node_with};
 
 fn publisher(with: impl FnOnce(Publisher) -> Publisher) -> (Node, Endpoint) {
     let mut node = node_with(seeded());
     let bound = node.engine.bind_publisher(with(Publisher::new(ticks(), any()))).unwrap();
+    claim(bound.as_str());
     (node, Endpoint::try_from(&bound).unwrap())
 }
 
@@ -90,12 +91,7 @@ fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when
         let mut steps = 0;
         while !source.events().iter().any(|event| matches!(event, OwnedEvent::Subscribers { count: 1, .. })) {
             let _ = sink.pass(STEP);
-            // libzmq's thread sends in real time. A step in which the publisher has nothing to do takes none.
-            let has_all = subscribers(&source).first().is_some_and(|it| it.filters == 20_000);
-            source
-                .engine
-                .wait(Some(if has_all || transport == Transport::Direct { ms(1) } else { s(1) }))
-                .unwrap();
+            arrive();
             let _ = source.pass(STEP);
             steps += 1;
             assert!(steps < 120, "{transport:?}: {:?}", subscribers(&source));

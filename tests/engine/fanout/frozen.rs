@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wakeful::{LostReason, OwnedEvent, Silence};
 use wakeful_testkit::fanout::{RawPublisher, Stage};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::{arrive, ms, s};
 
 const SLEEP: Duration = Duration::from_secs(600);
 const FLOODS: usize = 0;
@@ -26,6 +26,7 @@ fn after_ten_minutes() -> Stage {
             stage.raws[BEATS].beacon();
         }
     }
+    arrive();
     for publisher in [DIED, FLOODED_AND_DIED] {
         // Keep the endpoint, so that the stage still finds the dead publisher's events.
         let endpoint = stage.raws[publisher].endpoint.clone();

@@ -9,7 +9,7 @@ use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::zmtp::{
     connect, curve_greeting, greeting, ready, record, shake_hands, shake_hands_with,
 };
-use wakeful_testkit::{CHANNEL, Dice, ms, s, transport};
+use wakeful_testkit::{CHANNEL, Dice, WATCHDOG, ms, s, transport};
 
 use super::raw::Admission;
 use super::server::ExposedServer;
@@ -75,7 +75,7 @@ fn ten_thousand_scans_and_half_open_connections_leave_the_server_as_it_was() {
     let mut open = VecDeque::with_capacity(OPEN_AT_ONCE);
     let mut most = 0;
     for at in 0..CONNECTIONS {
-        let mut stream = TcpStream::connect_timeout(&address, s(5)).unwrap();
+        let mut stream = TcpStream::connect_timeout(&address, WATCHDOG).unwrap();
         if (7..=10).contains(&(at % KINDS)) {
             let shaken = shake_hands_with(&mut scene.server, &mut stream, "DEALER", b"");
             assert_eq!(shaken.is_err(), has_keys, "a server with keys accepts no plain handshake");

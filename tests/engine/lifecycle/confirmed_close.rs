@@ -5,7 +5,7 @@ use std::time::Instant;
 use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError};
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
-use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run};
+use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
 use wakeful_testkit::{CHANNEL, channel, ms, mute, s, transport};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
@@ -25,15 +25,12 @@ fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
     steps.join().unwrap()
 }
 
-/// Returns the receiver of a sender that `end` has dropped. A sender gives its last records 200 ms of real time, which a
-/// busy machine can take from it. So an attempt that lasted this long and did not end in order is repeated.
+/// Returns the receiver of a sender that `end` has dropped.
 fn after_an_end(way: Way, end: impl Fn(End)) -> End {
-    let attempt = |_| {
+    with_time_to_stop(|| {
         let ([receiver, sender], begin) = (way.pair(), Instant::now());
-        let receiver = beside_a_fixed_step(receiver, || end(sender));
-        (receiver.host.lost[0].0 == LostReason::Orderly || begin.elapsed() < ms(200)).then_some(receiver)
-    };
-    (0..20).find_map(attempt).unwrap_or_else(|| panic!("{way:?}: no sender ended in order"))
+        (beside_a_fixed_step(receiver, || end(sender)), begin.elapsed())
+    })
 }
 
 #[test]

@@ -7,7 +7,7 @@ use wakeful::{CHECK_INTERVAL, Client, OwnedEvent, PEER_DEADLINE, SECOND_LOOK, Su
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, TOPIC, ticks};
 use wakeful_testkit::peer::{Kind, Peer, listening};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{Dice, Node, channel, ms, rid, s, seeded, settle, until};
+use wakeful_testkit::{Dice, Node, arrive, channel, ms, rid, s, seeded, settle, until};
 
 /// The time until a host's next turn.
 #[derive(Debug, Clone, Copy)]
@@ -97,8 +97,8 @@ impl Paced {
             let passed = (self.node.now - began).as_nanos() / CHECK_INTERVAL.as_nanos();
             if point.replace(passed) != Some(passed) {
                 self.lively.answer();
-                // The answer must arrive before the next turn. The wait ends when it does.
-                self.node.engine.wait(Some(ms(100))).unwrap();
+                // The answer must arrive before the next turn.
+                arrive();
             }
             let wanted = self.node.engine.next_due().map_or(self.node.now, |due| due.at);
             let gap = match pace {

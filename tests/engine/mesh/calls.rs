@@ -144,7 +144,7 @@ fn a_host_that_pauses_in_each_turn_gets_the_messages_of_other_nodes_too() {
     let _ = b.turn();
     let mut heard = Vec::new();
     for _ in 0..20 {
-        a.engine.wait(Some(ms(1))).unwrap();
+        arrive();
         a.engine.set_pressure(Pressure::Running);
         let _ = a.engine.turn_at(a.now, &mut |event: Event<'_>, outbox: &mut Outbox<'_>| {
             if let Event::Message { peer, .. } = event {

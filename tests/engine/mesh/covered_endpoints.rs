@@ -4,7 +4,7 @@ use wakeful::{NoRoute, NodeEndpoint, OwnedEvent, RouteState, SendError};
 use wakeful_testkit::mesh::{count, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{APPLICATION, HELLO, PROBE, REJECT, RawNode, ack, head, reject};
 use wakeful_testkit::steps::is_lost;
-use wakeful_testkit::{Node, ms, rid, settle, until, until_ready};
+use wakeful_testkit::{Node, arrive, ms, rid, settle, until, until_ready};
 
 use super::cables::described_as;
 use super::replacement::second;
@@ -163,7 +163,7 @@ fn an_endpoint_that_moves_from_the_list_to_a_descriptor_never_has_two_connection
         if b.ready_peers() == 1 && count(&b.inbox.events, is_lost) == 1 {
             break;
         }
-        a.engine.wait(Some(ms(1))).unwrap();
+        arrive();
         a.now += ms(1);
         b.now += ms(1);
     }

@@ -116,6 +116,7 @@ fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
             for _ in 0..records {
                 first.send(APPLICATION, &node_send(), &[b"last"]);
             }
+            arrive();
             first.kill();
             let (heard, lost) = (Cell::new(0), Cell::new(None));
             let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
@@ -222,6 +223,7 @@ fn an_orderly_close_read_after_the_transport_ended_is_not_a_protocol_error() {
             peer.send(APPLICATION, &head(UPDATE, &peer.body(APPLICATION)), &[]);
         }
         // The records and the transport's end both wait for the engine's next turn.
+        arrive();
         peer.kill();
         until(&mut [&mut node], "the end", |nodes| {
             !nodes[0].inbox.events.is_empty() && nodes[0].peers().is_empty()

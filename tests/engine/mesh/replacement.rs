@@ -253,9 +253,7 @@ fn a_replacement_waits_for_the_observed_close_of_a_dialled_connection() {
     describe(&mut node, 2);
     let _ = node.turn();
     // Both lanes are closed, but the engine has not run a turn since.
-    while first.disconnected() < 2 {
-        std::thread::yield_now();
-    }
+    wait_until("both lanes end", || first.disconnected() == 2);
     for _ in 0..10 {
         node.pause();
         assert!(newer.lane(APPLICATION).take(|_| true).is_none());

@@ -23,6 +23,7 @@ fn subscriber(is_numbered: bool) -> Subscriber {
 fn broadcast(publisher: Publisher) -> (Node, Endpoint) {
     let mut node = Node::new();
     let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
+    wakeful_testkit::claim(at.as_str());
     (node, at)
 }
 

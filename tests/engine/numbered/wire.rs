@@ -51,7 +51,6 @@ pub(super) fn raw_pair() -> (RawPublisher, Node) {
     });
     let mut raw = RawPublisher(accepted.unwrap().0);
     raw.0.set_nodelay(true).unwrap();
-    raw.0.set_read_timeout(Some(s(10))).unwrap();
     zmtp::shake_hands_with(&mut sink, &mut raw.0, "PUB", b"").unwrap();
     raw.send(STATUS, &[&counts(&[])]);
     hear(&mut sink, &["ready"]);

@@ -354,6 +354,7 @@ fn packs_received_before_a_transport_loss_are_delivered_whole() {
     for first in 0..3 {
         raw.send(&numbered(first * 50, 50), &[]);
     }
+    arrive();
     raw.kill();
     until(&mut [&mut node], "the connection ends", |nodes| nodes[0].engine.snapshot().connections.is_empty());
     assert_eq!(heard(&node.events()), numbers(0..150));

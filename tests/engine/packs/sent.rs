@@ -249,7 +249,7 @@ impl Host for Slow {
         outbox.reply(token, &[b"!"]).unwrap();
         let begin = Instant::now();
         // The last handler waits until the first caller has its reply.
-        let patience = if self.handled == self.raws.len() { s(5) } else { ms(1) };
+        let patience = if self.handled == self.raws.len() { WATCHDOG } else { ms(1) };
         while begin.elapsed() < patience && self.first_reply.is_none() {
             self.raws.iter_mut().for_each(Raw::poll);
             let has_reply = |raw: &Raw| {

@@ -6,7 +6,7 @@ use wakeful::{
     Client, Endpoint, Failure, OwnedEvent, Publisher, RegisterError, Registration, Secret, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
-use wakeful_testkit::{Node, any, channel, keys, ms, rid, s, settle, transport, until, zmtp};
+use wakeful_testkit::{Node, WATCHDOG, any, channel, keys, ms, rid, s, settle, transport, until, zmtp};
 
 #[derive(Debug, Clone, Copy)]
 enum Topology {
@@ -208,7 +208,7 @@ fn a_turn_answers_32_authentication_requests_and_more_after_a_long_gap() {
     knock[12..17].copy_from_slice(b"PLAIN");
     let _open = [(); 150].map(|()| {
         let mut stream = zmtp::connect(&at);
-        stream.set_read_timeout(Some(s(10))).unwrap();
+        stream.set_read_timeout(Some(WATCHDOG)).unwrap();
         stream.write_all(&knock).unwrap();
         // libzmq queues the request before it sends the rest of its greeting.
         stream.read_exact(&mut [0; 64]).unwrap();

@@ -1,7 +1,7 @@
 //! Sessions while the host prepares, drains, unregisters or stops.
 
 use wakeful::{HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd};
-use wakeful_testkit::{channel, ms, s};
+use wakeful_testkit::{arrive, channel, ms, s};
 
 use super::client::*;
 use super::kit::*;
@@ -202,8 +202,12 @@ fn a_drain_waits_for_a_backlog_that_arrives_slowly_or_is_handled_slowly() {
         let (count, bytes) = if is_link_slow { (100, 20_000) } else { (2_000, 1) };
         for _ in 0..count {
             client.send(&message(&LARGEST[..bytes]));
-            rig.pass(if is_link_slow { ms(100) } else { ms(0) });
+            if is_link_slow {
+                arrive();
+                rig.pass(ms(100));
+            }
         }
+        arrive();
         if wire == Wire::Tcp {
             drop(client);
         } else {
@@ -224,6 +228,7 @@ fn the_messages_that_the_deadline_cuts_off_are_counted() {
         let mut rig = Rig::with(wire.listener());
         let (mut client, _) = rig.join(wire);
         (0..1_000).for_each(|_| client.send(&message(b"x")));
+        arrive();
         let deadline = rig.node.now + ms(300);
         rig.node.engine.drain(deadline).unwrap();
         rig.pass(ms(300));
@@ -246,6 +251,7 @@ fn the_messages_of_a_client_that_a_draining_listener_gives_up_are_counted() {
         assert_eq!(rig.payload().len(), 20_000);
     }
     client.send(&message(b"x").repeat(1_000));
+    arrive();
     for _ in 0..5 {
         let _ = rig.node.pass(s(1));
     }

@@ -70,6 +70,7 @@ impl Rig {
 
     pub fn on(mut node: Node, listener: SessionListener) -> Self {
         let bound = node.engine.listen_sessions(listener).unwrap();
+        wakeful_testkit::claim(bound.as_str());
         Self { node, address: bound.socket_addr().unwrap() }
     }
 

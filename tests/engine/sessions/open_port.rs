@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Node, channel, ms, s};
+use wakeful_testkit::{Node, WATCHDOG, channel, ms, s};
 
 use super::client::*;
 use super::kit::*;
@@ -38,7 +38,7 @@ fn more_clients_than_a_usual_backlog_connect_between_two_turns() {
     for wire in WIRES {
         let mut rig = Rig::with(wire.listener());
         // Without a turn, a connection beyond the backlog would never be made.
-        let connect = || TcpStream::connect_timeout(&rig.address, s(20)).unwrap();
+        let connect = || TcpStream::connect_timeout(&rig.address, WATCHDOG).unwrap();
         let clients: Vec<_> = (0..140).map(|_| connect()).collect();
         for client in &clients {
             rig.write(client, wire.greeting());

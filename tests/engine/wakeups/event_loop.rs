@@ -2,7 +2,7 @@
 //! an ended connection causes no more events.
 
 use std::collections::VecDeque;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::time::Instant;
@@ -16,6 +16,7 @@ use wakeful::{
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::steps::*;
+use wakeful_testkit::zmtp::{beside, greeting, shake_hands};
 use wakeful_testkit::*;
 
 /// The records that the two hosts of case 53 got, and the tokens of requests without a reply yet.
@@ -61,9 +62,9 @@ impl Foreign {
     }
 
     /// Turns each engine that has work left or a readable descriptor, and no other. Returns false if no
-    /// engine needed a turn for 5 s.
+    /// engine needed a turn until the watchdog ended the wait.
     fn run_once(&mut self, nodes: [&mut Node; 2], tallies: &mut [Tally; 2]) -> bool {
-        let patience = if self.left.contains(&true) { ms(0) } else { s(5) };
+        let patience = if self.left.contains(&true) { ms(0) } else { WATCHDOG };
         self.poll.poll(&mut self.events, Some(patience)).unwrap();
         let mut wanted = self.left;
         for event in &self.events {
@@ -134,8 +135,9 @@ fn a_call_between_turns_keeps_the_file_descriptor_readable_while_a_record_waits(
     for round in 0..50 {
         quieten(&mut server);
         client.send("waits");
-        // The readable descriptor shows that the message has arrived. The next call consumes that edge.
-        wait_until("the descriptor", || is_readable(&server));
+        // The next call consumes the edge of the message.
+        arrive();
+        assert!(is_readable(&server));
         let peer = peer_of(&server);
         assert!(server.engine.outbox().is_ready(peer));
         server.engine.outbox().set_weight(&channel(), wakeful::Weight::new(round + 1).unwrap());
@@ -288,7 +290,7 @@ fn a_peer_closed_in_the_turn_of_its_verdict_ends_once() {
     follow(&mut server, PEER_DEADLINE - SECOND_LOOK, |_| (), |_| false);
     assert_eq!(lost(&server.events()), []);
     peer.message("late");
-    wait_until("the message", || is_readable(&server));
+    arrive();
     let mut host = Closer { told: Vec::new(), victim: None };
     server.now += SECOND_LOOK;
     let _ = server.engine.turn_at(server.now, &mut host);
@@ -325,7 +327,7 @@ fn foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
             3 => [greeting(), random].concat(),
             4 => Vec::new(),
             _ => {
-                wakeful_testkit::zmtp::beside(&mut server, || speak(&mut stranger));
+                beside(&mut server, || speak(&mut stranger));
                 speaking.push(stranger);
                 continue;
             }
@@ -364,30 +366,12 @@ fn foreign_connections_on_the_port_do_not_disturb_a_healthy_client() {
 
 /// Completes the handshake of a DEALER, then sends a malformed record.
 fn speak(stranger: &mut TcpStream) {
-    stranger.write_all(&[greeting(), ready()].concat()).unwrap();
     // A record before the server's READY would end the handshake instead.
-    let mut opening = [0; 64 + 2];
-    stranger.set_read_timeout(Some(s(5))).unwrap();
-    stranger.read_exact(&mut opening).unwrap();
-    stranger.read_exact(&mut vec![0; opening[65].into()]).unwrap();
+    shake_hands(stranger, "DEALER", b"").unwrap();
     stranger.write_all(b"\x00\x05zmtp!").unwrap();
     stranger.set_nonblocking(true).unwrap();
 }
 
 fn is_answered(stranger: &TcpStream) -> bool {
     stranger.peek(&mut [0]).is_ok_and(|bytes| bytes > 0)
-}
-
-/// Returns the greeting of ZMTP 3.0 with mechanism NULL.
-fn greeting() -> Vec<u8> {
-    let mut bytes = vec![0xFF, 0, 0, 0, 0, 0, 0, 0, 1, 0x7F, 3, 0];
-    bytes.extend(b"NULL");
-    bytes.resize(64, 0);
-    bytes
-}
-
-/// Returns the READY command of a DEALER without an identity.
-fn ready() -> Vec<u8> {
-    let body = b"\x05READY\x0bSocket-Type\x00\x00\x00\x06DEALER\x08Identity\x00\x00\x00\x00";
-    [&[4, body.len() as u8], &body[..]].concat()
 }

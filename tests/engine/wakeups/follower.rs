@@ -56,7 +56,9 @@ impl<H: Host> Follower<H> {
 
     pub fn serve(&mut self, name: &str) -> Endpoint {
         let server = Server::new(channel(), rid(name), "tcp://127.0.0.1:0".parse().unwrap());
-        Endpoint::try_from(&self.engine.serve(server).unwrap()).unwrap()
+        let bound = self.engine.serve(server).unwrap();
+        wakeful_testkit::claim(bound.as_str());
+        Endpoint::try_from(&bound).unwrap()
     }
 
     pub fn connect(&mut self, name: &str, servers: &[Endpoint]) {
