@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use wakeful_testkit::CHANNEL;
-use wakeful_testkit::crowding::{Crowded, Heard, one_flood, starvation, three_floods, unfairness};
+use wakeful_testkit::crowding::{Crowded, Heard, starvation, three_floods, unfairness};
 
 use crate::{ChannelName, Client, Config, Endpoint, Engine, Event, Inbox, Outbox, Rid, Subscriber};
 
@@ -33,10 +33,6 @@ impl Crowded for Engine {
                 _ => Heard::Other,
             });
         });
-    }
-
-    fn idle(&mut self, at_most: Duration) {
-        self.wait(Some(at_most)).unwrap();
     }
 }
 
@@ -69,8 +65,8 @@ fn without_caps_the_engine_serves_only_the_flooder_registered_first() {
 
 #[test]
 fn without_caps_a_flood_delays_the_answers_to_a_quiet_peer() {
-    assert_eq!(starvation(&mut one_flood(capped())), None);
-    assert_ne!(starvation(&mut one_flood(uncapped())), None);
+    assert_eq!(starvation(capped()), None);
+    assert_ne!(starvation(uncapped()), None);
 }
 
 /// A turn leaves verdicts for the next turn if more than 256 are due.

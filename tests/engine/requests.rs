@@ -1,7 +1,6 @@
 //! Requests and messages: each request ends once, and nothing old is sent again.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
 
 use wakeful::{Config, Endpoint, LostReason, NoRoute, OwnedEvent, RequestId, SendError, Unanswered};
 use wakeful_testkit::mesh::mesh;
@@ -10,7 +9,9 @@ use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, host, reply};
 use wakeful_testkit::scene::Scene;
 use wakeful_testkit::steps::{reasons, replied};
-use wakeful_testkit::{Node, Stopwatch, WATCHDOG, channel, ms, rid, s, seeded, settle, until, until_lost};
+use wakeful_testkit::{
+    Node, Sleeps, channel, is_busy, ms, rid, s, seeded, settle, until, until_lost, wait_until,
+};
 
 /// Reported in zeromq/libzmq#1695.
 #[test]
@@ -63,19 +64,17 @@ fn a_reply_after_the_time_out_is_counted_and_completes_nothing() {
         let (mut raw, mut node) = (scene.raws.remove(0), scene.node);
         let slow = raw.ask(&mut node, b"slow", ms(500)).unwrap();
         let correlation = raw.asked(&mut node).number();
-        // The time-out started on the real clock, which may be ahead of the virtual one.
-        until(&mut [&mut node], "the time-out", |nodes| {
-            let _ = nodes[0].pass(ms(500));
-            !nodes[0].inbox.events.is_empty()
-        });
+        let _ = node.pass(ms(500));
         assert_eq!(node.events(), [OwnedEvent::Unanswered { request: slow, why: Unanswered::TimedOut }]);
-        raw.send(&reply(correlation, 0), &[b"late"]);
-        let mut calls = Calls::default();
-        until(&mut [&mut node], "the late reply", |nodes| {
-            let _ = calls.time(|| nodes[0].turn());
-            nodes[0].engine.snapshot().counters.late_replies == 1
-        });
-        calls.assert_quick();
+        let mut turns = Sleeps::default();
+        for late in 1..=100 {
+            raw.send(&reply(correlation, 0), &[b"late"]);
+            while node.engine.snapshot().counters.late_replies < late {
+                wait_until("the late reply", || is_busy(&mut node.engine));
+                let _ = turns.watch(|| node.turn());
+            }
+        }
+        turns.assert_seldom();
         assert_eq!((node.events(), node.engine.snapshot().requests), (vec![], 0));
 
         let next = raw.ask(&mut node, b"next", s(5)).unwrap();
@@ -138,19 +137,6 @@ fn a_verdict_ends_1000_queued_requests_once_each_and_none_is_sent_later() {
     }
 }
 
-/// Repeats `call` until it fails, and returns the error.
-fn fill(
-    node: &mut Node,
-    calls: &mut Calls,
-    call: &mut dyn FnMut(&mut Node) -> Result<(), SendError>,
-) -> SendError {
-    loop {
-        if let Err(refused) = calls.time(|| call(node)) {
-            return refused;
-        }
-    }
-}
-
 /// Freezes the cable, fills the queue with `call`, then kills the peer. Returns the first error other than
 /// `WouldBlock`.
 fn full_then_gone(
@@ -159,24 +145,24 @@ fn full_then_gone(
     call: &mut dyn FnMut(&mut Node) -> Result<(), SendError>,
 ) -> SendError {
     cable.freeze();
-    let mut calls = Calls::default();
-    assert_eq!(fill(node, &mut calls, call), SendError::WouldBlock);
-    for _ in 0..10 {
-        let _ = calls.time(|| node.pass(ms(100)));
-        assert_eq!(fill(node, &mut calls, call), SendError::WouldBlock);
+    let [mut calls, mut refusals, mut turns] = [(); 3].map(|()| Sleeps::default());
+    let mut fill = |node: &mut Node| {
+        while calls.watch(|| call(node)).is_ok() {}
+        std::iter::repeat_with(|| refusals.watch(|| call(node))).find_map(Result::err).unwrap()
+    };
+    for _ in 0..100 {
+        assert_eq!(fill(node), SendError::WouldBlock);
+        let _ = turns.watch(|| node.pass(ms(10)));
     }
     cable.tear();
-    let begin = Instant::now();
-    let gone = loop {
-        let _ = calls.time(|| node.turn());
-        let refused = fill(node, &mut calls, call);
-        if refused != SendError::WouldBlock {
-            break refused;
-        }
-        assert!(begin.elapsed() < WATCHDOG, "the node did not notice the loss");
-    };
+    let mut gone = SendError::WouldBlock;
+    wait_until("the node notices the loss", || {
+        let _ = turns.watch(|| node.turn());
+        gone = fill(node);
+        gone != SendError::WouldBlock
+    });
     until_lost(&mut [node]);
-    calls.assert_quick();
+    [calls, refusals, turns].iter().for_each(Sleeps::assert_seldom);
     gone
 }
 
@@ -248,25 +234,4 @@ fn replies_by_a_cable(kind: Kind) -> (Node, Peer, Proxy) {
     raw.wait(&mut node, COMPLETION, raw::ADMIT);
     raw.sync(&mut node);
     (node, Peer::Mesh(raw), completion)
-}
-
-/// The durations of calls that must not wait for a peer.
-#[derive(Default)]
-struct Calls(Vec<Duration>);
-
-impl Calls {
-    fn time<T>(&mut self, call: impl FnOnce() -> T) -> T {
-        let begin = Stopwatch::start();
-        let result = call();
-        self.0.push(begin.elapsed());
-        result
-    }
-
-    /// Checks that no call waited for a peer. Nine of ten calls take less than 10 ms. On a loaded machine a
-    /// few may take longer, but less than 1 s.
-    fn assert_quick(mut self) {
-        self.0.sort_unstable();
-        let (usual, slowest) = (self.0[self.0.len() * 9 / 10], *self.0.last().unwrap());
-        assert!(usual < ms(10) && slowest < s(1), "{usual:?}, {slowest:?}");
-    }
 }

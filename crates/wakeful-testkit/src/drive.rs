@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use wakeful::{Config, DueReason, Engine, Transport};
 
 use crate::{Node, ms, s, tcp, threads};
@@ -50,6 +51,41 @@ impl Stopwatch {
 
     pub fn elapsed(&self) -> Duration {
         self.0.elapsed().saturating_sub(threads::waited() - self.1)
+    }
+}
+
+/// Returns the processor time that `work` takes on this thread.
+pub fn processor_time(work: impl FnOnce()) -> Duration {
+    let read = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let before = read();
+    work();
+    read() - before
+}
+
+/// Counts the calls that put this thread to sleep. Unlike their durations, that does not depend on the machine's speed.
+#[derive(Default)]
+pub struct Sleeps {
+    calls: usize,
+    slept: usize,
+}
+
+impl Sleeps {
+    pub fn watch<T>(&mut self, call: impl FnOnce() -> T) -> T {
+        let (before, result) = (threads::sleeps(), call());
+        self.slept += usize::from(threads::sleeps() != before);
+        self.calls += 1;
+        result
+    }
+
+    /// Checks that the calls do not wait. A few may sleep all the same, at a lock that another thread holds.
+    #[track_caller]
+    pub fn assert_seldom(&self) {
+        assert!(
+            self.calls >= 100 && self.slept * 10 < self.calls,
+            "{} of {} calls slept",
+            self.slept,
+            self.calls
+        );
     }
 }
 

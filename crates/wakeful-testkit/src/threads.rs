@@ -60,8 +60,7 @@ impl Driver {
             let bytes = File::open(path.join("status")).ok()?.read(&mut buffer).ok()?;
             let status = std::str::from_utf8(&buffer[..bytes]).ok()?;
             status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
-            let switches = status.lines().rev().find(|line| line.starts_with("voluntary_ctxt_switches"));
-            rest.push((thread, switches.unwrap().to_owned()));
+            rest.push((thread, switches(status)));
         }
         Some(Rest(rest))
     }
@@ -96,4 +95,13 @@ pub(crate) fn rest() -> Option<Rest> {
 pub(crate) fn waited() -> std::time::Duration {
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     std::time::Duration::from_nanos(times.split(' ').nth(1).map_or(0, |nanos| nanos.parse().unwrap()))
+}
+
+/// Returns how often this thread has gone to sleep.
+pub(crate) fn sleeps() -> String {
+    switches(&fs::read_to_string("/proc/thread-self/status").unwrap())
+}
+
+fn switches(status: &str) -> String {
+    status.lines().rev().find(|line| line.starts_with("voluntary_ctxt_switches")).unwrap().to_owned()
 }

@@ -7,16 +7,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::FILTER_BYTES_MAX;
-use wakeful_testkit::Stopwatch;
 use wakeful_testkit::fanout::{publisher_node, ticks};
+use wakeful_testkit::processor_time;
 use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
 
 /// How long the subscriber keeps changing its filters.
 const SPAN: Duration = Duration::from_secs(2);
 
-/// Returns the duration of the publisher's longest call while a subscriber alternates between filters of this
+/// Returns the processor time of the publisher's longest call while a subscriber alternates between filters of this
 /// length.
 fn storm(bytes: usize) -> Duration {
+    wakeful_testkit::in_real_time("the time caps bound a turn");
     let (mut node, endpoint) = publisher_node();
     let mut stream = connect(&endpoint);
     shake_hands_with(&mut node, &mut stream, "SUB", b"").unwrap();
@@ -28,12 +29,8 @@ fn storm(bytes: usize) -> Duration {
     let mut longest = Duration::ZERO;
     let begin = Instant::now();
     while begin.elapsed() < SPAN {
-        let call = Stopwatch::start();
-        node.engine.outbox().publish(&ticks(), b"EUR", &[b"1.1"]).unwrap();
-        longest = longest.max(call.elapsed());
-        let call = Stopwatch::start();
-        let _ = node.turn();
-        longest = longest.max(call.elapsed());
+        let publishing = processor_time(|| node.engine.publish(&ticks(), b"EUR", &[b"1.1"]).unwrap());
+        longest = longest.max(publishing).max(processor_time(|| _ = node.turn()));
         thread::yield_now();
     }
     stream.shutdown(Shutdown::Both).unwrap();

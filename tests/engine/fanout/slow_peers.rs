@@ -1,14 +1,13 @@
 //! Faults of other projects that concern fanout.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use wakeful::{Config, OwnedEvent, RouteState, Subscriber};
+use wakeful::{Config, OwnedEvent, Publisher, RouteState, Subscriber};
 use wakeful_testkit::fanout::{
-    PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, publisher_node, ticks,
+    PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
-use wakeful_testkit::{Node, WATCHDOG, ms, s};
+use wakeful_testkit::steps::reasons;
+use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
@@ -31,24 +30,6 @@ fn a_full_queue_and_60_s_without_a_turn_end_no_publisher() {
     assert_eq!(stage.snapshot().stalls, 1);
 }
 
-/// Starts a thread that sends on all sockets without a pause. Returns the flag that stops the thread, and its
-/// handle. The thread returns the number of records sent.
-fn flood(raws: Vec<RawPublisher>) -> (Arc<AtomicBool>, std::thread::JoinHandle<u64>) {
-    let stop = Arc::new(AtomicBool::new(false));
-    let told = stop.clone();
-    let flooding = std::thread::spawn(move || {
-        let mut sent = 0;
-        while !told.load(Ordering::Relaxed) {
-            for raw in &raws {
-                raw.send(&[b"flood", &[0; 64]]);
-                sent += 1;
-            }
-        }
-        sent
-    });
-    (stop, flooding)
-}
-
 /// Returns the largest number of records that one publisher has among these events.
 fn most_of_one(events: &[OwnedEvent]) -> usize {
     let mut counts = std::collections::HashMap::new();
@@ -60,74 +41,37 @@ fn most_of_one(events: &[OwnedEvent]) -> usize {
     counts.into_values().max().unwrap_or(0)
 }
 
-/// Four fifths of the publishers flood. The beacons of the quiet publishers still arrive in time, and no
-/// publisher is lost. No flooder gets more than 64 records into one turn. The case has 500 publishers for 5
-/// minutes. This test has 100 for 1 s. `WAKEFUL_FLOODS="500 300"` runs the whole case. Reported in gattaca-com/flux#67.
+/// Four fifths of the publishers flood. A beacon of a quiet publisher waits for two shares of each flooder at
+/// most, and no publisher is lost. No flooder gets more than 64 records into one turn. The case has 500 publishers for 5
+/// minutes. This test has 100. Reported in gattaca-com/flux#67.
 #[test]
 fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
-    wakeful_testkit::in_real_time("the host follows the real clock");
-    let whole = std::env::var("WAKEFUL_FLOODS").unwrap_or_else(|_| "100 1".to_owned());
-    let (publishers, seconds) = whole.split_once(' ').expect("publishers and seconds");
-    let (publishers, span): (usize, _) = (publishers.parse().unwrap(), s(seconds.parse().unwrap()));
-    let hot = publishers / 5 * 4;
     let context = wakeful_testkit::context();
-    let mut raws: Vec<_> = (0..publishers).map(|_| RawPublisher::among(&context)).collect();
+    let raws: Vec<_> = (0..100).map(|_| RawPublisher::among(&context)).collect();
     let options =
         raws.iter().fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));
-    let mut node = Node::new();
-    node.engine.subscribe(options.filter(b"flood")).unwrap();
-    for raw in &mut raws {
-        raw.subscribed(&mut node, 1, ms(0));
-    }
-    let quiet = raws.split_off(hot);
-    let (stop, flooding) = flood(raws);
-
-    let began = Instant::now();
-    let (mut longest, mut beacons, mut records) = (Duration::ZERO, 0, 0);
-    while began.elapsed() < span {
-        let sent = Instant::now();
-        quiet.iter().for_each(RawPublisher::beacon);
-        let (mut seen, mut turns) = (0, 0);
-        while seen < quiet.len() || sent.elapsed() < ms(250) {
-            node.now = Instant::now();
-            let _ = node.turn();
-            let events = node.events();
-            records += events.len();
-            assert!(most_of_one(&events) <= 64);
-            assert!(
-                !events.iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. })),
-                "{events:?}"
-            );
-            assert!(sent.elapsed() < WATCHDOG, "only {seen} of {} beacons arrived", quiet.len());
-            turns += 1;
-            if turns % 16 != 0 {
-                continue;
-            }
-            let since = |age: Option<Duration>| node.now.checked_sub(age?)?.checked_duration_since(sent);
-            let of_quiet: Vec<Duration> = node
-                .engine
-                .snapshot()
-                .sources
-                .iter()
-                .filter(|each| quiet.iter().any(|raw| raw.endpoint == *each.source.endpoint()))
-                .filter_map(|each| since(each.last_received))
-                .collect();
-            seen = of_quiet.len();
-            longest = longest.max(of_quiet.into_iter().max().unwrap_or_default());
+    let Stage { mut node, raws, .. } = Stage::of(raws, options.filter(b"flood"));
+    let (hot, quiet) = raws.split_at(80);
+    for round in 0..5 {
+        for _ in 0..if round == 0 { 300 } else { 64 } {
+            hot.iter().for_each(|raw| raw.send(&[b"flood", &[0; 64]]));
         }
-        beacons += seen;
+        quiet.iter().for_each(RawPublisher::beacon);
+        arrive();
+        let mut records = 0;
+        node.now += s(1);
+        until(&mut [&mut node], "the beacons", |nodes| {
+            let events = nodes[0].events();
+            assert!(most_of_one(&events) <= 64 && reasons(&events).is_empty(), "{:?}", reasons(&events));
+            records += published(&events).len();
+            let sources = nodes[0].engine.snapshot().sources;
+            let heard = sources.iter().filter(|each| each.last_received == Some(Duration::ZERO));
+            heard.filter(|each| quiet.iter().any(|raw| raw.endpoint == *each.source.endpoint())).count()
+                == quiet.len()
+        });
+        assert!(records <= 2 * 64 * hot.len(), "the beacons have waited for {records} records");
     }
-    stop.store(true, Ordering::Relaxed);
-    let sent = flooding.join().unwrap();
-    let snapshot = node.engine.snapshot();
-    println!(
-        "{publishers} publishers, {hot} of them flood: {beacons} beacons of the quiet ones arrived, \
-         the slowest after {longest:?}; {records} of {sent} flooded records arrived, {} contexts",
-        snapshot.contexts
-    );
-    assert!(snapshot.intents.iter().all(|intent| intent.state == RouteState::Ready));
-    // A beacon must arrive before the next one is due. On an idle machine it takes far less.
-    assert!(longest < s(5), "a beacon took {longest:?}");
+    assert!(node.engine.snapshot().intents.iter().all(|intent| intent.state == RouteState::Ready));
 }
 
 /// The queue to a slow subscriber is full all the time. The fast subscriber still gets every beacon. The slow
@@ -162,45 +106,25 @@ fn a_slow_subscriber_costs_the_fast_one_no_beacon() {
     assert!(0 < got && got < sent, "the slow subscriber got {got} of {sent} records");
 }
 
-/// Publishes 1,000 records. Returns the times from each publish to its receipt, sorted.
-fn round(node: &mut Node, healthy: &RawSubscriber) -> Vec<Duration> {
-    let body = [0; 1_024];
-    let mut times: Vec<Duration> = (0..1_000_u32)
-        .map(|number| {
-            let began = Instant::now();
-            node.engine.outbox().publish(&ticks(), b"t", &[&number.to_be_bytes(), &body]).unwrap();
-            let last = [b"t".to_vec(), number.to_be_bytes().to_vec(), body.to_vec()];
-            assert_eq!(healthy.up_to(&last), Vec::<Record>::new());
-            began.elapsed()
-        })
-        .collect();
-    times.sort();
-    times
-}
-
-/// A frozen subscriber does not delay a healthy one. The p99 latency of the healthy subscriber rises by 20 %
-/// at most. A busy machine can only make a measurement worse, so one good measurement out of 20 is enough.
-/// The case has one frozen and one healthy subscriber. So has this test. Reported in eclipse-zenoh/zenoh#2585.
+/// Each record reaches the healthy subscriber without a turn, and no call waits for the frozen one. Its queues hold far
+/// less than these 16 MB. The case has one frozen and one healthy subscriber. So has this test.
+/// Reported in eclipse-zenoh/zenoh#2585.
 #[test]
 fn a_frozen_subscriber_does_not_delay_a_healthy_one() {
-    let (mut alone, of_alone) = publisher_node();
-    let (mut beside, of_beside) = publisher_node();
-    let frozen = RawSubscriber::new(&of_beside, &[b""], 1);
-    frozen.join(&mut beside, b"join");
-    let healthy = [&of_alone, &of_beside].map(|endpoint| RawSubscriber::new(endpoint, &[b""], 1_000));
-    healthy[0].join(&mut alone, b"join");
-    healthy[1].join(&mut beside, b"join");
-    // From here on the queues to the frozen subscriber are full.
-    round(&mut beside, &healthy[1]);
-    let mut ratios = Vec::new();
-    for _ in 0..20 {
-        let [alone, beside] = [round(&mut alone, &healthy[0]), round(&mut beside, &healthy[1])];
-        ratios.push(beside[990].as_secs_f64() / alone[990].as_secs_f64());
-        if ratios.last().is_some_and(|ratio| *ratio <= 1.2) {
-            return;
-        }
+    let mut node = Node::with(Config { published_records_max: 50, ..seeded() });
+    let bound = node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap();
+    let [_frozen, healthy] = [1, 1_000].map(|queue| {
+        let subscriber = RawSubscriber::new(&(&bound).try_into().unwrap(), &[b""], queue);
+        subscriber.join(&mut node, b"join");
+        subscriber
+    });
+    let mut calls = Sleeps::default();
+    for number in 0..2_000_u32 {
+        let record = [b"t".to_vec(), number.to_be_bytes().to_vec(), vec![0; 8_192]];
+        calls.watch(|| node.engine.publish(&ticks(), &record[0], &[&record[1], &record[2]])).unwrap();
+        assert_eq!(healthy.up_to(&record), Vec::<Record>::new());
     }
-    panic!("p99 latency beside a frozen subscriber, divided by the p99 without it: {ratios:?}");
+    calls.assert_seldom();
 }
 
 /// Returns the numbers of the published records in the diary.
@@ -227,7 +151,7 @@ fn a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
         publish(&raw);
     }
     let options = Subscriber::new(ticks()).publisher(raw.endpoint.clone()).filter(b"t");
-    let mut node = Node::with(Config { published_records_max: 500, ..wakeful_testkit::seeded() });
+    let mut node = Node::with(Config { published_records_max: 500, ..seeded() });
     node.engine.subscribe(options).unwrap();
     let mut stage = Stage::with(node, vec![raw]);
     assert!(!stage.is_ready(0));

@@ -1,11 +1,11 @@
 //! Peers that serve 1,000 channels or more.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use wakeful::{Failure, OwnedEvent, RejectReason, SERVES_MAX};
 use wakeful_testkit::mesh::{listening, mesh, named, plain};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, HELLO, REJECT, RawNode, SERVING, head};
-use wakeful_testkit::{Node, Stopwatch, WATCHDOG, arrive, s, settle, until};
+use wakeful_testkit::{Node, WATCHDOG, arrive, processor_time, settle, until};
 
 /// Returns a raw node that serves this many channels.
 fn rich(name: &str, at: &wakeful::Endpoint, channels: usize) -> RawNode {
@@ -68,21 +68,25 @@ fn forty_lost_peers_with_1000_channels_each_are_closed_a_few_a_turn() {
     assert!(most <= 5, "{most} in one turn");
 }
 
-#[test]
-fn ten_weight_updates_of_1000_channels_take_less_than_2_s() {
+/// Returns the least processor time that the engine takes for a new weight of each channel.
+fn cost_of_an_update(channels: usize) -> Duration {
     let (mut node, at) = Node::listens(listening("node"));
-    let mut peer = rich("peer", &at, SERVES_MAX);
+    let mut peer = rich("peer", &at, channels);
     peer.open(&mut node);
-    let begin = Stopwatch::start();
-    for round in 2..12 {
-        for channel in &mut peer.admission.channels {
-            channel.1 = round;
-        }
+    let update = |round| {
+        peer.admission.channels.iter_mut().for_each(|channel| channel.1 = round);
         peer.update(SERVING);
-        peer.sync_completion(&mut node);
-    }
-    // Comparing each name with each other would take a millisecond or two for one update, even in a release
-    // build.
-    assert!(begin.elapsed() < s(2), "{:?} for ten updates", begin.elapsed());
-    node.outbox().send((&mesh(), &named("00999")), &[b"still there"]).unwrap();
+        arrive();
+        processor_time(|| assert!(node.turn().records > 0))
+    };
+    let least = (2..12).map(update).min().unwrap();
+    node.outbox().send((&mesh(), &named(&format!("{:05}", channels - 1))), &[b"still there"]).unwrap();
+    least
+}
+
+/// Comparing each name with each other would make twenty times the channels up to 400 times as dear.
+#[test]
+fn the_cost_of_a_weight_update_does_not_grow_with_the_square_of_its_channels() {
+    let [few, many] = [SERVES_MAX / 20, SERVES_MAX].map(cost_of_an_update);
+    assert!(many < 100 * few, "{few:?} for 50 channels, {many:?} for 1,000");
 }

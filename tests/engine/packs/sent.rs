@@ -1,9 +1,8 @@
 //! Packs as an engine sends them. Records that a host sends together leave together and in order. No record
 //! waits for later ones. A peer that does not announce packs gets none.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use rustix::time::{ClockId, clock_gettime};
 use wakeful::{
     Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target,
     Unanswered,
@@ -13,8 +12,8 @@ use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
 use wakeful_testkit::{
-    CHANNEL, Node, WATCHDOG, any_path, arrive, channel, fill_by, ms, rid, s, seeded, settle, transport,
-    until, until_lost, until_ready,
+    CHANNEL, Node, WATCHDOG, any_path, arrive, channel, fill_by, ms, processor_time, rid, s, seeded, settle,
+    transport, until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -469,20 +468,14 @@ fn a_stop_that_waits_for_packs_sleeps_even_with_unread_input() {
         b.outbox().send((&mesh(), &rid("a")), &[b"unread"]).unwrap();
         // The engine finds the record, but no turn reads it.
         a.engine.wait(Some(s(10))).unwrap();
-        let (began, ran) = (Instant::now(), cpu());
-        a.engine.stop(&mut a.inbox);
-        assert!(cpu() - ran < ms(100), "{:?} of processor time", cpu() - ran);
+        let (began, ran) = (Instant::now(), processor_time(|| a.engine.stop(&mut a.inbox)));
+        assert!(ran < ms(100), "{ran:?} of processor time");
         // On a busy machine the system can still make room for the pack. Then the stop has nothing to wait for.
         if began.elapsed() >= ms(200) {
             return;
         }
     }
     panic!("a stop never waited for the pack");
-}
-
-/// Returns how long this thread has run on a processor.
-fn cpu() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
 /// A draining host stops only when all accepted records have left. Small records wait in a pack. If the
