@@ -1,6 +1,6 @@
 //! A publisher on the direct transport knows each of its subscribers.
 
-use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber, SubscriberStatus, Transport};
+use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber, SubscriberStatus};
 use wakeful_testkit::fanout::{TOPIC, published, ticks};
 use wakeful_testkit::stream::STEP;
 use wakeful_testkit::zmtp::record;

@@ -4,20 +4,20 @@ use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
 use wakeful_testkit::steps::{Neighbours, loss_of};
 use wakeful_testkit::{CHANNEL, WATCHDOG, channel, ms, rid, seeded, transport};
 
-use super::raw::{self, Stranger, hello};
+use super::raw::{self, Raw, hello};
 use super::server::ExposedServer;
 
 /// Dials with a routing id that all twins share.
-fn twin(scene: &ExposedServer) -> Stranger {
-    Stranger::dial(&scene.context, &scene.endpoint, Some(b"twin"))
+fn twin(scene: &ExposedServer) -> Raw {
+    scene.stranger_as(b"twin")
 }
 
 /// Creates the ready peer `first`, which has the routing id of the twins.
-fn first_twin(scene: &mut ExposedServer) -> Stranger {
+fn first_twin(scene: &mut ExposedServer) -> Raw {
     let mut first = twin(scene);
-    first.send(&hello("first").hello());
+    first.offer(&hello("first").hello());
     scene.until("an admit", |_| first.got(raw::ADMIT).is_some());
-    first.send(&raw::probe(1));
+    first.offer(&raw::probe(1));
     scene.until("an ACK", |_| first.got(raw::ACK).is_some());
     first
 }
@@ -27,7 +27,7 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
     transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
-    stranger.send(&[b"not a record"]);
+    stranger.offer(&[b"not a record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
     let before = scene.snapshot().counters.unadmitted;
     let mut told = 0;
@@ -36,7 +36,7 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
         scene.neighbour.now += ms(250);
         for at in 0..10 {
             let record = if at % 2 == 0 { raw::send(CHANNEL, "let me in") } else { hello("broken").hello() };
-            assert!(stranger.send(&record));
+            assert!(stranger.offer(&record));
         }
         scene.until("all records are counted", |scene| {
             scene.snapshot().counters.unadmitted - before == step * 10
@@ -53,7 +53,7 @@ fn a_fenced_peer_gets_at_most_one_reject_a_second_and_its_records_are_counted() 
     // The engine counts a reject from the fenced peer, and does not answer it.
     scene.server.now += ms(2_000);
     scene.neighbour.now += ms(2_000);
-    stranger.send(&raw::reject(14));
+    stranger.offer(&raw::reject(14));
     scene.until("the reject is counted", |scene| scene.snapshot().counters.unadmitted - before == 201);
     scene.settle();
     assert_eq!(stranger.rejected(), None);
@@ -69,23 +69,22 @@ fn a_full_table_refuses_hellos_until_a_peer_leaves() {
     let mut scene = ExposedServer::with(config, |server| server);
     let first = scene.ready("first");
     let mut second = scene.stranger();
-    second.send(&[b"never admitted, and has its place all the same"]);
+    second.offer(&[b"never admitted, and has its place all the same"]);
     scene.until("the reject", |_| second.rejected() == Some(14));
-    let mut late: Vec<Stranger> = (0..150).map(|_| scene.stranger()).collect();
+    let mut late: Vec<Raw> = (0..150).map(|_| scene.stranger()).collect();
     for stranger in &late {
-        stranger.send(&hello("late").hello());
+        stranger.offer(&hello("late").hello());
     }
     let mut told = 0;
     scene.until("all hellos are refused", |scene| {
-        told +=
-            late.iter_mut().filter_map(Stranger::rejected).inspect(|reason| assert_eq!(*reason, 12)).count();
+        told += late.iter_mut().filter_map(Raw::rejected).inspect(|reason| assert_eq!(*reason, 12)).count();
         scene.snapshot().counters.refused == 150
     });
     scene.settle();
-    told += late.iter_mut().filter_map(Stranger::rejected).count();
+    told += late.iter_mut().filter_map(Raw::rejected).count();
     assert_eq!(told, 100, "all these peers together get 100 rejects a second");
     // A record other than a hello gets no answer.
-    late[0].send(&raw::send(CHANNEL, "x"));
+    late[0].offer(&raw::send(CHANNEL, "x"));
     scene.pass(1);
     assert_eq!(late[0].rejected(), None);
     let now = scene.snapshot();
@@ -93,7 +92,7 @@ fn a_full_table_refuses_hellos_until_a_peer_leaves() {
     scene.neighbour_is_served();
     drop(first);
     scene.until("the first peer is lost", |scene| loss_of(&scene.server, "first").is_some());
-    assert!(late[0].send(&hello("late").hello()));
+    assert!(late[0].offer(&hello("late").hello()));
     scene.until("an admit", |_| late[0].got(raw::ADMIT).is_some());
     drop((late, second));
     scene.all_gone();
@@ -106,17 +105,19 @@ fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
     let mut known = scene.ready("known");
     scene.server.engine.drain(None).unwrap();
     let mut stranger = scene.stranger();
-    stranger.send(&hello("late").hello());
+    stranger.offer(&hello("late").hello());
     scene.until("the refusal", |_| stranger.rejected() == Some(9));
-    scene.until("the peer's update", |_| known.got(raw::UPDATE).is_some_and(|update| update[0][8] == 3));
+    scene.until("the peer's update", |_| {
+        known.got(raw::UPDATE).is_some_and(|update| update.admission().state == 3)
+    });
     // The time for messages from before the notice passes.
     for _ in 0..3 {
         let _ = scene.server.pass(std::time::Duration::from_secs(1));
     }
-    known.send(&raw::send(CHANNEL, "still here"));
+    known.offer(&raw::send(CHANNEL, "still here"));
     scene.until("the dropped message", |scene| scene.snapshot().counters.work_refused == 1);
     scene.server.engine.resume().unwrap();
-    known.send(&raw::send(CHANNEL, "still here"));
+    known.offer(&raw::send(CHANNEL, "still here"));
     scene.until("the message", |scene| {
         scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
@@ -134,10 +135,10 @@ fn a_hello_with_an_older_or_conflicting_revision_is_refused_while_its_peer_is_co
     for (revision, state, reason) in [(4, 1, 7), (5, 3, 11)] {
         let mut stranger = scene.stranger();
         let other = hello("known").but(|hello| (hello.revision, hello.state) = (revision, state));
-        stranger.send(&other.hello());
+        stranger.offer(&other.hello());
         scene.until("the refusal", |_| stranger.rejected() == Some(reason));
     }
-    known.send(&raw::send(CHANNEL, "still here"));
+    known.offer(&raw::send(CHANNEL, "still here"));
     scene.until("the message", |scene| {
         scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
@@ -154,9 +155,9 @@ fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
         let mut scene = ExposedServer::new();
         let stranger = scene.admitted(&hello("hasty"));
         if probes {
-            stranger.send(&raw::probe(1));
+            stranger.offer(&raw::probe(1));
         }
-        stranger.send(&raw::send(CHANNEL, "too soon"));
+        stranger.offer(&raw::send(CHANNEL, "too soon"));
         stranger.leave();
         scene.until("the peer is lost", |scene| loss_of(&scene.server, "hasty").is_some());
         let is_message = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { .. });
@@ -171,7 +172,7 @@ fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
 fn a_turn_closes_at_most_256_connections() {
     const CROWD: usize = 300;
     let mut scene = ExposedServer::new();
-    let strangers: Vec<Stranger> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
+    let strangers: Vec<Raw> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
     let is_ready = |event: &OwnedEvent| match event {
         OwnedEvent::Ready { peer } => Some(peer.connection()),
         _ => None,
@@ -201,14 +202,14 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
     transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("broken");
-    stranger.send(&[b"not a record"]);
+    stranger.offer(&[b"not a record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
     scene.server.engine.outbox().set_pressure(Pressure::Paused);
     let before = scene.snapshot().counters.unadmitted;
     let mut seen = 0;
     let sent = 600;
     for _ in 0..sent {
-        assert!(stranger.send(&raw::send(CHANNEL, "let me in")));
+        assert!(stranger.offer(&raw::send(CHANNEL, "let me in")));
     }
     let begin = std::time::Instant::now();
     while seen < sent {
@@ -234,7 +235,7 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
 #[test]
 fn a_hello_with_the_rid_of_a_peer_that_answers_is_refused() {
     let mut scene = ExposedServer::new();
-    let mut impostors: Vec<Stranger> = (0..100).map(|_| scene.stranger()).collect();
+    let mut impostors: Vec<Raw> = (0..100).map(|_| scene.stranger()).collect();
     for (at, stranger) in impostors.iter().enumerate() {
         let claim = hello("neighbour").but(|hello| {
             hello.generation = 1_000 + at as u64;
@@ -242,7 +243,7 @@ fn a_hello_with_the_rid_of_a_peer_that_answers_is_refused() {
                 hello.security.clear();
             }
         });
-        stranger.send(&claim.hello());
+        stranger.offer(&claim.hello());
     }
     let mut refused = 0;
     scene.until("all are refused", |_| {
@@ -267,19 +268,17 @@ fn hellos_that_claim_a_rid_cause_few_probes() {
     let mut scene = ExposedServer::new();
     let mut mute = scene.ready("mute");
     scene.settle();
-    mute.read();
-    mute.received.clear();
-    let claims: Vec<Stranger> = (0..50).map(|_| scene.stranger()).collect();
+    mute.poll();
+    mute.seen.clear();
+    let claims: Vec<Raw> = (0..50).map(|_| scene.stranger()).collect();
     for (number, stranger) in claims.iter().enumerate() {
-        stranger.send(&hello("mute").but(|hello| hello.generation = 1_000 + number as u64).hello());
+        stranger.offer(&hello("mute").but(|hello| hello.generation = 1_000 + number as u64).hello());
     }
     scene.until("one hello is held, and the others are refused", |scene| {
         scene.snapshot().counters.refused >= 49
     });
     scene.settle();
-    mute.read();
-    let probes = mute.received.iter().filter(|frames| raw::command_of(frames) == raw::PROBE).count();
-    assert_eq!(probes, 1);
+    assert_eq!(mute.probes().len(), 1);
 }
 
 /// A client claims the routing id of a peer whose transport is lost, and sends without end. The peer is lost all the
@@ -292,7 +291,7 @@ fn a_client_that_takes_over_a_routing_id_does_not_prevent_the_loss_of_its_earlie
     scene.until("the first is half-closed", |scene| scene.server.ready_peers() == 1);
     let second = twin(&scene);
     scene.until("the first is lost", |scene| {
-        second.send(&raw::send(CHANNEL, "forged"));
+        second.offer(&raw::send(CHANNEL, "forged"));
         loss_of(&scene.server, "first") == Some(LostReason::Transport)
     });
 }
@@ -302,11 +301,11 @@ fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
     let mut scene = ExposedServer::new();
     let old = scene.ready("twice");
     let mut hasty = scene.stranger();
-    hasty.send(&hello("twice").hello());
-    hasty.send(&raw::probe(1));
+    hasty.offer(&hello("twice").hello());
+    hasty.offer(&raw::probe(1));
     scene.until("the reject", |_| hasty.rejected() == Some(14));
     let mut patient = scene.stranger();
-    patient.send(&hello("twice").hello());
+    patient.offer(&hello("twice").hello());
     scene.until("the held hello", |scene| scene.snapshot().unadmitted == 1);
     scene.settle();
     assert!(patient.got(raw::ADMIT).is_none());
@@ -323,16 +322,15 @@ fn a_peer_may_choose_a_routing_id_of_any_length() {
     let mut scene = ExposedServer::new();
     let mut strangers = Vec::new();
     for (at, length) in [1, 2, 4, 5, 8, 9, 100, 255].into_iter().enumerate() {
-        let mut stranger =
-            Stranger::dial(&scene.context, &scene.endpoint, Some(&vec![b'A' + at as u8; length]));
-        stranger.send(&hello(&format!("chosen-{length}")).hello());
+        let mut stranger = scene.stranger_as(&vec![b'A' + at as u8; length]);
+        stranger.offer(&hello(&format!("chosen-{length}")).hello());
         scene.until("an admit", |_| stranger.got(raw::ADMIT).is_some());
-        stranger.send(&raw::probe(3));
+        stranger.offer(&raw::probe(3));
         scene.until("an ACK", |_| stranger.got(raw::ACK).is_some());
         strangers.push(stranger);
     }
     assert_eq!(scene.server.ready_peers(), 9);
-    strangers[7].send(&[b"no record"]);
+    strangers[7].offer(&[b"no record"]);
     scene.until("the last is lost", |scene| {
         loss_of(&scene.server, "chosen-255") == Some(LostReason::Protocol)
     });
@@ -350,11 +348,11 @@ fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
     let first = first_twin(&mut scene);
     let mut second = twin(&scene);
     for _ in 0..3 {
-        second.send(&hello("second").hello());
-        second.send(&raw::send(CHANNEL, "unheard"));
+        second.offer(&hello("second").hello());
+        second.offer(&raw::send(CHANNEL, "unheard"));
     }
     scene.settle();
-    first.send(&raw::send(CHANNEL, "heard"));
+    first.offer(&raw::send(CHANNEL, "heard"));
     scene.until("the message", |scene| {
         let from =
             |event: &OwnedEvent| matches!(event, OwnedEvent::Message { peer, .. } if peer.rid() == &rid("first"));
@@ -364,10 +362,10 @@ fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
     drop(first);
     scene.until("the first is lost", |scene| loss_of(&scene.server, "first") == Some(LostReason::Transport));
     for _ in 0..20 {
-        second.send(&hello("second").hello());
+        second.offer(&hello("second").hello());
         scene.settle();
     }
-    second.read();
+    second.poll();
     scene.neighbour_is_served();
     drop(second);
     scene.all_gone();
@@ -384,21 +382,21 @@ fn a_record_above_the_size_limit_ends_only_its_own_connection() {
     };
     let head = raw::send_head(CHANNEL).len();
     let mut just = scene.ready("just");
-    just.send(&record(&[2_000, LIMIT - 2_000 - head]));
+    just.offer(&record(&[2_000, LIMIT - 2_000 - head]));
     scene.until("the largest message", |scene| {
         scene.server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
-    just.send(&record(&[2_000, LIMIT - 2_000 - head + 1]));
+    just.offer(&record(&[2_000, LIMIT - 2_000 - head + 1]));
     scene.until("one byte more", |scene| loss_of(&scene.server, "just") == Some(LostReason::Protocol));
     scene.until("the reject", |_| just.rejected() == Some(14));
     let frame = scene.ready("frame");
-    frame.send(&record(&[LIMIT + 1]));
+    frame.offer(&record(&[LIMIT + 1]));
     scene.until("the frame's end", |scene| loss_of(&scene.server, "frame") == Some(LostReason::Transport));
     scene.neighbour_is_served();
     let mut greeting = scene.stranger();
     let long =
         hello("long").but(|hello| hello.extensions = [vec![1, 0, 0, 0x13, 0x88], vec![0; 5_000]].concat());
-    greeting.send(&long.hello());
+    greeting.offer(&long.hello());
     scene.settle();
     assert_eq!(greeting.rejected(), None);
     drop((just, frame, greeting));
@@ -412,13 +410,13 @@ fn a_silent_peer_is_lost_and_may_reconnect() {
     let mut scene = ExposedServer::new();
     scene.server.inbox.echo = true;
     let mut stranger = scene.ready("mortal");
-    stranger.send(&[raw::request_head(9, CHANNEL), b"how".to_vec()]);
+    stranger.offer(&[raw::request_head(9, CHANNEL), b"how".to_vec()]);
     let mut reply = None;
     scene.until("a reply", |_| {
         reply = stranger.got(raw::REPLY);
         reply.is_some()
     });
-    assert_eq!(reply.unwrap(), [raw::reply_head(9, 0), b"how".to_vec()]);
+    assert_eq!(reply.unwrap().frames, [raw::reply_head(9, 0), b"how".to_vec()]);
     scene.pass(14);
     assert_eq!(loss_of(&scene.server, "mortal"), None);
     scene.pass(2);
@@ -438,13 +436,13 @@ fn a_fenced_peer_cannot_fill_the_hold_of_a_paused_host() {
     transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut fenced = scene.ready("fenced");
-    fenced.send(&[b"no record"]);
+    fenced.offer(&[b"no record"]);
     scene.until("the reject", |_| fenced.rejected() == Some(14));
     scene.server.engine.outbox().set_pressure(Pressure::Paused);
     let mut sent = 0;
     let before = scene.snapshot().counters.unadmitted;
     scene.until("every record is dropped", |scene| {
-        while sent < 20_000 && fenced.send(&raw::send(CHANNEL, "let me in")) {
+        while sent < 20_000 && fenced.offer(&raw::send(CHANNEL, "let me in")) {
             sent += 1;
         }
         scene.snapshot().counters.unadmitted - before == 20_000
@@ -480,10 +478,11 @@ fn other_zeromq_socket_types_that_connect_disturb_no_peer() {
     let mut scene = ExposedServer::new();
     let kinds =
         [zmq::PAIR, zmq::PUB, zmq::SUB, zmq::REQ, zmq::REP, zmq::PULL, zmq::PUSH, zmq::ROUTER, zmq::STREAM];
+    let context = wakeful_testkit::context();
     let sockets: Vec<zmq::Socket> = kinds
         .into_iter()
         .map(|kind| {
-            let socket = scene.context.socket(kind).unwrap();
+            let socket = context.socket(kind).unwrap();
             socket.set_linger(0).unwrap();
             wakeful_testkit::raw::dial(&socket, &scene.endpoint);
             // Most socket types cannot send at all, or can send only to a peer that they know.

@@ -2,13 +2,13 @@
 //! end. The client's other server must not notice.
 
 use wakeful::{
-    Client, Endpoint, Failure, Generation, IntentStatus, LostReason, OwnedEvent, RejectReason, Rid,
-    RouteState, SecurityId,
+    Client, Failure, Generation, IntentStatus, LostReason, OwnedEvent, RejectReason, Rid, RouteState,
+    SecurityId,
 };
 use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::{Node, channel, ms, rid, s, until};
 
-use super::raw::{self, Admission, Frames, Stranger};
+use super::raw::{self, Admission, Frames, Raw};
 
 const CHANNEL: &str = "trap";
 
@@ -27,16 +27,8 @@ enum End {
     Stays,
 }
 
-/// Returns the pair number in the hello. The client has drawn this number for this attempt.
-fn pair_of(hello: &[u8]) -> u64 {
-    let name = usize::from(hello[9]);
-    let rid = usize::from(hello[10 + name]);
-    let at = 11 + name + rid + 16;
-    u64::from_be_bytes(hello[at..at + 8].try_into().unwrap())
-}
-
 fn admission(pair: u64) -> Admission {
-    Admission::server(CHANNEL, "trapper", pair)
+    raw::server(CHANNEL, "trapper", pair)
 }
 
 fn admit(pair: u64) -> Frames {
@@ -77,11 +69,8 @@ fn in_use(what: &str, later: Vec<Frames>, end: End) -> Trap {
 struct Field {
     client: Node,
     decent: Node,
-    servers: Vec<(Stranger, Endpoint)>,
-    /// For each trap: the route of the client's connection, once its hello has come.
-    routes: Vec<Option<Vec<u8>>>,
+    servers: Vec<Raw>,
     said: usize,
-    _context: zmq::Context,
 }
 
 impl Neighbours for Field {
@@ -92,12 +81,11 @@ impl Neighbours for Field {
 
 impl Field {
     fn lay(traps: usize, expected: Option<&(Rid, Generation, SecurityId)>) -> Self {
-        let context = wakeful_testkit::context();
-        let servers: Vec<_> = (0..traps).map(|_| Stranger::listen(&context)).collect();
+        let servers: Vec<_> = (0..traps).map(|_| Raw::server("")).collect();
         let (mut decent, endpoint) = Node::server("decent");
         let mut client = Node::client("client", &endpoint);
         let mut trapped = Client::new(CHANNEL.parse().unwrap(), rid("client"));
-        for (_, endpoint) in &servers {
+        for Raw { endpoint, .. } in &servers {
             trapped = match expected {
                 None => trapped.server(endpoint.clone()),
                 Some((rid, generation, security)) => trapped.expected_server(
@@ -112,33 +100,28 @@ impl Field {
         until(&mut [&mut client, &mut decent], "the decent server is ready", |nodes| {
             nodes[1].ready_peers() == 1
         });
-        let routes = vec![None; traps];
-        Self { client, decent, servers, routes, said: 0, _context: context }
+        Self { client, decent, servers, said: 0 }
     }
 
     /// Answers every hello that has come with the records of its trap.
     fn answer(&mut self, traps: &[Trap]) {
-        for (at, trap) in traps.iter().enumerate() {
-            let (server, _) = &mut self.servers[at];
-            server.read();
-            let is_hello = |frames: &Frames| frames.len() == 2 && frames[1][3] == raw::HELLO;
-            let Some(found) = server.received.iter().position(is_hello) else { continue };
-            let hello = server.received.remove(found).unwrap();
-            for record in (trap.answers)(pair_of(&hello[1])) {
-                server.send(&[vec![hello[0].clone()], record].concat());
+        for (server, trap) in self.servers.iter_mut().zip(traps) {
+            let Some(hello) = server.got(raw::HELLO) else { continue };
+            server.route.clone_from(&hello.route);
+            for record in (trap.answers)(hello.admission().pair) {
+                server.offer(&record);
             }
-            self.routes[at] = Some(hello[0].clone());
         }
     }
 
     fn intent(&self, at: usize) -> IntentStatus {
         let intents = self.client.engine.snapshot().intents;
-        intents.into_iter().find(|intent| intent.endpoint == self.servers[at].1).unwrap()
+        intents.into_iter().find(|intent| intent.endpoint == self.servers[at].endpoint).unwrap()
     }
 
     /// Returns every failure and loss that the client reported for this endpoint.
     fn ends(&self, at: usize) -> Vec<End> {
-        let endpoint = &self.servers[at].1;
+        let endpoint = &self.servers[at].endpoint;
         let end = |event: &OwnedEvent| match event {
             OwnedEvent::Failed { endpoint: failed, failure, .. } if failed == endpoint => {
                 Some(End::Failed(*failure))
@@ -167,21 +150,18 @@ impl Field {
 fn spring(field: &mut Field, traps: &[Trap]) {
     field.until("every hello came", |field| {
         field.answer(traps);
-        field.routes.iter().all(Option::is_some)
+        field.servers.iter().all(|server| !server.route.is_empty())
     });
     field.until("a probe at every trap with later records", |field| {
-        traps.iter().enumerate().all(|(at, trap)| {
-            let (server, _) = &mut field.servers[at];
-            server.read();
-            let is_probe = |frames: &Frames| frames.len() == 2 && frames[1][3] == raw::PROBE;
-            trap.later.is_empty() || server.received.iter().any(is_probe)
+        field.servers.iter_mut().zip(traps).all(|(server, trap)| {
+            server.poll();
+            trap.later.is_empty() || server.seen.iter().any(|seen| seen.command() == raw::PROBE)
         })
     });
     field.decent_is_served();
     for (at, trap) in traps.iter().enumerate() {
         for record in &trap.later {
-            let route = field.routes[at].clone().unwrap();
-            assert!(field.servers[at].0.send(&[vec![route], record.clone()].concat()), "{}", trap.what);
+            assert!(field.servers[at].offer(record), "{}", trap.what);
         }
     }
     field.until("the end of every attempt and connection", |field| {
@@ -236,14 +216,14 @@ fn a_server_whose_admission_is_not_as_expected_is_not_used() {
     let traps = [
         admits_wrongly("another topology", 2, |admit| admit.topology = 1),
         admits_wrongly("a client", 2, |admit| admit.role = 1),
-        admits_wrongly("another channel", 5, |admit| admit.name = b"traps".into()),
-        admits_wrongly("the client's own RID", 3, |admit| admit.rid = b"client".into()),
-        admits_wrongly("another RID", 3, |admit| admit.rid = b"trappers".into()),
+        admits_wrongly("another channel", 5, |admit| admit.name = "traps".into()),
+        admits_wrongly("the client's own RID", 3, |admit| admit.rid = "client".into()),
+        admits_wrongly("another RID", 3, |admit| admit.rid = "trappers".into()),
         admits_wrongly("another generation", 6, |admit| admit.generation = 78),
-        admits_wrongly("another security identity", 4, |admit| admit.security = b"somebody".into()),
+        admits_wrongly("another security identity", 4, |admit| admit.security = "somebody".into()),
         admits_wrongly("no security identity", 4, |admit| admit.security.clear()),
         admits_wrongly("generation 0", 0, |admit| admit.generation = 0),
-        admits_wrongly("a wildcard endpoint", 0, |admit| admit.endpoint = b"tcp://0.0.0.0:1".into()),
+        admits_wrongly("a wildcard endpoint", 0, |admit| admit.endpoint = "tcp://0.0.0.0:1".into()),
         admits_wrongly("weight 10,001", 0, |admit| admit.channels[0].1 = 10_001),
         at_once("the right one", |pair| vec![admit(pair)], End::Stays),
         at_once("the right one with another pair", |pair| vec![admit(pair ^ 1)], End::Stays),
@@ -278,7 +258,7 @@ fn a_ready_server_that_breaks_the_protocol_is_lost_once_for_that_reason() {
         updates("a lower revision", |update| update.revision = 4, protocol),
         updates("the same revision with another state", |update| update.state = 3, protocol),
         updates("the same revision with another weight", |update| update.channels[0].1 = 1, protocol),
-        updates("another RID", |update| (update.revision, update.rid) = (6, b"x".into()), protocol),
+        updates("another RID", |update| (update.revision, update.rid) = (6, "x".into()), protocol),
         updates("another generation", |update| (update.revision, update.generation) = (6, 1), protocol),
         updates("another limit", |update| (update.revision, update.max_message) = (6, 9_000), protocol),
         updates(
@@ -306,11 +286,10 @@ fn a_ready_server_that_breaks_the_protocol_is_lost_once_for_that_reason() {
 #[test]
 fn a_client_reports_and_retries_every_reject_reason() {
     let numbers: Vec<u32> = (0..=16).chain([1 << 31, u32::MAX]).collect();
-    let context = wakeful_testkit::context();
-    let mut servers: Vec<(Stranger, Endpoint)> = numbers.iter().map(|_| Stranger::listen(&context)).collect();
+    let mut servers: Vec<Raw> = numbers.iter().map(|_| Raw::server("")).collect();
     let mut node = Node::new();
     let mut client = Client::new(CHANNEL.parse().unwrap(), rid("client"));
-    for (_, endpoint) in &servers {
+    for Raw { endpoint, .. } in &servers {
         client = client.server(endpoint.clone());
     }
     node.engine.connect(client).unwrap();
@@ -319,11 +298,11 @@ fn a_client_reports_and_retries_every_reject_reason() {
     // 400 ms.
     for round in 1..=3 {
         until(&mut [&mut node], "every hello came", |_| {
-            for ((server, _), (number, hellos)) in servers.iter_mut().zip(numbers.iter().zip(&mut hellos)) {
-                server.read();
-                while let Some(frames) = server.received.pop_front() {
-                    assert_eq!(frames[1][3], raw::HELLO);
-                    server.send(&[vec![frames[0].clone()], raw::reject(*number)].concat());
+            for (server, (number, hellos)) in servers.iter_mut().zip(numbers.iter().zip(&mut hellos)) {
+                while let Some(hello) = server.take(|_| true) {
+                    assert_eq!(hello.command(), raw::HELLO);
+                    server.route = hello.route;
+                    server.offer(&raw::reject(*number));
                     *hellos += 1;
                 }
             }
@@ -340,7 +319,7 @@ fn a_client_reports_and_retries_every_reject_reason() {
         }
         let _ = node.pass(s(1));
     }
-    for ((_, endpoint), number) in servers.iter().zip(&numbers) {
+    for (Raw { endpoint, .. }, number) in servers.iter().zip(&numbers) {
         let mut reasons = node.inbox.events.iter().filter_map(|event| match event {
             OwnedEvent::Failed {
                 endpoint: refused, failure: Failure::Refused(reason), attempt: 1, ..

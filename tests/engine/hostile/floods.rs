@@ -7,15 +7,15 @@ use wakeful::{LostReason, OwnedEvent};
 use wakeful_testkit::steps::{Neighbours, loss_of};
 use wakeful_testkit::{CHANNEL, arrive, transport};
 
-use super::raw::{self, Admission, Frames, Stranger};
+use super::raw::{self, Frames, Raw};
 use super::server::ExposedServer;
 
 /// Keeps the raw peer's pipe full with these records. Checks how long the neighbour waits for each of 12 messages.
-fn flood(scene: &mut ExposedServer, stranger: &Stranger, mut next: impl FnMut(u64) -> Frames) {
+fn flood(scene: &mut ExposedServer, stranger: &Raw, mut next: impl FnMut(u64) -> Frames) {
     let mut sent = 0;
     for _ in 0..12 {
         for _ in 0..2_000 {
-            if !stranger.send(&next(sent)) {
+            if !stranger.offer(&next(sent)) {
                 break;
             }
             sent += 1;
@@ -56,7 +56,7 @@ fn a_flood_of_messages_and_stale_acks_delays_no_other_peer() {
     let stranger = scene.ready("flooder");
     flood(&mut scene, &stranger, |at| match at % 4 {
         0 => raw::ack(1 + at),
-        1 => vec![Admission::client(CHANNEL, "flooder").head(raw::UPDATE)],
+        1 => vec![raw::hello("flooder").head(raw::UPDATE)],
         2 => raw::send("elsewhere", "x"),
         _ => raw::send(CHANNEL, "x"),
     });
@@ -71,7 +71,7 @@ fn a_flood_from_a_fenced_peer_delays_no_other_peer() {
     transport::only_libzmq("a fenced connection exists only there");
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("flooder");
-    stranger.send(&[b"no record"]);
+    stranger.offer(&[b"no record"]);
     scene.until("the reject", |_| stranger.rejected() == Some(14));
     flood(&mut scene, &stranger, |_| raw::send(CHANNEL, "x"));
     drop(stranger);
@@ -88,7 +88,7 @@ fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection()
     let stranger = scene.ready("flooder");
     let mut record = vec![raw::send_head(CHANNEL)];
     record.resize(1 + PARTS, Vec::new());
-    assert!(stranger.send(&record));
+    assert!(stranger.offer(&record));
     let mut passing = 0;
     scene.until("the flooder is lost", |scene| loss_of(&scene.server, "flooder").is_some());
     assert_eq!(loss_of(&scene.server, "flooder"), Some(LostReason::Protocol));
@@ -114,11 +114,11 @@ fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another(
     let (flooder, leaver) = (scene.ready("flooder"), scene.ready("leaver"));
     let mut record = vec![raw::send_head(CHANNEL)];
     record.resize(1_000_000, Vec::new());
-    assert!(flooder.send(&record));
+    assert!(flooder.offer(&record));
     // The server does not turn until the whole record waits to be read. The message of a peer that has gone
     // waits behind that record.
     arrive();
-    assert!(leaver.send(&raw::send(CHANNEL, "last word")));
+    assert!(leaver.offer(&raw::send(CHANNEL, "last word")));
     arrive();
     drop(leaver);
     arrive();
@@ -143,12 +143,12 @@ fn requests_above_the_bound_are_declined_and_the_others_end_with_their_connectio
     let mut stranger = scene.ready("asker");
     for correlation in 1..=150 {
         // Each correlation is used twice. A peer may do that.
-        stranger.send(&[raw::request_head(1 + correlation / 2, CHANNEL), b"x".to_vec()]);
+        stranger.offer(&[raw::request_head(1 + correlation / 2, CHANNEL), b"x".to_vec()]);
     }
     let mut declined = 0;
     scene.until("fifty are declined", |_| {
         while let Some(reply) = stranger.got(raw::REPLY) {
-            assert_eq!(reply[0][13], 7, "1 + CapacityExceeded");
+            assert_eq!(reply.frames[0][13], 7, "1 + CapacityExceeded");
             declined += 1;
         }
         declined == 50
@@ -169,12 +169,12 @@ fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() 
     for at in 0..PEERS {
         let stranger = scene.stranger();
         let hello = match at % 4 {
-            0 => Admission::client(CHANNEL, "the same").but(|hello| hello.generation = 1 + at as u64),
-            1 => Admission::client(CHANNEL, "neighbour").but(|hello| hello.generation = 1 + at as u64),
-            2 => Admission::client("elsewhere", "misled"),
-            _ => Admission::client(CHANNEL, &format!("passer-{at}")),
+            0 => raw::hello("the same").but(|hello| hello.generation = 1 + at as u64),
+            1 => raw::hello("neighbour").but(|hello| hello.generation = 1 + at as u64),
+            2 => raw::hello("misled").but(|hello| hello.name = "elsewhere".into()),
+            _ => raw::hello(&format!("passer-{at}")),
         };
-        stranger.send(&hello.hello());
+        stranger.offer(&hello.hello());
         open.push_back((at, stranger));
         if open.len() > 20 {
             let (at, mut oldest) = open.pop_front().unwrap();
@@ -182,8 +182,8 @@ fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() 
             // dial is complete.
             if at % 4 != 0 && at % 8 < 4 {
                 scene.until("an answer", |_| {
-                    oldest.read();
-                    !oldest.received.is_empty()
+                    oldest.poll();
+                    !oldest.seen.is_empty()
                 });
             }
         }

@@ -102,12 +102,12 @@ fn a_record_in_the_wrong_direction_or_topology_ends_its_connection() {
     let cases = [
         later("a reply to a server", vec![raw::reply_head(1, 0), b"x".to_vec()]),
         later("a failed reply to a server", vec![raw::reply_head(1, 1)]),
-        later("an admit from a dialler", vec![Admission::server(CHANNEL, "x", 99).head(raw::ADMIT)]),
+        later("an admit from a dialler", vec![raw::server(CHANNEL, "x", 99).head(raw::ADMIT)]),
         later("a node send", vec![raw::head(raw::NODE_SEND, &[]), b"x".to_vec()]),
         later("a node request", vec![raw::head(raw::NODE_REQUEST, &1_u64.to_be_bytes()), b"x".to_vec()]),
         later("a second hello", hello("somebody").hello()),
         first("a reply first", vec![raw::reply_head(1, 0)], NOT_ADMITTED),
-        first("an admit first", vec![Admission::server(CHANNEL, "x", 99).head(raw::ADMIT)], NOT_ADMITTED),
+        first("an admit first", vec![raw::server(CHANNEL, "x", 99).head(raw::ADMIT)], NOT_ADMITTED),
         first("data first", raw::send(CHANNEL, "x"), NOT_ADMITTED),
         first("a request first", vec![raw::request_head(1, CHANNEL), b"x".to_vec()], NOT_ADMITTED),
         first("a probe first", raw::probe(1), NOT_ADMITTED),
@@ -183,20 +183,20 @@ fn a_malformed_record_is_rejected_even_after_a_valid_one() {
 
 #[test]
 fn a_refused_hello_gets_its_reject_reason() {
-    let other_major = || {
-        let mut head = hello("somebody").head(raw::HELLO);
-        head[2] = 9;
-        head
+    let patched = |at: usize, byte| {
+        let mut hello = hello("somebody").hello();
+        hello[0][at] = byte;
+        hello
     };
     let but = |what: &str, told, change: Change| first(what, hello("somebody").but(change).hello(), told);
     let cases = [
-        first("another major version", vec![other_major()], 1),
+        first("another major version", patched(2, 9), 1),
         first("another major version and nothing else", vec![vec![0x5A, 0x4D, 3]], 1),
         but("RouteMesh", 2, |hello| hello.topology = 1),
         but("a completion lane of RouteMesh", 2, |hello| (hello.topology, hello.lane) = (1, 2)),
         but("a server that dials", 2, |hello| hello.role = 2),
-        but("the server's own RID", 3, |hello| hello.rid = b"server".into()),
-        but("another channel", 5, |hello| hello.name = b"order".into()),
+        but("the server's own RID", 3, |hello| hello.rid = "server".into()),
+        but("another channel", 5, |hello| hello.name = "order".into()),
         // ClientServer has one lane and two roles, so these values break the layout.
         but("a completion lane", INVALID, |hello| hello.lane = 2),
         but("no role", INVALID, |hello| hello.role = 0),
@@ -206,20 +206,20 @@ fn a_refused_hello_gets_its_reject_reason() {
         but("role 3", INVALID, |hello| hello.role = 3),
         but("state 6", INVALID, |hello| hello.state = 6),
         but("no channel name", INVALID, |hello| hello.name.clear()),
-        but("a channel name with a NUL", INVALID, |hello| hello.name[0] = 0),
-        but("a channel name that is not UTF-8", INVALID, |hello| hello.name[0] = 0xFF),
+        but("a channel name with a NUL", INVALID, |hello| hello.name = "\0rders".into()),
+        first("a channel name that is not UTF-8", patched(10, 0xFF), INVALID),
         but("no RID", INVALID, |hello| hello.rid.clear()),
         but("generation 0", INVALID, |hello| hello.generation = 0),
         but("revision 0", INVALID, |hello| hello.revision = 0),
         but("pair 0", INVALID, |hello| hello.pair = 0),
-        but("a wildcard port", INVALID, |hello| hello.endpoint = b"tcp://127.0.0.1:0".into()),
-        but("a wildcard host", INVALID, |hello| hello.endpoint = b"tcp://0.0.0.0:1".into()),
-        but("a host name", INVALID, |hello| hello.endpoint = b"tcp://localhost:1".into()),
-        but("a completion endpoint", INVALID, |hello| hello.completion = b"tcp://127.0.0.1:1".into()),
-        but("weight 10,001", INVALID, |hello| hello.channels = vec![(b"a".into(), 10_001)]),
-        but("one channel twice", INVALID, |hello| hello.channels = vec![(b"a".into(), 1), (b"a".into(), 1)]),
+        but("a wildcard port", INVALID, |hello| hello.endpoint = "tcp://127.0.0.1:0".into()),
+        but("a wildcard host", INVALID, |hello| hello.endpoint = "tcp://0.0.0.0:1".into()),
+        but("a host name", INVALID, |hello| hello.endpoint = "tcp://localhost:1".into()),
+        but("a completion endpoint", INVALID, |hello| hello.completion = "tcp://127.0.0.1:1".into()),
+        but("weight 10,001", INVALID, |hello| hello.channels = vec![("a".into(), 10_001)]),
+        but("one channel twice", INVALID, |hello| hello.channels = vec![("a".into(), 1), ("a".into(), 1)]),
         but("channels out of order", INVALID, |hello| {
-            hello.channels = vec![(b"b".into(), 1), (b"a".into(), 1)];
+            hello.channels = vec![("b".into(), 1), ("a".into(), 1)];
         }),
         but("an extension cut off", INVALID, |hello| hello.extensions = vec![7, 0, 0, 0, 2, 0]),
         but("an extension of 4 GiB", INVALID, |hello| hello.extensions = vec![7, 0xFF, 0xFF, 0xFF, 0xFF]),
@@ -239,16 +239,19 @@ fn a_refused_hello_gets_its_reject_reason() {
 fn an_unusual_but_valid_hello_is_admitted() {
     let mut scene = ExposedServer::new();
     let everything = hello("somebody").but(|hello| {
-        hello.rid = (1..=255).collect();
-        hello.security = vec![b's'; 255];
-        hello.endpoint = b"ipc:///nowhere".into();
+        hello.rid = "r".repeat(255);
+        hello.security = "s".repeat(255);
+        hello.endpoint = "ipc:///nowhere".into();
         (hello.generation, hello.revision, hello.pair) = (u64::MAX, u64::MAX, u64::MAX);
         (hello.state, hello.max_message) = (5, 1);
-        hello.channels = vec![(vec![b'c'; 255], 10_000)];
+        hello.channels = vec![("c".repeat(255), 10_000)];
         hello.extensions = [&[0, 0, 0, 0, 0, 255, 0, 1, 0, 0][..], &vec![7; 0x1_0000]].concat();
     });
-    let stranger = scene.admitted(&everything);
-    stranger.send(&raw::probe(1));
+    let (mut stranger, mut head) = (scene.stranger(), everything.head(raw::HELLO));
+    head[11 + CHANNEL.len()..][..255].copy_from_slice(&Vec::from_iter(1..=255));
+    stranger.offer(&[head]);
+    stranger.wait(&mut scene.server, raw::ADMIT);
+    stranger.offer(&raw::probe(1));
     scene.until("the peer is ready", |scene| scene.server.ready_peers() == 2);
     drop(stranger);
     scene.all_gone();
@@ -258,18 +261,18 @@ fn an_unusual_but_valid_hello_is_admitted() {
 fn an_update_with_a_lower_revision_a_conflict_or_another_identity_ends_the_connection() {
     let mut scene = ExposedServer::new();
     // `let_loose` gives each raw peer the RID `stranger-` with its number.
-    let base = |at: usize| Admission::client(CHANNEL, &format!("stranger-{at}"));
+    let base = |at: usize| raw::hello(&format!("stranger-{at}"));
     let changes: [(&str, Change); 10] = [
         ("a lower revision", |update| update.revision -= 1),
         ("the same revision with another state", |update| update.state = 3),
-        ("another RID", |update| (update.revision, update.rid) = (6, b"neighbour".into())),
+        ("another RID", |update| (update.revision, update.rid) = (6, "neighbour".into())),
         ("another generation", |update| (update.revision, update.generation) = (6, 78)),
         ("another pair", |update| (update.revision, update.pair) = (6, 1)),
-        ("another channel", |update| (update.revision, update.name) = (6, b"other".into())),
+        ("another channel", |update| (update.revision, update.name) = (6, "other".into())),
         ("another topology", |update| (update.revision, update.topology) = (6, 1)),
         ("another role", |update| (update.revision, update.role) = (6, 2)),
         ("another limit", |update| (update.revision, update.max_message) = (6, 5_000)),
-        ("a new membership", |update| (update.revision, update.channels) = (6, vec![(b"a".into(), 1)])),
+        ("a new membership", |update| (update.revision, update.channels) = (6, vec![("a".into(), 1)])),
     ];
     let cases: Vec<Case> = changes
         .iter()
@@ -283,13 +286,13 @@ fn an_update_with_a_lower_revision_a_conflict_or_another_identity_ends_the_conne
 fn a_repeated_update_a_stale_ack_and_misdirected_records_end_no_connection() {
     let mut scene = ExposedServer::new();
     let mut stranger = scene.ready("decent");
-    let hello = Admission::client(CHANNEL, "decent");
-    stranger.send(&[hello.head(raw::UPDATE)]);
-    stranger.send(&[hello.but(|update| (update.revision, update.state) = (9, 3)).head(raw::UPDATE)]);
-    stranger.send(&raw::ack(1 << 62));
-    stranger.send(&raw::send("elsewhere", "misdirected"));
-    stranger.send(&[raw::request_head(8, "elsewhere"), b"x".to_vec()]);
-    stranger.send(&raw::send(CHANNEL, "still here"));
+    let hello = raw::hello("decent");
+    stranger.offer(&[hello.head(raw::UPDATE)]);
+    stranger.offer(&[hello.but(|update| (update.revision, update.state) = (9, 3)).head(raw::UPDATE)]);
+    stranger.offer(&raw::ack(1 << 62));
+    stranger.offer(&raw::send("elsewhere", "misdirected"));
+    stranger.offer(&[raw::request_head(8, "elsewhere"), b"x".to_vec()]);
+    stranger.offer(&raw::send(CHANNEL, "still here"));
     scene.until("the message", |scene| {
         let is = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { parts, .. } if parts[0] == b"still here");
         scene.server.inbox.events.iter().any(is)
@@ -299,6 +302,6 @@ fn a_repeated_update_a_stale_ack_and_misdirected_records_end_no_connection() {
         answer = stranger.got(raw::REPLY);
         answer.is_some()
     });
-    assert_eq!(answer, Some(vec![raw::reply_head(8, 1)]));
+    assert_eq!(answer.unwrap().frames, [raw::reply_head(8, 1)]);
     assert_eq!((loss_of(&scene.server, "decent"), scene.snapshot().counters.misdirected), (None, 1));
 }

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, rid, seeded};
+use wakeful_testkit::{Node, any, arrive, channel, rid, seeded};
 
-use super::raw::{self, Admission, Frames, Stranger};
+use super::raw::{self, Admission, Frames, Raw};
 
 pub struct ExposedServer {
     pub server: Node,
     pub neighbour: Node,
     pub endpoint: Endpoint,
-    pub context: zmq::Context,
     said: u32,
 }
 
@@ -44,7 +43,7 @@ impl ExposedServer {
     fn around(server: Node, endpoint: Endpoint) -> Self {
         let mut neighbour = Node::new();
         neighbour.engine.connect(Client::new(channel(), rid("neighbour")).server(endpoint.clone())).unwrap();
-        let mut scene = Self { server, neighbour, endpoint, context: wakeful_testkit::context(), said: 0 };
+        let mut scene = Self { server, neighbour, endpoint, said: 0 };
         scene.until("the neighbour is ready", |scene| {
             scene.server.ready_peers() == 1 && scene.neighbour.ready_peers() == 1
         });
@@ -100,22 +99,28 @@ impl ExposedServer {
         self.read().saturating_sub(before)
     }
 
-    pub fn stranger(&self) -> Stranger {
-        Stranger::dial(&self.context, &self.endpoint, None)
+    /// Dials with libzmq's usual queues, so that a flood can fill them.
+    pub fn stranger(&self) -> Raw {
+        Raw::unmonitored("", &self.endpoint, |it| it.set_sndhwm(1_000).and(it.set_rcvhwm(1_000)).unwrap())
+    }
+
+    /// Dials with a routing id of the peer's own choice.
+    pub fn stranger_as(&self, routing_id: &[u8]) -> Raw {
+        Raw::unmonitored("", &self.endpoint, |socket| socket.set_identity(routing_id).unwrap())
     }
 
     /// Dials, sends this hello and waits for the admit.
-    pub fn admitted(&mut self, hello: &Admission) -> Stranger {
+    pub fn admitted(&mut self, hello: &Admission) -> Raw {
         let mut stranger = self.stranger();
-        stranger.send(&hello.hello());
+        stranger.offer(&hello.hello());
         self.until("an admit", |_| stranger.got(raw::ADMIT).is_some());
         stranger
     }
 
     /// Returns a raw peer that is ready: it was admitted, and its first probe was answered.
-    pub fn ready(&mut self, rid: &str) -> Stranger {
-        let mut stranger = self.admitted(&Admission::client(CHANNEL, rid));
-        stranger.send(&raw::probe(1));
+    pub fn ready(&mut self, rid: &str) -> Raw {
+        let mut stranger = self.admitted(&raw::hello(rid));
+        stranger.offer(&raw::probe(1));
         self.until("an ACK", |_| stranger.got(raw::ACK).is_some());
         stranger
     }
@@ -152,7 +157,7 @@ pub struct Case {
 /// tables.
 pub fn let_loose(scene: &mut ExposedServer, cases: &[Case]) {
     let name = |at: usize| format!("stranger-{at}");
-    let mut strangers: Vec<Stranger> = Vec::new();
+    let mut strangers: Vec<Raw> = Vec::new();
     for (at, case) in cases.iter().enumerate() {
         strangers.push(if case.ready { scene.ready(&name(at)) } else { scene.stranger() });
     }
@@ -164,7 +169,7 @@ pub fn let_loose(scene: &mut ExposedServer, cases: &[Case]) {
     let before = count(scene);
     for (stranger, case) in strangers.iter().zip(cases) {
         for record in &case.records {
-            assert!(stranger.send(record), "{}", case.what);
+            assert!(stranger.offer(record), "{}", case.what);
         }
     }
     let mut told = vec![None; cases.len()];

@@ -9,9 +9,9 @@ use wakeful_testkit::steps::Neighbours;
 use wakeful_testkit::zmtp::{
     connect, curve_greeting, greeting, ready, record, shake_hands, shake_hands_with,
 };
-use wakeful_testkit::{CHANNEL, Dice, WATCHDOG, ms, s, transport};
+use wakeful_testkit::{Dice, WATCHDOG, ms, transport};
 
-use super::raw::Admission;
+use super::raw;
 use super::server::ExposedServer;
 
 const CONNECTIONS: usize = 10_000;
@@ -129,7 +129,7 @@ fn a_peer_with_a_routing_id_above_255_bytes_gets_no_place() {
     for (length, places) in [(255, 1), (256, 0), (1 << 20, 0)] {
         let mut stream = connect(&scene.endpoint);
         shake_hands(&mut stream, "DEALER", &vec![b'x'; length]).unwrap();
-        let hello = Admission::client(CHANNEL, &format!("peer-{length}")).hello();
+        let hello = raw::hello(&format!("peer-{length}")).hello();
         stream.write_all(&record(&[&hello[0]])).unwrap();
         let unadmitted = scene.snapshot().counters.unadmitted;
         let admitted = |scene: &ExposedServer| {

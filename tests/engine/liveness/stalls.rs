@@ -101,7 +101,8 @@ fn three_hours_asleep_cause_no_verdict_and_the_next_deadline_is_again_15_s() {
 fn two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
     const PEERS: usize = 200;
     let (mut server, endpoint) = Node::server("server");
-    let mut peers: Vec<_> = (0..PEERS).map(|at| Raw::unmonitored(&format!("peer-{at}"), &endpoint)).collect();
+    let mut peers: Vec<_> =
+        (0..PEERS).map(|at| Raw::unmonitored(&format!("peer-{at}"), &endpoint, |_| ())).collect();
     for peer in &mut peers {
         peer.greet(&mut server);
     }

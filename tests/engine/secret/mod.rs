@@ -6,7 +6,7 @@ use wakeful::{
     Client, Endpoint, Failure, OwnedEvent, Publisher, RegisterError, Registration, Secret, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, plain, weight};
-use wakeful_testkit::{Node, WATCHDOG, any, channel, keys, ms, rid, s, settle, transport, until, zmtp};
+use wakeful_testkit::{Node, WATCHDOG, any, channel, keys, ms, rid, settle, transport, until, zmtp};
 
 #[derive(Debug, Clone, Copy)]
 enum Topology {

@@ -56,9 +56,12 @@ impl Raw {
         Self::dialling(open(zmq::DEALER), server, Admission::client(rid))
     }
 
-    /// Does the same as [`Raw::client`] without a monitor, which would take four more file descriptors.
-    pub fn unmonitored(rid: &str, server: &Endpoint) -> Self {
-        Self::dialling((socket(zmq::DEALER), None), server, Admission::client(rid))
+    /// Does the same as [`Raw::client`] without a monitor, which would take four more file descriptors. `set` may change
+    /// the socket's options.
+    pub fn unmonitored(rid: &str, server: &Endpoint, set: impl FnOnce(&zmq::Socket)) -> Self {
+        let socket = socket(zmq::DEALER);
+        set(&socket);
+        Self::dialling((socket, None), server, Admission::client(rid))
     }
 
     /// Dials one lane of a mesh node.
@@ -203,6 +206,11 @@ impl Raw {
         socket.send_multipart(frames, zmq::DONTWAIT).is_ok()
     }
 
+    /// Does the same as [`Raw::try_send`] with the head as the first frame.
+    pub fn offer<F: AsRef<[u8]>>(&self, frames: &[F]) -> bool {
+        self.try_send(frames[0].as_ref(), &Vec::from_iter(frames[1..].iter().map(F::as_ref)))
+    }
+
     /// Announces another host state by an update.
     pub fn update(&mut self, state: u8) {
         self.admission.state = state;
@@ -252,9 +260,16 @@ impl Raw {
         Some(self.seen.remove(at))
     }
 
+    /// Takes the first received record with this command, if there is one.
+    pub fn got(&mut self, command: u8) -> Option<Seen> {
+        self.take(|seen| seen.command() == command)
+    }
+
     /// Takes the first received reject and returns its reason.
     pub fn rejected(&mut self) -> Option<u32> {
-        self.take(|seen| seen.command() == REJECT).map(|seen| seen.reason())
+        let seen = self.got(REJECT)?;
+        assert_eq!(seen.frames, [reject(seen.reason())]);
+        Some(seen.reason())
     }
 
     /// Sends a probe and waits for its ACK. A lane keeps the order of records. So the engine has then

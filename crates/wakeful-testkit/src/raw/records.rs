@@ -112,6 +112,22 @@ impl Admission {
         Self { role: 2, endpoint: endpoint.to_owned(), pair, channels, ..Self::client(rid) }
     }
 
+    /// Returns a copy with one change.
+    pub fn but(&self, change: impl FnOnce(&mut Self)) -> Self {
+        let mut changed = self.clone();
+        change(&mut changed);
+        changed
+    }
+
+    pub fn head(&self, command: u8) -> Vec<u8> {
+        head(command, &self.bytes())
+    }
+
+    /// Returns the frames of a hello.
+    pub fn hello(&self) -> Vec<Vec<u8>> {
+        vec![self.head(HELLO)]
+    }
+
     pub fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![self.topology, self.lane, self.role, self.state];
         bytes.extend(text8(&self.name));
