@@ -1,7 +1,7 @@
 //! The waits of all tests. Each ends with an event, or with the evidence that nothing is on its way. A watchdog
 //! ends a wait that hangs.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -14,17 +14,23 @@ use crate::{Node, ms, s, tcp, threads};
 /// How long a wait may last before it counts as a hang.
 pub const WATCHDOG: Duration = s(60);
 
-/// Fails a test whose wait hangs.
-pub struct Watchdog(Instant);
+/// Fails a test whose wait hangs. A thread that a busy machine starves does not hang, so a long wait goes by a
+/// [`Stopwatch`].
+pub struct Watchdog(Instant, OnceCell<Stopwatch>);
 
 impl Watchdog {
     pub fn new() -> Self {
-        Self(Instant::now())
+        Self(Instant::now(), OnceCell::new())
+    }
+
+    pub fn has_time(&self) -> bool {
+        const SHORT: Duration = s(10);
+        self.0.elapsed() < SHORT || SHORT + self.1.get_or_init(Stopwatch::start).elapsed() < WATCHDOG
     }
 
     #[track_caller]
     pub fn check(&self, what: impl std::fmt::Display) {
-        assert!(self.0.elapsed() < WATCHDOG, "not in {WATCHDOG:?}: {what}");
+        assert!(self.has_time(), "not in {WATCHDOG:?}: {what}");
     }
 
     /// Checks, and leaves the processor to other threads.

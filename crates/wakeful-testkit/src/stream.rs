@@ -12,7 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{WATCHDOG, any, any_path, channel, ms, pause, rid, s, transport};
+use crate::{WATCHDOG, Watchdog, any, any_path, channel, ms, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -265,11 +265,11 @@ impl End {
 /// Turns all ends until `done`. Virtual time passes only if `done` lets it.
 #[track_caller]
 pub fn run<E: AsMut<[End]> + ?Sized>(ends: &mut E, mut done: impl FnMut(&mut E) -> bool) {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while !done(ends) {
         let ends = ends.as_mut();
         assert!(
-            begin.elapsed() < WATCHDOG,
+            watchdog.has_time(),
             "not in {WATCHDOG:?}: {:#?}",
             ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
         );

@@ -1,7 +1,7 @@
 //! A host keeps its pipe to a peer full. While the peer drains the pipe, it must still get its probes. These
 //! tests also measure how fast the peer must drain, in virtual time and with the kernel's buffers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{BindEndpoint, Config, LostReason, OwnedEvent, SendError, Silence};
 use wakeful_testkit::steps::losses;
@@ -63,10 +63,10 @@ impl Flood {
         self.server.now += step;
         let enough = self.handled + records;
         // libzmq's threads deliver the records in real time. Virtual time waits for them.
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while self.handled < enough {
             self.read();
-            assert!(begin.elapsed() < WATCHDOG, "no record: the pipe is empty");
+            watchdog.check("no record: the pipe is empty");
         }
         let _ = self.client.turn();
         if let Some(lost) =

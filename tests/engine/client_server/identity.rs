@@ -32,7 +32,7 @@ fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
     client.introduce();
 
     let (mut rotations, mut held) = (0, 0);
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while !server.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Admitted { .. })) {
         let report = server.turn();
         rotations += usize::from(report.records > 0);
@@ -40,7 +40,7 @@ fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
         if !report.work_left {
             server.pause();
         }
-        assert!(begin.elapsed() < WATCHDOG, "not admitted");
+        watchdog.check("not admitted");
     }
     assert!(rotations <= 2 * BACKLOG / 64, "admitted after {rotations} rotations");
     assert!(held <= 2 * 64, "a share bounds the held records, not the backlog: {held}");

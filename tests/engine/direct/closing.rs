@@ -1,13 +1,11 @@
 //! The direct transport closes accepted connections, and each is a lane of its own.
 
-use std::time::Instant;
-
 use wakeful::{Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Transport};
 use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
 use wakeful_testkit::stream::{ALL, pass, run};
 use wakeful_testkit::zmtp::{large, record};
-use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s, seeded, settle, transport, until, until_lost};
+use wakeful_testkit::{CHANNEL, Node, Watchdog, ms, s, seeded, settle, transport, until, until_lost};
 
 use super::{Wire, hello, server, server_with};
 
@@ -43,9 +41,9 @@ fn a_host_that_only_waits_and_turns_frees_the_file_descriptor_of_a_peer_that_say
     let (mut node, at) = server();
     let mut wire = Wire::ready(&mut node, &at, "peer");
     close(&mut node);
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while node.engine.turn(&mut node.inbox).next.is_some() {
-        assert!(begin.elapsed() < WATCHDOG, "a turn stays due");
+        watchdog.check("a turn stays due");
         node.engine.wait(Some(s(1))).unwrap();
     }
     // No turn reads these bytes. So only a closed socket ends this wait.

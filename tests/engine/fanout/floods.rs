@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use wakeful::{Config, Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{Node, WATCHDOG, ms, s};
+use wakeful_testkit::{Node, Watchdog, ms, s};
 
 /// The records in one batch of the quiet publisher. They are more than one share.
 const BATCH: usize = 70;
@@ -78,10 +78,10 @@ impl Field {
 
     /// Turns the engine until `done`. No virtual time passes.
     fn until(&mut self, what: &str, mut done: impl FnMut(&Slow) -> bool) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while !done(&self.host) {
             let _ = self.node.engine.turn_at(self.node.now, &mut self.host);
-            assert!(begin.elapsed() < WATCHDOG, "hangs: {what}");
+            assert!(watchdog.has_time(), "hangs: {what}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, WATCHDOG, channel, ms, rid, seeded, transport};
+use wakeful_testkit::{CHANNEL, Watchdog, channel, ms, rid, seeded, transport};
 
 use super::raw::{self, Raw, hello};
 use super::server::ExposedServer;
@@ -211,9 +211,9 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
     for _ in 0..sent {
         assert!(stranger.offer(&raw::send(CHANNEL, "let me in")));
     }
-    let begin = std::time::Instant::now();
+    let watchdog = Watchdog::new();
     while seen < sent {
-        assert!(begin.elapsed() < WATCHDOG, "{seen} of {sent}");
+        assert!(watchdog.has_time(), "{seen} of {sent}");
         // The neighbour's messages show that the lane is shared.
         scene.neighbour.send("still here");
         let _ = scene.neighbour.turn();

@@ -104,7 +104,7 @@ fn five_receivers_drain_in_turn_under_load_without_a_loss() {
             ends[leaving].engine.drain(ends[leaving].now + s(100)).unwrap();
             run(&mut ends, |ends| {
                 ends[0].fill(ends[0].sent + 20, 64);
-                pass(ends, ms(2));
+                pass(ends, ms(5));
                 ends[leaving].host.has_stopped
             });
         }

@@ -10,7 +10,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self, REPLY, Raw, channel_request, channel_send};
 use wakeful_testkit::{
-    CHANNEL, Node, Stopwatch, WATCHDOG, arrive, channel, ms, pair, pass_all, rid, s, seeded, settle,
+    CHANNEL, Node, Stopwatch, Watchdog, arrive, channel, ms, pair, pass_all, rid, s, seeded, settle,
     token_in, until,
 };
 
@@ -281,9 +281,9 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     slow.set_rcvbuf(16_384).unwrap();
     slow.set_subscribe(b"t").unwrap();
     wakeful_testkit::raw::dial(&slow, &(&at).try_into().unwrap());
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while slow.recv_multipart(zmq::DONTWAIT).is_err() {
-        assert!(begin.elapsed() < WATCHDOG, "the subscriber did not join");
+        watchdog.check("the subscriber did not join");
         node.engine.publish(&ticks, b"t", &[b"joined?"]).unwrap();
         let _ = node.turn();
         arrive();
@@ -293,16 +293,16 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     }
     node.engine.drain(Instant::now() + s(3_600)).unwrap();
     while node.engine.snapshot().host != HostState::Stopped {
-        assert!(begin.elapsed() < WATCHDOG, "the drain waits for the slow subscriber");
+        watchdog.check("the drain waits for the slow subscriber");
         node.engine.wait(Some(s(1))).unwrap();
         let _ = node.engine.turn(&mut node.inbox);
     }
     // This sleep is longer than the time that an orderly close gives the transport.
     std::thread::sleep(ms(400));
     let mut came = 0;
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while came < RECORDS {
-        assert!(begin.elapsed() < WATCHDOG, "only {came} of {RECORDS} records arrived");
+        assert!(watchdog.has_time(), "only {came} of {RECORDS} records arrived");
         if node.is_direct() {
             // Without a thread, bytes move only in turns, or while the engine is dropped.
             let _ = node.engine.turn(&mut node.inbox);

@@ -1,7 +1,5 @@
 //! A host unregisters topologies without stopping its engine.
 
-use std::time::Instant;
-
 use wakeful::{
     Client, Endpoint, IoError, LostReason, OwnedEvent, Publisher, RegisterError, Registration, SendError,
     Server, Subscriber, Unanswered,
@@ -9,7 +7,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair, named, plain, weight};
 use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, Seen, channel_request};
 use wakeful_testkit::{
-    CHANNEL, Node, WATCHDOG, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready,
+    CHANNEL, Node, Watchdog, any, channel, ms, pair, pass_all, rid, s, settle, until, until_ready,
 };
 
 /// Returns the reasons of all lost connections that the host got events for.
@@ -31,9 +29,9 @@ fn nothing_is_left(node: &mut Node) {
     let counts =
         [snapshot.unadmitted, snapshot.fenced_open, snapshot.silent, snapshot.requests, snapshot.replies];
     assert_eq!((lists, more, counts), ([0; 3], [0; 4], [0; 5]));
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while let Some(due) = node.engine.next_due() {
-        assert!(begin.elapsed() < WATCHDOG, "still due: {due:?}");
+        assert!(watchdog.has_time(), "still due: {due:?}");
         until(&mut [node], "a turn", |_| true);
         let _ = node.pass(ms(100));
     }

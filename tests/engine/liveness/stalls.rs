@@ -1,7 +1,7 @@
 //! Stalls, suspends and clocks: time that the engine did not watch counts against no peer.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{
     CHECK_INTERVAL, Config, DueReason, Endpoint, Event, LostReason, Outbox, OwnedEvent, PEER_DEADLINE,
@@ -167,7 +167,7 @@ fn a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
             busy.message("x");
         }
         server.now += s(4);
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         // This host keeps its contract: it turns again at once while work is left. TCP delivers the rest
         // during the wait.
         while messages.get() < round * EACH_TIME {
@@ -175,7 +175,7 @@ fn a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
             if !report.work_left {
                 server.engine.wait(Some(ms(10))).unwrap();
             }
-            assert!(begin.elapsed() < WATCHDOG, "{} of {} came", messages.get(), round * EACH_TIME);
+            assert!(watchdog.has_time(), "{} of {} came", messages.get(), round * EACH_TIME);
         }
     }
     assert_eq!(

@@ -11,7 +11,7 @@ use wakeful::{
     NodeEndpoint, Outbox, OwnedEvent, Report, RouteState, SendError,
 };
 use wakeful_testkit::mesh::{application, mesh, node_descriptor};
-use wakeful_testkit::{WATCHDOG, ms, pause, rid, s, seeded, transport};
+use wakeful_testkit::{Watchdog, ms, pause, rid, s, seeded, transport};
 
 /// An engine with one node. Its host sends to each peer from the moment that the peer is ready.
 pub struct Talker {
@@ -282,7 +282,7 @@ fn come_together(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&
 }
 
 fn find_rest(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker) -> bool) {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     for _ in 0..3_000 {
         if nodes.iter().all(|(_, node)| rests(node)) {
             return;
@@ -290,7 +290,7 @@ fn find_rest(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talk
         for (_, node) in nodes.iter_mut() {
             let _ = node.step(ms(20));
         }
-        assert!(begin.elapsed() < WATCHDOG, "{case}: no rest\n{}", stories(nodes));
+        assert!(watchdog.has_time(), "{case}: no rest\n{}", stories(nodes));
     }
     panic!("{case}: no rest in a minute of virtual time\n{}", stories(nodes));
 }
@@ -303,7 +303,7 @@ fn stories(nodes: &[(&str, &mut Talker)]) -> String {
 /// Turns all nodes without new messages until all sent messages have arrived, or until a node is no longer at
 /// rest.
 fn listen(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker) -> bool) {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     loop {
         let unheard: Vec<String> = nodes
             .iter()
@@ -314,7 +314,7 @@ fn listen(nodes: &mut [(&str, &mut Talker)], case: &str, rests: impl Fn(&Talker)
         if unheard.is_empty() || !nodes.iter().all(|(_, node)| rests(node)) {
             return;
         }
-        assert!(begin.elapsed() < WATCHDOG, "{case}: {unheard:?}\n{}", stories(nodes));
+        assert!(watchdog.has_time(), "{case}: {unheard:?}\n{}", stories(nodes));
         for (_, node) in nodes.iter_mut() {
             pause([&mut node.engine]);
             let _ = node.engine.turn_at(node.now, &mut node.host);

@@ -3,7 +3,6 @@
 //! behind.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Instant;
 
 use wakeful::{ConnectionId, Endpoint, NodeEndpoint, OwnedEvent};
 use wakeful_testkit::mesh::{enter_state, mesh, named, weight};
@@ -13,7 +12,7 @@ use wakeful_testkit::raw::{
 };
 
 use wakeful_testkit::steps::Neighbours;
-use wakeful_testkit::{Dice, Node, WATCHDOG, ms, rid};
+use wakeful_testkit::{Dice, Node, Watchdog, ms, rid};
 
 use super::strangers::ExposedNode;
 
@@ -237,7 +236,7 @@ fn turmoil(seed: u64) -> [usize; 3] {
     let _ = scene.node.engine.resume();
     scene.node.outbox().set_node_endpoints(&mesh(), 1_000, &[]).unwrap();
     // Requests that timed out or lost their pair have ended. The others end with their time-out.
-    let since = Instant::now();
+    let watchdog = Watchdog::new();
     loop {
         for node in [&mut scene.node, &mut scene.neighbour] {
             let _ = node.pass(ms(100));
@@ -249,7 +248,7 @@ fn turmoil(seed: u64) -> [usize; 3] {
         if left == (1, 0, 0, 0, 0) && ends == begun.len() {
             break;
         }
-        assert!(since.elapsed() < WATCHDOG, "seed {seed}: left: {left:?}, {ends} of {} ended", begun.len());
+        assert!(watchdog.has_time(), "seed {seed}: left: {left:?}, {ends} of {} ended", begun.len());
     }
     assert_eq!(scene.node.peers(), ["neighbour"], "seed {seed}");
     assert_eq!(scene.node.engine.snapshot().meshes[0].nodes.len(), 1, "seed {seed}");

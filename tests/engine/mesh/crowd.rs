@@ -1,11 +1,9 @@
 //! Sixteen nodes in one process. All of them connect to each other, stalls cause no wrong verdict, and a
 //! third of the nodes restart.
 
-use std::time::Instant;
-
 use wakeful::{LostReason, NodeDescriptor, NodeEndpoint, OwnedEvent};
 use wakeful_testkit::mesh::{listening, mesh};
-use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, generation, ms, s, settle};
+use wakeful_testkit::{Dice, Node, Watchdog, arrive, generation, ms, s, settle};
 
 use super::cables::described_as;
 
@@ -53,14 +51,14 @@ impl Crowd {
 
     /// Turns all nodes, 50 ms of virtual time a round, until every node has all others and nothing else.
     fn form(&mut self, what: &str) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         let is_whole = |node: &Node| {
             let snapshot = node.engine.snapshot();
             node.ready_peers() == NODES - 1
                 && (snapshot.connections.len(), snapshot.unadmitted) == (NODES - 1, 0)
         };
         while !self.nodes.iter().all(is_whole) {
-            assert!(begin.elapsed() < WATCHDOG, "{what}: {:?}", self.ready());
+            assert!(watchdog.has_time(), "{what}: {:?}", self.ready());
             for node in &mut self.nodes {
                 let _ = node.pass(ms(50));
             }

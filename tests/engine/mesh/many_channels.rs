@@ -1,11 +1,11 @@
 //! Peers that serve 1,000 channels or more.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Failure, OwnedEvent, RejectReason, SERVES_MAX};
 use wakeful_testkit::mesh::{listening, mesh, named, plain};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, HELLO, REJECT, RawNode, SERVING, head};
-use wakeful_testkit::{Node, WATCHDOG, arrive, processor_time, settle, until};
+use wakeful_testkit::{Node, Watchdog, arrive, processor_time, settle, until};
 
 /// Returns a raw node that serves this many channels.
 fn rich(name: &str, at: &wakeful::Endpoint, channels: usize) -> RawNode {
@@ -56,12 +56,12 @@ fn forty_lost_peers_with_1000_channels_each_are_closed_a_few_a_turn() {
     peers.iter_mut().for_each(RawNode::kill);
     arrive();
     let (mut gone, mut most) = (0, 0);
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while gone < 40 {
         let _ = node.turn();
         let lost = node.events().iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).count();
         (gone, most) = (gone + lost, most.max(lost));
-        assert!(begin.elapsed() < WATCHDOG, "{gone} of 40 gone");
+        assert!(watchdog.has_time(), "{gone} of 40 gone");
     }
     // Each connection counts towards a limit of 256. A turn closes connections until their total reaches this
     // limit. Each of these peers counts as 63.

@@ -1,7 +1,7 @@
 //! Tests of calls on a mesh: requests and replies, how each request ends, and what a stop leaves.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{
     Config, DeclineReason, Event, Host, LostReason, NoRoute, Outbox, OwnedEvent, Pressure, RequestId,
@@ -10,7 +10,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{application, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{self, APPLICATION, COMPLETION, RawNode, host, node_request, node_send, reply};
 use wakeful_testkit::steps::{next_token, replied};
-use wakeful_testkit::{Dice, Node, WATCHDOG, arrive, ms, rid, s, seeded, settle, until};
+use wakeful_testkit::{Dice, Node, Watchdog, arrive, ms, rid, s, seeded, settle, until};
 
 fn request(node: &mut Node, text: &[u8], timeout: Duration) -> Result<RequestId, SendError> {
     node.outbox().request((&mesh(), &rid("raw")), &[text], timeout)
@@ -187,10 +187,10 @@ fn a_pair_that_a_handler_closes_delivers_nothing_more_on_either_lane() {
         for _ in 0..10 {
             raw.send(APPLICATION, &node_send(), &[b"x"]);
         }
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         let mut is_answered = false;
         while !host.log.iter().any(|event| matches!(event, OwnedEvent::Lost { .. })) {
-            assert!(begin.elapsed() < WATCHDOG, "hangs: the end");
+            watchdog.check("hangs: the end");
             let _ = node.engine.turn_at(node.now, &mut host);
             if !host.log.is_empty() && !is_answered {
                 is_answered = true;

@@ -1,12 +1,11 @@
 //! Faults of other projects that concern pairs of mesh nodes.
 
 use std::net::{Ipv6Addr, TcpListener};
-use std::time::Instant;
 
 use wakeful::{Endpoint, Lanes, LostReason, NoRoute, NodeEndpoint, OwnedEvent, SendError, Silence};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Node, WATCHDOG, generation, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{Node, Watchdog, generation, ms, pass_all, rid, s, until, until_ready};
 
 use super::cables::{Talker, come_to_rest, described_as};
 
@@ -18,9 +17,9 @@ fn ten_thousand_messages_each_way_after_ready_all_arrive() {
     let [(mut a, at_a), (mut b, at_b)] = nodes;
     a.dials(&[(&at_b, None)]);
     b.dials(&[(&at_a, None)]);
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while [&a, &b].iter().any(|node| node.said_to_all() < 10_000) {
-        assert!(begin.elapsed() < WATCHDOG, "{} and {}", a.said_to_all(), b.said_to_all());
+        assert!(watchdog.has_time(), "{} and {}", a.said_to_all(), b.said_to_all());
         for node in [&mut a, &mut b] {
             let _ = node.step(ms(1));
             while node.said_to_all() < 10_000 && node.say_to_all() {}

@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
 
 use wakeful::{LostReason, Silence, Snapshot, Whom};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, PROBE, Seen, channel_send, head};
 use wakeful_testkit::zmtp::{connect, record, shake_hands_with};
-use wakeful_testkit::{CHANNEL, Node, WATCHDOG, ms, s};
+use wakeful_testkit::{CHANNEL, Node, Watchdog, ms, s};
 
 const PEERS: usize = 1_000;
 const FROZEN: usize = 20;
@@ -115,9 +114,9 @@ impl Crowd {
     }
 
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while !done(self) {
-            assert!(begin.elapsed() < WATCHDOG, "hangs: {what}");
+            assert!(watchdog.has_time(), "hangs: {what}");
             self.step();
         }
     }

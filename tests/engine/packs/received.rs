@@ -7,7 +7,7 @@ use wakeful_testkit::raw::{
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, WATCHDOG, arrive, channel, ms, rid, s, seeded, settle, token_in, until,
+    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, token_in, until,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -296,9 +296,9 @@ fn no_record_of_a_pack_is_delivered_after_a_handler_closes_its_connection() {
     let (raw, mut node) = Raw::ready_client("raw");
     raw.send(&numbered(0, 60), &[]);
     let mut host = Bouncer(Vec::new());
-    let begin = std::time::Instant::now();
+    let watchdog = Watchdog::new();
     while node.engine.snapshot().connections.len() == 1 {
-        assert!(begin.elapsed() < WATCHDOG);
+        assert!(watchdog.has_time());
         node.pause();
         let _ = node.engine.turn_at(node.now, &mut host);
     }
@@ -436,9 +436,9 @@ fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
     }
     arrive();
     let mut host = SlowToAdmit { inbox: wakeful_testkit::Log::default(), slow: rid("raw") };
-    let begin = std::time::Instant::now();
+    let watchdog = Watchdog::new();
     while heard(&host.inbox.events).len() < 3 {
-        assert!(begin.elapsed() < WATCHDOG, "{:?}", host.inbox.events);
+        assert!(watchdog.has_time(), "{:?}", host.inbox.events);
         let _ = node.engine.turn_at(node.now, &mut host);
         node.pause();
     }

@@ -12,8 +12,8 @@ use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
 use wakeful_testkit::{
-    CHANNEL, Node, WATCHDOG, any_path, arrive, channel, fill_by, ms, processor_time, rid, s, seeded, settle,
-    transport, until, until_lost, until_ready,
+    CHANNEL, Node, WATCHDOG, Watchdog, any_path, arrive, channel, fill_by, ms, processor_time, rid, s,
+    seeded, settle, transport, until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -93,9 +93,9 @@ fn frames(seen: &[Seen]) -> Vec<Vec<String>> {
 
 /// Waits for `count` frames without turning the engine, and lists their records.
 fn without_a_turn(raw: &mut Raw, count: usize) -> Vec<Vec<String>> {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while raw.seen.len() < count {
-        assert!(begin.elapsed() < WATCHDOG, "{} of {count} frames", raw.seen.len());
+        assert!(watchdog.has_time(), "{} of {count} frames", raw.seen.len());
         raw.poll();
         std::thread::yield_now();
     }
@@ -151,7 +151,7 @@ fn no_pack_is_larger_than_its_peer_accepts() {
             outbox.send(&channel(), &[&[7; 300]]).unwrap();
         }
         drop(outbox);
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         let mut came = 0;
         while came < 40 {
             raw.poll();
@@ -160,7 +160,7 @@ fn no_pack_is_larger_than_its_peer_accepts() {
                 assert!(frame.len() <= (bytes as usize).min(8 << 10), "{} of {bytes}", frame.len());
                 came += unpack(frame).len();
             }
-            assert!(begin.elapsed() < WATCHDOG, "{came}");
+            assert!(watchdog.has_time(), "{came}");
         }
     }
 }

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
-use std::time::Instant;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
@@ -150,9 +149,9 @@ fn a_call_between_turns_keeps_the_file_descriptor_readable_while_a_record_waits(
 
 /// Turns a node until no work is left and its descriptor is not readable.
 fn quieten(node: &mut Node) {
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     while node.turn().work_left || is_readable(node) {
-        assert!(begin.elapsed() < WATCHDOG, "the descriptor stays readable without any work");
+        watchdog.check("the descriptor stays readable without any work");
     }
 }
 
@@ -219,14 +218,14 @@ fn a_missing_close_event_delays_neither_the_redial_nor_the_stop() {
     let connection = peer_of(&client);
     client.events();
     client.engine.outbox().close(connection);
-    let begin = Instant::now();
+    let watchdog = Watchdog::new();
     client.engine.stop(&mut client.inbox);
     assert_eq!(lost(&client.events()).len(), 1);
     assert_eq!(client.engine.next_due(), None);
     let _ = client.turn();
     assert_eq!(client.events(), []);
     drop(client);
-    assert!(begin.elapsed() < WATCHDOG, "the stop must not wait for a monitor event");
+    watchdog.check("the stop must not wait for a monitor event");
 }
 
 /// A host that closes `victim` when a message arrives, or the message's sender if `victim` is `None`.
@@ -261,15 +260,15 @@ fn a_peer_that_a_handler_closes_delivers_nothing_more() {
         for _ in 0..100 {
             closed.message("mine");
         }
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while !host.told.iter().any(|event| matches!(event, OwnedEvent::Lost { .. })) {
             let _ = server.engine.turn_at(server.now, &mut host);
-            assert!(begin.elapsed() < WATCHDOG, "no lost event");
+            watchdog.check("no lost event");
         }
         // On a shared lane, the engine reads the closed peer's other records and drops them.
         while !server.is_direct() && server.engine.snapshot().counters.unadmitted < 99 {
             let _ = server.engine.turn_at(server.now, &mut host);
-            assert!(begin.elapsed() < WATCHDOG, "the closed peer's other records did not arrive");
+            watchdog.check("the closed peer's other records did not arrive");
         }
         assert_eq!(lost(&host.told), [("closed".to_owned(), LostReason::Closed)]);
         let end = position(&host.told, |event| matches!(event, OwnedEvent::Lost { .. }));

@@ -37,10 +37,10 @@ fn burst_arrives(trigger: Trigger) {
     for (node, count) in [(2, QUIET), (1, FLOOD)] {
         for number in 0..count {
             let part: &[u8] = &number.to_be_bytes();
-            let begin = Instant::now();
+            let watchdog = Watchdog::new();
             // On a busy machine, libzmq's own thread may not have made room yet.
             while let Err(error) = nodes[node].engine.outbox().send(&channel(), &[part]) {
-                assert!(error == SendError::WouldBlock && begin.elapsed() < WATCHDOG, "{error}");
+                assert!(error == SendError::WouldBlock && watchdog.has_time(), "{error}");
                 std::thread::yield_now();
             }
         }
@@ -155,9 +155,9 @@ fn a_host_that_turns_only_when_due_gets_the_loss_of_a_peer() {
         // Dropping the client's engine announces its stop and closes the connection. Whichever the server
         // notices first, its host must get the loss.
         drop(nodes);
-        let begin = Instant::now();
+        let watchdog = Watchdog::new();
         while server.host.events.is_empty() {
-            assert!(begin.elapsed() < WATCHDOG, "no loss");
+            watchdog.check("no loss");
             server.follow(ms(50));
             // Virtual time passes, as it does for a host that sleeps until the next due time.
             server.now += ms(1);
