@@ -53,8 +53,8 @@ fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
     let Stage { mut node, raws, .. } = Stage::of(raws, options.filter(b"flood"));
     let (hot, quiet) = raws.split_at(80);
     for round in 0..5 {
-        for _ in 0..if round == 0 { 300 } else { 64 } {
-            hot.iter().for_each(|raw| raw.send(&[b"flood", &[0; 64]]));
+        for raw in hot {
+            (0..if round == 0 { 300 } else { 64 }).for_each(|_| raw.send(&[b"flood", &[0; 64]]));
         }
         quiet.iter().for_each(RawPublisher::beacon);
         arrive();

@@ -248,7 +248,7 @@ fn an_unusual_but_valid_hello_is_admitted() {
         hello.extensions = [&[0, 0, 0, 0, 0, 255, 0, 1, 0, 0][..], &vec![7; 0x1_0000]].concat();
     });
     let (mut stranger, mut head) = (scene.stranger(), everything.head(raw::HELLO));
-    head[11 + CHANNEL.len()..][..255].copy_from_slice(&Vec::from_iter(1..=255));
+    head[11 + CHANNEL.len()..][..255].copy_from_slice(&(1..=255).collect::<Vec<u8>>());
     stranger.offer(&[head]);
     stranger.wait(&mut scene.server, raw::ADMIT);
     stranger.offer(&raw::probe(1));

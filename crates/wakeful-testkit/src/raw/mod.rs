@@ -208,7 +208,7 @@ impl Raw {
 
     /// Does the same as [`Raw::try_send`] with the head as the first frame.
     pub fn offer<F: AsRef<[u8]>>(&self, frames: &[F]) -> bool {
-        self.try_send(frames[0].as_ref(), &Vec::from_iter(frames[1..].iter().map(F::as_ref)))
+        self.try_send(frames[0].as_ref(), &frames[1..].iter().map(F::as_ref).collect::<Vec<_>>())
     }
 
     /// Announces another host state by an update.
