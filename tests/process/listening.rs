@@ -1,13 +1,15 @@
 //! Listeners under conditions of a whole process: signals, its working directory and its interfaces.
 
 use std::process::Command;
+use std::time::Instant;
 use std::{env, fs};
 
 use wakeful::{IoError, Lanes, RegisterError, Server};
 use wakeful_testkit::mesh::plain;
-use wakeful_testkit::{Node, channel, rid, until_ready, wait_until};
+use wakeful_testkit::{Node, channel, rid, s, until_ready, wait_until};
 
 use crate::child;
+use crate::node::call::side_by_side;
 
 #[test]
 fn signals_fail_no_registration_and_leak_no_file_descriptor() {
@@ -18,13 +20,23 @@ fn signals_fail_no_registration_and_leak_no_file_descriptor() {
             let bare = zmq::Context::new().socket(zmq::PUB).unwrap();
             assert!((0..100).any(|at| bare.bind(&format!("inproc://{at}")) == Err(zmq::Error::EINTR)));
             drop(bare);
-            for _ in 0..20 {
+            assert_eq!(child::descriptors(), before);
+            let mut rounds = 0;
+            wait_until("twenty rounds", || {
+                let before = child::descriptors();
                 let (mut server, at) = Node::server("server");
+                let mut client = Node::client("client", &at);
                 // No virtual time passes, so the first attempt must succeed.
-                until_ready(&mut [&mut server, &mut Node::client("client", &at)], 1);
-            }
-            // A node finishes its drop on another thread.
-            wait_until("no file descriptor is left", || child::descriptors() == before);
+                until_ready(&mut [&mut server, &mut client], 1);
+                let began = Instant::now();
+                side_by_side([server, client].map(Node::into_engine), drop);
+                // After 1 s, a drop leaves its sockets to libzmq.
+                if began.elapsed() < s(1) {
+                    assert_eq!(child::descriptors(), before);
+                    rounds += 1;
+                }
+                rounds == 20
+            });
         },
     );
 }
