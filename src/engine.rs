@@ -54,6 +54,8 @@ pub struct Engine {
 /// The longest time for which dropping an engine waits for its last records to leave and for ZeroMQ to close.
 /// It is measured by the monotonic clock, because libzmq's own timers may follow another clock.
 const DROP_TIME_MAX: Duration = Duration::from_secs(1);
+/// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
+const DROP_STEP: Duration = Duration::from_millis(100);
 
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
@@ -493,18 +495,23 @@ impl Drop for Engine {
     /// Stops the engine as [`Engine::stop`] does, with the same wait, but without a host. Then waits up to
     /// 200 ms for the last records to leave. This takes up to 1 s if the host was relocating or draining with
     /// a deadline, or if libzmq's timers follow a wall clock that is set back. Sockets that are still open
-    /// then are left to libzmq's threads.
+    /// then are left to libzmq's threads. Time in which the process is held up does not use up that second.
     fn drop(&mut self) {
         let core = self.core();
-        let end = core.clock.now().plus(DROP_TIME_MAX);
+        let begun = core.clock.now();
         let time = core.host.leaving.map_or(ORDERLY, |leaving| leaving.until.since(core.clock_now()));
-        self.stop_within(time.clamp(ORDERLY, DROP_TIME_MAX - ORDERLY), &mut host_fn(|_, _| {}));
+        let time = time.clamp(ORDERLY, DROP_TIME_MAX - ORDERLY);
+        self.stop_within(time, &mut host_fn(|_, _| {}));
         let core = &mut self.core;
+        let mut now = core.clock.now();
+        let mut left = DROP_TIME_MAX - now.since(begun).min(time);
         while core.io.lanes() > 0 {
-            let left = end.since(core.clock.now());
-            if left.is_zero() || core.io.wind_down(left).is_err() {
+            let step = left.min(DROP_STEP);
+            if left.is_zero() || core.io.wind_down(step).is_err() {
                 core.io.abandon();
             }
+            let before = std::mem::replace(&mut now, core.clock.now());
+            left -= now.since(before).min(step);
             while core.io.next_event().is_some() {}
             // libzmq closes a connection under keys only after its authentication socket was read.
             while core.io.answer_authentication(|_, _| false).is_some() {}

@@ -2,6 +2,7 @@
 //! everything is unregistered, after a relocating, draining or stopped host has stopped, and after the drop.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use wakeful::{
     Client, Config, Endpoint, Engine, HostState, Inbox, Lanes, MeshNode, Publisher, Registration, Server,
@@ -55,6 +56,35 @@ fn unregistering_or_stopping_everything_leaves_no_file_descriptor_and_no_thread(
             // The system lists a thread for a moment after it was joined.
             wait_until("no thread is left", || beyond(outside).1 == 0);
         }
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_drop_that_is_held_up_beyond_its_second_leaves_no_file_descriptor() {
+    struct HoldUp(AtomicBool);
+    impl log::Log for HoldUp {
+        fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+            true
+        }
+        fn log(&self, _: &log::Record<'_>) {
+            if self.0.swap(false, Ordering::Relaxed) {
+                std::thread::sleep(ms(1_100));
+            }
+        }
+        fn flush(&self) {}
+    }
+    static HOLD_UP: HoldUp = HoldUp(AtomicBool::new(false));
+    child::alone(|| {
+        log::set_logger(&HOLD_UP).unwrap();
+        log::set_max_level(log::LevelFilter::Info);
+        let outside = held();
+        let (mut engine, mut inbox) = (transport::engine(Config::default()), Inbox::default());
+        register_all(&mut engine);
+        come_to_be_ready(&mut engine, &mut inbox);
+        HOLD_UP.0.store(true, Ordering::Relaxed);
+        drop(engine);
+        assert_eq!((HOLD_UP.0.load(Ordering::Relaxed), beyond(outside).0), (false, 0));
     });
 }
 
