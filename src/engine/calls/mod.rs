@@ -56,7 +56,7 @@ impl Outbox<'_> {
     /// know that they may be lost. A drain waits for deferred confirmations, on both ends.
     ///
     /// Call it first in the handler of [`Event::Message`](crate::Event). Returns `None` if there is nothing to defer:
-    /// the peer has no flow control, or the message is deferred or confirmed already.
+    /// the peer has gone or has no flow control, or the message is deferred or confirmed already.
     #[inline]
     pub fn defer_confirmation(&mut self, connection: ConnectionId) -> Option<Confirmation> {
         confirmation::defer(self.core, connection)

@@ -41,13 +41,11 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 /// Leaves the fate of a connection's last message to the host.
 #[inline]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
-    let connection =
-        core.table.find_mut(id).filter(|it| it.has_credit() || matches!(it.side, Side::Loopback))?;
+    let is_confirmed = |it: &Connection| it.has_credit() || matches!(it.side, Side::Loopback);
+    let connection = core.table.find_mut(id).filter(|it| it.stands() && is_confirmed(it))?;
     let has_awaited = connection.awaits_confirmation();
     let number = connection.ledger.fates.defer()?;
-    if !has_awaited && connection.awaits_confirmation() {
-        core.topologies.get_mut(connection.topology).deferring += 1;
-    }
+    core.topologies.get_mut(connection.topology).deferring += usize::from(!has_awaited);
     if !connection.has_credit() {
         connection.ledger.confirm_own();
     }
