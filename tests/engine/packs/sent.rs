@@ -13,7 +13,7 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::{
     CHANNEL, Node, WATCHDOG, Watchdog, any_path, arrive, channel, fill_by, ms, processor_time, rid, s,
-    seeded, settle, transport, until, until_lost, until_ready,
+    seeded, settle, transport, until, until_lost, until_ready, with_a_whole_share,
 };
 
 use super::{heard, numbers, pack};
@@ -186,52 +186,60 @@ fn a_large_record_leaves_unpacked_and_in_order() {
 
 #[test]
 fn replies_of_one_share_leave_together() {
-    let (mut node, at) = Node::server("server");
-    node.inbox.echo = true;
-    let mut raw = join("raw", &at, &mut node);
-    let heads: Vec<Vec<u8>> =
-        (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
-    let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
-    raw.send(&pack(&records), &[]);
-    let replies = raw.wait(&mut node, PACK);
-    let numbers: Vec<usize> = unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
-    assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
+    with_a_whole_share(|| {
+        let (mut node, at) = Node::server("server");
+        node.inbox.echo = true;
+        let mut raw = join("raw", &at, &mut node);
+        let heads: Vec<Vec<u8>> =
+            (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
+        let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
+        raw.send(&pack(&records), &[]);
+        let replies = raw.wait(&mut node, PACK);
+        let numbers: Vec<usize> =
+            unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
+        assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
+    });
 }
 
 /// The engine itself declines the requests to a draining host. If each refusal had its own frame, the
 /// refusals would fill the queue.
 #[test]
 fn refusals_of_one_share_leave_together() {
-    let (mut node, at) = Node::server("server");
-    let mut raw = join("raw", &at, &mut node);
-    node.engine.drain(None).unwrap();
-    let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
-    raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
-    let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
-    let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
-    assert_eq!(refusals.command(), PACK);
-    let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
-    assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
+    with_a_whole_share(|| {
+        let (mut node, at) = Node::server("server");
+        let mut raw = join("raw", &at, &mut node);
+        node.engine.drain(None).unwrap();
+        let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
+        raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
+        let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
+        let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
+        assert_eq!(refusals.command(), PACK);
+        let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
+        assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
+    });
 }
 
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
-    let (mut node, bound) = Node::join(listening("node"));
-    let at = application(&bound.unwrap());
-    node.inbox.echo = true;
-    let mut raw = RawNode::dialling("raw", &at);
-    raw.admission.extensions = takes(16 << 10);
-    raw.open(&mut node);
-    node.events();
-    raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
-    let replies = raw.wait(&mut node, COMPLETION, PACK);
-    let texts: Vec<Vec<Vec<u8>>> = unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
-    assert_eq!(texts, [[b"a"], [b"b"]]);
-    for text in [b"x", b"y"] {
-        node.engine.send((&mesh(), &rid("raw")), &[text]).unwrap();
-    }
-    let first = raw.wait(&mut node, APPLICATION, PACK);
-    assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
+    with_a_whole_share(|| {
+        let (mut node, bound) = Node::join(listening("node"));
+        let at = application(&bound.unwrap());
+        node.inbox.echo = true;
+        let mut raw = RawNode::dialling("raw", &at);
+        raw.admission.extensions = takes(16 << 10);
+        raw.open(&mut node);
+        node.events();
+        raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
+        let replies = raw.wait(&mut node, COMPLETION, PACK);
+        let texts: Vec<Vec<Vec<u8>>> =
+            unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
+        assert_eq!(texts, [[b"a"], [b"b"]]);
+        for text in [b"x", b"y"] {
+            node.engine.send((&mesh(), &rid("raw")), &[text]).unwrap();
+        }
+        let first = raw.wait(&mut node, APPLICATION, PACK);
+        assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
+    });
 }
 
 /// A host whose handlers are slow. While they run, it watches for the first reply to reach its caller.
