@@ -492,7 +492,7 @@ impl Io {
 
     /// Returns how many connections of subscribers were reset.
     pub(crate) fn resets(&self) -> u64 {
-        self.own().map_or(0, |own| own.resets)
+        self.own().map_or(0, Direct::resets)
     }
 }
 

@@ -43,9 +43,15 @@ pub(crate) enum Listener {
 }
 
 #[derive(Debug)]
-enum Socket {
+enum Family {
     Tcp(TcpStream),
     Unix(UnixStream),
+}
+
+#[derive(Debug)]
+struct Socket {
+    family: Family,
+    is_reset: bool,
 }
 
 #[derive(Debug)]
@@ -54,9 +60,9 @@ pub(crate) struct Stream {
     tls: Option<Box<Layer>>,
 }
 
-impl From<Socket> for Stream {
-    fn from(socket: Socket) -> Self {
-        Self { socket, tls: None }
+impl From<Family> for Stream {
+    fn from(family: Family) -> Self {
+        Self { socket: Socket { family, is_reset: false }, tls: None }
     }
 }
 
@@ -97,9 +103,9 @@ impl Listener {
     pub(super) fn accept(&self) -> Accept<Option<SocketAddr>> {
         accept_with(|| match self {
             Self::Tcp(listener) => {
-                listener.accept().map(|(stream, remote)| (Socket::Tcp(stream).into(), Some(remote)))
+                listener.accept().map(|(stream, remote)| (Family::Tcp(stream).into(), Some(remote)))
             }
-            Self::Unix(listener) => listener.accept().map(|(stream, _)| (Socket::Unix(stream).into(), None)),
+            Self::Unix(listener) => listener.accept().map(|(stream, _)| (Family::Unix(stream).into(), None)),
         })
     }
 
@@ -115,21 +121,21 @@ impl Listener {
 impl Stream {
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
     pub(super) fn to_port(to: SocketAddr) -> io::Result<Self> {
-        TcpStream::connect(to).map(|stream| Socket::Tcp(stream).into())
+        TcpStream::connect(to).map(|stream| Family::Tcp(stream).into())
     }
 
     pub(super) fn to_path(path: &str) -> io::Result<Self> {
-        UnixStream::connect_addr(&unix_address(path)?).map(|stream| Socket::Unix(stream).into())
+        UnixStream::connect_addr(&unix_address(path)?).map(|stream| Family::Unix(stream).into())
     }
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
     pub(super) fn watch(&mut self, registry: &Registry, token: Token, wants_room: bool) -> io::Result<()> {
-        match &mut self.socket {
-            Socket::Tcp(stream) => {
+        match &mut self.socket.family {
+            Family::Tcp(stream) => {
                 stream.set_nodelay(true)?;
                 registry.register(stream, token, interest(wants_room))
             }
-            Socket::Unix(stream) => registry.register(stream, token, interest(wants_room)),
+            Family::Unix(stream) => registry.register(stream, token, interest(wants_room)),
         }
     }
 
@@ -140,16 +146,16 @@ impl Stream {
         token: Token,
         wants_room: bool,
     ) -> io::Result<()> {
-        match &mut self.socket {
-            Socket::Tcp(stream) => registry.reregister(stream, token, interest(wants_room)),
-            Socket::Unix(stream) => registry.reregister(stream, token, interest(wants_room)),
+        match &mut self.socket.family {
+            Family::Tcp(stream) => registry.reregister(stream, token, interest(wants_room)),
+            Family::Unix(stream) => registry.reregister(stream, token, interest(wants_room)),
         }
     }
 
     /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket. The engine bases no decision on either, so a
     /// refusal does not matter.
     pub(super) fn set_options(&self) {
-        let Socket::Tcp(stream) = &self.socket else {
+        let Family::Tcp(stream) = &self.socket.family else {
             let _ = self.socket.as_ref().set_send_buffer_size(UNIX_BUFFER_BYTES);
             return;
         };
@@ -161,9 +167,9 @@ impl Stream {
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
-        let _ = match &mut self.socket {
-            Socket::Tcp(stream) => registry.deregister(stream),
-            Socket::Unix(stream) => registry.deregister(stream),
+        let _ = match &mut self.socket.family {
+            Family::Tcp(stream) => registry.deregister(stream),
+            Family::Unix(stream) => registry.deregister(stream),
         };
     }
 
@@ -171,7 +177,7 @@ impl Stream {
     /// port can meet itself, which is a failure.
     pub(crate) fn is_connected(&self) -> Option<bool> {
         // A Unix socket connects at once or not at all.
-        let Socket::Tcp(stream) = &self.socket else { return Some(true) };
+        let Family::Tcp(stream) = &self.socket.family else { return Some(true) };
         if !matches!(stream.take_error(), Ok(None)) {
             return Some(false);
         }
@@ -193,7 +199,7 @@ impl Stream {
     #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         match &mut self.tls {
-            None => transfer(|| self.socket.as_ref().send_with_flags(bytes, NO_SIGNAL)),
+            None => self.socket.transfer(|socket| socket.as_ref().send_with_flags(bytes, NO_SIGNAL)),
             Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
         }
     }
@@ -208,7 +214,7 @@ impl Stream {
 
     /// Does the same as [`Stream::read`] on a TCP socket without TLS, but leaves the bytes there.
     pub(crate) fn peek(&self, into: &mut [u8]) -> Option<usize> {
-        let Socket::Tcp(stream) = &self.socket else { return None };
+        let Family::Tcp(stream) = &self.socket.family else { return None };
         transfer(|| stream.peek(into))
     }
 
@@ -233,6 +239,16 @@ impl Stream {
             #[cfg(any(target_os = "linux", target_os = "android"))]
             let _ = self.socket.as_ref().set_tcp_user_timeout(Some(time));
         }
+    }
+
+    /// Notes that the poller has reported an error.
+    pub(super) fn note_reset(&mut self) {
+        self.socket.is_reset = true;
+    }
+
+    /// Returns whether the poller, a read or a write has found the connection reset.
+    pub(super) fn is_reset(&self) -> bool {
+        self.socket.is_reset
     }
 
     pub(crate) fn end_writing(&mut self) {
@@ -300,30 +316,38 @@ impl Stream {
 impl Socket {
     #[inline]
     fn as_ref(&self) -> SockRef<'_> {
-        match self {
-            Self::Tcp(stream) => SockRef::from(stream),
-            Self::Unix(stream) => SockRef::from(stream),
+        match &self.family {
+            Family::Tcp(stream) => SockRef::from(stream),
+            Family::Unix(stream) => SockRef::from(stream),
         }
+    }
+
+    /// Reads or writes. The system tells of a reset only once, so this notes it.
+    #[inline]
+    fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
+        transfer(|| {
+            call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
+        })
     }
 }
 
 impl Wire for Socket {
     #[inline]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
-        transfer(|| match self {
-            Self::Tcp(stream) => stream.read(into),
-            Self::Unix(stream) => stream.read(into),
+        self.transfer(|socket| match &mut socket.family {
+            Family::Tcp(stream) => stream.read(into),
+            Family::Unix(stream) => stream.read(into),
         })
     }
 
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
-        transfer(|| self.as_ref().send_vectored_with_flags(slices, NO_SIGNAL))
+        self.transfer(|socket| socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL))
     }
 
     fn peek(&self) -> Option<usize> {
-        transfer(|| match self {
-            Self::Tcp(stream) => stream.peek(&mut [0]),
-            Self::Unix(_) => self.as_ref().peek(&mut [MaybeUninit::uninit()]),
+        transfer(|| match &self.family {
+            Family::Tcp(stream) => stream.peek(&mut [0]),
+            Family::Unix(_) => self.as_ref().peek(&mut [MaybeUninit::uninit()]),
         })
     }
 

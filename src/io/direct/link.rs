@@ -173,6 +173,8 @@ pub(super) struct Links {
     pub(super) costly: VecDeque<Costly>,
     /// The only link that may keep a large buffer for few bytes.
     last_reader: u32,
+    /// How many links of subscribers were reset.
+    pub(super) resets: u64,
 }
 
 const fn token(index: u32) -> Token {
@@ -189,6 +191,7 @@ impl Links {
             busy: VecDeque::new(),
             costly: VecDeque::new(),
             last_reader: 0,
+            resets: 0,
         }
     }
 
@@ -210,6 +213,7 @@ impl Links {
     pub(super) fn disconnect(&mut self, registry: &Registry, index: u32) {
         let link = &mut self.all[index];
         if let Some(mut stream) = link.stream.take() {
+            self.resets += u64::from(stream.is_reset() && link.subscriber.is_some());
             // A forked child may have a copy of the socket. The peer must see the end all the same.
             stream.end_writing();
             stream.close(registry);

@@ -30,6 +30,7 @@ use self::input::Unread;
 use self::link::{Links, Listing, Stage};
 use self::listener::{Backlog, Listener};
 use super::lane::{Arrival, LaneEvent, LaneId, Limits, SubscriberCounts};
+use super::stream::Stream;
 use crate::clock::{Clock, ClockTime, Moment, RealTime, WATCH_STEP, WatchTime};
 use crate::collections::slots::{Key, Slots};
 
@@ -75,8 +76,6 @@ pub(super) struct Direct {
     closing: BinaryHeap<Reverse<(RealTime, Key)>>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
-    /// How many links of subscribers were reset.
-    pub(super) resets: u64,
     /// Lanes with output that leaves at the next flush: publishers with a batch, and subscribers with filters.
     unflushed: Vec<LaneId>,
     /// A link has written its rest since the last turn, so it takes messages again.
@@ -99,11 +98,14 @@ impl Direct {
             undecided: VecDeque::new(),
             closing: BinaryHeap::new(),
             refused: 0,
-            resets: 0,
             unflushed: Vec::new(),
             has_new_room: false,
             is_blind: false,
         }
+    }
+
+    pub(super) fn resets(&self) -> u64 {
+        self.links.resets
     }
 
     /// Handles one wake-up from the poller.
@@ -118,7 +120,9 @@ impl Direct {
             return;
         }
         let Some(link) = self.links.all.at_mut(index) else { return };
-        self.resets += u64::from(event.is_error() && link.subscriber.is_some());
+        if event.is_error() {
+            link.stream_mut().map(Stream::note_reset);
+        }
         let unread = match (event.is_read_closed() || event.is_error(), event.is_readable()) {
             (true, _) => Unread::ToTheEnd,
             (false, true) => Unread::Maybe,

@@ -216,3 +216,23 @@ fn a_publisher_knows_whom_a_topic_reaches_and_whether_its_last_records_were_read
     drop(other);
     until(&mut [&mut node], "the last close", |nodes| nodes[0].engine.sockets().open == 0);
 }
+
+#[test]
+fn a_reset_counts_also_if_a_write_or_the_close_meets_it_before_the_poller() {
+    for publishes in [false, true] {
+        let (mut node, at) = publisher(|it| it);
+        let mut unread = Wire::met(&mut node, &at, "SUB");
+        unread.write(&mut node, &filter(true, b"t"));
+        until_filters(&mut node, &[1]);
+        node.engine.publish(&ticks(), b"t", &[b"unread"]).unwrap();
+        arrive();
+        drop(unread);
+        arrive();
+        if publishes {
+            node.engine.publish(&ticks(), b"t", &[b"late"]).unwrap();
+        }
+        node.engine.unregister(&wakeful::Registration::Publisher(ticks())).unwrap();
+        until(&mut [&mut node], "the last close", |nodes| nodes[0].engine.sockets().open == 0);
+        assert_eq!(node.engine.sockets().reset, 1);
+    }
+}
