@@ -48,9 +48,7 @@ fn await_answers(node: &mut Node) {
 #[track_caller]
 fn wakes_once(node: &mut Node) {
     let is_long = |line: &Value| line["unwatched_ms"].as_u64() > Some(13_000);
-    if !node.all("stall").into_iter().any(is_long) {
-        node.next_if("stall", is_long);
-    }
+    node.once("stall", is_long);
     await_answers(node);
     assert_eq!(node.all("stall").into_iter().filter(|line| is_long(line)).count(), 1);
 }
@@ -329,9 +327,9 @@ fn a_frozen_client_is_first_missed_then_lost_and_the_others_stay_ready() {
     }
 
     peers[3].signal(Signal::CONT);
-    peers[3].next_if("stall", |line| line["unwatched_ms"].as_u64() > Some(8_000));
     assert_eq!(peers[3].next("lost")["reason"], "notAdmitted");
     peers[3].next("ready");
+    peers[3].once("stall", |line| line["unwatched_ms"].as_u64() > Some(8_000));
     server.next_about("ready", "client-4");
     assert!(untroubled(&mut server, "client-4"));
     for peer in &mut peers[..3] {

@@ -124,6 +124,13 @@ impl Node {
         panic!("no {event} line; last lines: {last:#?}; standard error: {:?}", errors.collect::<Vec<_>>());
     }
 
+    /// Waits for such a line, unless one has come already. A turn that a freeze interrupts reports its news before the stall.
+    pub fn once(&mut self, event: &str, wanted: impl Fn(&Value) -> bool) {
+        if !self.all(event).into_iter().any(&wanted) {
+            self.next_if(event, wanted);
+        }
+    }
+
     /// Asks for a snapshot. It follows all earlier commands and lines, so it serves as a marker.
     pub fn snapshot(&mut self) -> Value {
         self.command("snapshot");
