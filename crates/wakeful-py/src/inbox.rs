@@ -175,11 +175,10 @@ impl Inbox {
     /// Takes the oldest event for the program. Only now is a message confirmed to its sender.
     #[inline]
     pub(crate) fn take(&mut self, engine: &mut w::Engine) -> Option<Item> {
-        let mut item = self.pop();
-        if let Some(Item::Message(.., confirmation)) = &mut item {
+        if let Some((Item::Message(.., confirmation), ..)) = self.items.front_mut() {
             confirmation.take().into_iter().for_each(|message| engine.confirm(message));
         }
-        item
+        self.pop()
     }
 
     #[inline]
