@@ -188,3 +188,19 @@ fn a_peer_without_flow_control_leaves_nothing_to_defer() {
     run(&mut ends, |[receiver, _]| receiver.host.messages == 1);
     assert_eq!(ends[0].host.deferred, Some(Vec::new()));
 }
+
+#[test]
+fn a_client_keeps_a_retired_server_until_it_has_confirmed_its_message() {
+    let mut ends = TCP[0].pair();
+    pass(&mut ends, s(3_600));
+    let message = push_and_defer(&mut ends);
+    let (_listener, other) = wakeful_testkit::mute();
+    ends[1].set_list(&[other]);
+    pass_seconds(&mut ends, 10);
+    assert!(ends.iter().all(|end| end.host.lost.is_empty()));
+    ends[1].engine.confirm(message);
+    pass(&mut ends, ms(50));
+    run(&mut ends, |ends| ends.iter().all(|end| !end.host.lost.is_empty()));
+    assert_eq!(ends[1].host.lost[0].0, LostReason::Retired);
+    assert!(ends[0].host.lost[0].1.is_confirmed());
+}
