@@ -89,8 +89,8 @@ impl Input {
         self.replace(None, 0, pool);
     }
 
-    /// Reads once, into a buffer of at least `size_min`. The next message has at least `needed` bytes. The buffer
-    /// grows only when it is full, so memory follows the bytes that have come and not the length that was announced.
+    /// Reads once, into a buffer of at least `size_min`. The next message has at least `needed` bytes, which may have
+    /// come already.
     #[inline]
     pub(super) fn read(
         &mut self,
@@ -100,24 +100,15 @@ impl Input {
         pool: &mut Pool,
     ) -> Filled {
         let have = self.end - self.at;
-        let is_usable =
-            |buffer: &Buffer| buffer.len() >= size_min.max(have + 1) && Arc::strong_count(buffer) == 1;
-        let size = needed.min(have.saturating_mul(BUFFER_PARTS)).max(size_min);
-        if !self.buffer.as_ref().is_some_and(is_usable) && !self.move_to(size, pool) {
-            return Filled::Ended;
-        }
-        let Some(buffer) = self.buffer.as_mut().and_then(Arc::get_mut) else { return Filled::Ended };
-        if self.at > 0 && (have <= MOVED_BYTES_MAX || needed > buffer.len() - self.at) {
-            buffer.copy_within(self.at..self.end, 0);
-            (self.at, self.end) = (0, have);
-        }
         let stride = if needed >= LARGE_BYTES { needed } else { std::mem::take(&mut self.last) };
-        let limit = self.at + span(buffer.len() - self.at, stride, needed);
-        let read = stream.read(&mut buffer[self.end..limit]);
+        let Some(room) = self.make_room(needed.max(have + 1), size_min, pool) else { return Filled::Ended };
+        let span = span(have, room.len(), stride);
+        let read = stream.read(&mut room[..span]);
         self.end += read.unwrap_or(0);
         // A short read has emptied the socket. That saves the read which would only say so.
-        let is_cut_short = self.end < limit && stream.holds_input();
-        if self.end < limit && !is_cut_short && self.unread == Unread::Maybe {
+        let is_short = read != Some(span);
+        let is_cut_short = is_short && stream.holds_input();
+        if is_short && !is_cut_short && self.unread == Unread::Maybe {
             self.unread = Unread::Nothing;
         }
         self.consume(0, pool);
@@ -129,6 +120,25 @@ impl Input {
         }
     }
 
+    /// Returns the room behind the unused bytes, which is never empty, or `None` if there is no memory. `wanted` is more
+    /// than their number. The buffer grows only when it is full, so memory follows the bytes that have come and not the
+    /// length that was announced.
+    #[inline]
+    fn make_room(&mut self, wanted: usize, size_min: usize, pool: &mut Pool) -> Option<&mut [u8]> {
+        let have = self.end - self.at;
+        let size_min = size_min.max(have + 1);
+        let is_usable = |buffer: &Buffer| buffer.len() >= size_min && Arc::strong_count(buffer) == 1;
+        if !self.buffer.as_ref().is_some_and(is_usable) {
+            self.move_to(wanted.min(have.saturating_mul(BUFFER_PARTS)).max(size_min), pool)?;
+        }
+        let buffer = Arc::get_mut(self.buffer.as_mut()?)?;
+        if self.at > 0 && (have <= MOVED_BYTES_MAX || wanted > buffer.len() - self.at) {
+            buffer.copy_within(self.at..self.end, 0);
+            (self.at, self.end) = (0, have);
+        }
+        Some(&mut buffer[self.end..])
+    }
+
     /// Moves the unused bytes to a smaller buffer, unless they fill a good part of theirs.
     pub(super) fn shrink(&mut self, pool: &mut Pool) {
         let have = self.end - self.at;
@@ -137,17 +147,16 @@ impl Input {
         }
     }
 
-    /// Moves the unused bytes to another buffer of at least this size. Returns false if there is no memory.
+    /// Moves the unused bytes to another buffer of at least this size. Returns `None` if there is no memory.
     #[inline]
-    fn move_to(&mut self, size: usize, pool: &mut Pool) -> bool {
-        let Some(mut other) = pool.take(size) else { return false };
+    fn move_to(&mut self, size: usize, pool: &mut Pool) -> Option<()> {
+        let mut other = pool.take(size)?;
         let bytes = self.bytes();
         if !bytes.is_empty() {
-            let Some(other) = Arc::get_mut(&mut other) else { return false };
-            other[..bytes.len()].copy_from_slice(bytes);
+            Arc::get_mut(&mut other)?[..bytes.len()].copy_from_slice(bytes);
         }
         self.replace(Some(other), bytes.len(), pool);
-        true
+        Some(())
     }
 
     #[inline]
@@ -159,11 +168,13 @@ impl Input {
     }
 }
 
-/// Returns how much of `room` a read may fill, if messages have `stride` bytes and the next has at least `needed`.
+/// Returns how much of the `room` behind `have` unused bytes a read may fill, if messages have `stride` bytes. That is
+/// at least one byte of it.
 #[inline]
-fn span(room: usize, stride: usize, needed: usize) -> usize {
-    if stride < LARGE_BYTES || stride > room {
+fn span(have: usize, room: usize, stride: usize) -> usize {
+    if stride < LARGE_BYTES {
         return room;
     }
-    (room / stride * stride + HEADERS_BYTES).max(needed).min(room)
+    let behind_last_message = (have + room) % stride;
+    if behind_last_message < room { room - behind_last_message.saturating_sub(HEADERS_BYTES) } else { room }
 }

@@ -4,6 +4,7 @@ mod closing;
 mod handshakes;
 mod meeting;
 mod publisher;
+mod reading;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -40,7 +41,10 @@ struct Wire {
 
 impl Wire {
     fn connect(at: &Endpoint) -> Self {
-        let stream = connect(at);
+        Self::of(connect(at))
+    }
+
+    fn of(stream: TcpStream) -> Self {
         stream.set_nonblocking(true).unwrap();
         Self { stream, input: Vec::new(), has_ended: false }
     }

@@ -1,0 +1,65 @@
+//! Large records of mixed sizes reach a host that turns seldom. After a long gap, a link reads ahead of its records.
+
+use std::time::Duration;
+
+use wakeful::{OwnedEvent, Subscriber};
+use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
+use wakeful_testkit::raw::channel_send;
+use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
+use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, until};
+
+use super::{Wire, node_with, server};
+
+/// A host, the peer that writes to it, and the frame before each payload.
+type Scene = (Node, Wire, Vec<u8>);
+
+fn subscriber() -> Scene {
+    let (mut node, trap) = (node_with(seeded()), Trap::new());
+    node.engine.subscribe(Subscriber::new(ticks()).filter(b"t").publisher(trap.endpoint.clone())).unwrap();
+    let mut wire = Wire::of(trap.caught(&mut node));
+    wire.write(&mut node, &[greeting(), ready("PUB", b""), record(&[TOPIC, PAYLOAD])].concat());
+    until(&mut [&mut node], "the publisher", |nodes| !nodes[0].events().is_empty());
+    (node, wire, b"t".to_vec())
+}
+
+fn served() -> Scene {
+    let (mut node, at) = server();
+    let wire = Wire::ready(&mut node, &at, "client");
+    (node, wire, channel_send(CHANNEL))
+}
+
+/// Writes records of these sizes as fast as the socket takes them, and checks that all arrive. Turns are `gap` apart.
+fn play((mut node, mut wire, head): Scene, sizes: &[usize], gap: Duration) {
+    let pattern = Vec::from_iter(0..=250).repeat(3000);
+    let sent = Vec::from_iter(sizes.iter().enumerate().map(|(number, size)| &pattern[number..][..*size]));
+    let bytes = Vec::from_iter(sent.iter().map(|payload| record(&[&head, payload]))).concat();
+    let (mut written, mut came) = (0, Vec::new());
+    while came.len() < sent.len() {
+        written += wire.offer(&bytes[written..]).unwrap();
+        arrive();
+        let _ = node.pass(gap);
+        for event in node.events() {
+            match event {
+                OwnedEvent::Published { parts, .. } | OwnedEvent::Message { parts, .. } => came.extend(parts),
+                OwnedEvent::Lost { .. } | OwnedEvent::PublisherLost { .. } => panic!("{event:?}"),
+                _ => {}
+            }
+        }
+    }
+    assert!(came == sent, "a record is damaged");
+}
+
+#[test]
+fn records_of_600_and_700_kb_arrive_with_turns_250_ms_apart() {
+    for scene in [served, subscriber] {
+        play(scene(), &[600_000, 700_000].repeat(3), ms(250));
+    }
+}
+
+#[test]
+fn records_of_20_to_400_kb_arrive_behind_slow_handlers() {
+    for scene in [served, subscriber] {
+        let mut dice = Dice(1);
+        play(scene(), &Vec::from_iter((0..60).map(|_| 20_000 + dice.index(380_000))), ms(250));
+    }
+}
