@@ -366,6 +366,9 @@ enum wakeful_tls_flag
     WAKEFUL_TLS_ALLOW_ANONYMOUS = 1,
     // The RID of each peer must be one of the names in its certificate.
     WAKEFUL_TLS_REQUIRE_RID = 2,
+    // Each peer must show a certificate, so missing or empty `authorities` are an error. Set it at every listener that
+    // is not open to all. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
+    WAKEFUL_TLS_REQUIRE_CERTIFICATE = 4,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -510,6 +513,11 @@ typedef struct wakeful_receipt {
 } wakeful_receipt;
 
 // What an end shows under TLS, and whom it trusts. The bytes are the contents of PEM files.
+//
+// ```c
+// wakeful_tls tls = {.size = sizeof tls, .flags = WAKEFUL_TLS_REQUIRE_CERTIFICATE,
+//                    .certificate = {own, own_length}, .authorities = {trusted, trusted_length}};
+// ```
 typedef struct wakeful_tls {
     uint32_t size;
     // Bits of `wakeful_tls_flag`.
@@ -519,6 +527,9 @@ typedef struct wakeful_tls {
     // Its key, unless that is in `certificate`.
     struct wakeful_bytes key;
     // An end that dials needs them. A listener that has them demands a certificate of each peer.
+    //
+    // WARNING: A null pointer means none, and a listener then admits everybody. An empty file that was read into a
+    // `std::vector` has a null pointer. `WAKEFUL_TLS_REQUIRE_CERTIFICATE` makes that an error.
     struct wakeful_bytes authorities;
     // The name that each dialled certificate must have, in place of the host name or address of its endpoint.
     wakeful_text server_name;
@@ -690,6 +701,7 @@ typedef struct wakeful_remote {
     wakeful_text endpoint;
     // The public key, in Z85.
     wakeful_text key;
+    // An empty one means none, so any RID is accepted.
     struct wakeful_bytes rid;
     uint64_t generation;
     wakeful_text security;
@@ -725,14 +737,16 @@ typedef struct wakeful_registration {
     // Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
     const struct wakeful_bytes *filters;
     size_t filter_count;
-    // A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions.
+    // A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions. WARNING: An empty text is
+    // an error, but null means none, so check the result of `getenv`. The same holds for the keys.
     wakeful_text secret;
     // A second secret that a listener accepts.
     wakeful_text other_secret;
     // This end's CURVE keys, in Z85. Not for sessions.
     wakeful_text public_key;
     wakeful_text secret_key;
-    // The keys that may connect. With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set.
+    // The keys that may connect. WARNING: With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set. Set it for a
+    // list that comes from a file.
     const struct wakeful_remote *allowed;
     size_t allowed_count;
     // Server, client, mesh node: its security identity.

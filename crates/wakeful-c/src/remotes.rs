@@ -36,6 +36,7 @@ pub struct wakeful_remote {
     pub endpoint: wakeful_text,
     /// The public key, in Z85.
     pub key: wakeful_text,
+    /// An empty one means none, so any RID is accepted.
     pub rid: wakeful_bytes,
     pub generation: u64,
     pub security: wakeful_text,

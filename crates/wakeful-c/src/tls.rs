@@ -18,10 +18,20 @@ pub enum wakeful_tls_flag {
     WAKEFUL_TLS_ALLOW_ANONYMOUS = 1,
     /// The RID of each peer must be one of the names in its certificate.
     WAKEFUL_TLS_REQUIRE_RID = 2,
+    /// Each peer must show a certificate, so missing or empty `authorities` are an error. Set it at every listener that
+    /// is not open to all. It excludes `WAKEFUL_TLS_ALLOW_ANONYMOUS`.
+    WAKEFUL_TLS_REQUIRE_CERTIFICATE = 4,
 }
-use wakeful_tls_flag::{WAKEFUL_TLS_ALLOW_ANONYMOUS, WAKEFUL_TLS_REQUIRE_RID};
+use wakeful_tls_flag::{
+    WAKEFUL_TLS_ALLOW_ANONYMOUS, WAKEFUL_TLS_REQUIRE_CERTIFICATE, WAKEFUL_TLS_REQUIRE_RID,
+};
 
 /// What an end shows under TLS, and whom it trusts. The bytes are the contents of PEM files.
+///
+/// ```c
+/// wakeful_tls tls = {.size = sizeof tls, .flags = WAKEFUL_TLS_REQUIRE_CERTIFICATE,
+///                    .certificate = {own, own_length}, .authorities = {trusted, trusted_length}};
+/// ```
 #[repr(C)]
 pub struct wakeful_tls {
     pub size: u32,
@@ -32,6 +42,9 @@ pub struct wakeful_tls {
     /// Its key, unless that is in `certificate`.
     pub key: wakeful_bytes,
     /// An end that dials needs them. A listener that has them demands a certificate of each peer.
+    ///
+    /// WARNING: A null pointer means none, and a listener then admits everybody. An empty file that was read into a
+    /// `std::vector` has a null pointer. `WAKEFUL_TLS_REQUIRE_CERTIFICATE` makes that an error.
     pub authorities: wakeful_bytes,
     /// The name that each dialled certificate must have, in place of the host name or address of its endpoint.
     pub server_name: wakeful_text,
@@ -47,8 +60,15 @@ pub(crate) unsafe fn read_tls(given: *const wakeful_tls) -> Result<Tls> {
     // SAFETY: The caller's promise.
     let wakeful_tls { flags, certificate, key, authorities, server_name, .. } =
         unsafe { abi::read(given, "tls") }?;
-    if flags >= 2 * WAKEFUL_TLS_REQUIRE_RID as u32 {
+    if flags >= 2 * WAKEFUL_TLS_REQUIRE_CERTIFICATE as u32 {
         return Err(invalid("tls", "a flag is unknown"));
+    }
+    let has = |flag: wakeful_tls_flag| flags & flag as u32 != 0;
+    if has(WAKEFUL_TLS_REQUIRE_CERTIFICATE) && has(WAKEFUL_TLS_ALLOW_ANONYMOUS) {
+        return Err(invalid("tls", "WAKEFUL_TLS_REQUIRE_CERTIFICATE excludes WAKEFUL_TLS_ALLOW_ANONYMOUS"));
+    }
+    if has(WAKEFUL_TLS_REQUIRE_CERTIFICATE) && !authorities.is_given() {
+        return Err(invalid("authorities", "they are missing or empty, but the flags require certificates"));
     }
     let (mut tls, refused) = (Tls::new(), |error| invalid("tls", error));
     // An empty file must not pass for none: a listener would then let everybody in.
@@ -62,8 +82,8 @@ pub(crate) unsafe fn read_tls(given: *const wakeful_tls) -> Result<Tls> {
     if server_name.is_given() {
         tls = tls.server_name(server_name.read("server_name")?).map_err(refused)?;
     }
-    tls = if flags & WAKEFUL_TLS_ALLOW_ANONYMOUS as u32 == 0 { tls } else { tls.allow_anonymous() };
-    Ok(if flags & WAKEFUL_TLS_REQUIRE_RID as u32 == 0 { tls } else { tls.require_rid() })
+    tls = if has(WAKEFUL_TLS_ALLOW_ANONYMOUS) { tls.allow_anonymous() } else { tls };
+    Ok(if has(WAKEFUL_TLS_REQUIRE_RID) { tls.require_rid() } else { tls })
 }
 
 /// Replaces the TLS of a registration that has it, for all later connections. Existing ones stay. Either role of

@@ -17,6 +17,7 @@ static std::string issue(const std::string& name) {
 
 static wakeful_tls settings(const std::string& own, const std::string& trusted) {
     auto tls = sized<wakeful_tls>();
+    tls.flags = WAKEFUL_TLS_REQUIRE_CERTIFICATE;
     tls.certificate = {own.data(), own.size()}, tls.authorities = {trusted.data(), trusted.size()};
     return tls;
 }
@@ -28,7 +29,7 @@ TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
     config.transport = WAKEFUL_TRANSPORT_DIRECT, config.tls_time_max = 1'000'000;
     auto server = Pair::server(), client = Pair::client();
     auto of_far = settings(far, near), of_near = settings(near, far);
-    of_far.flags = WAKEFUL_TLS_REQUIRE_RID, of_near.server_name = "far";
+    of_far.flags |= WAKEFUL_TLS_REQUIRE_RID, of_near.server_name = "far";
     server.tls = &of_far, client.tls = &of_near;
     Pair p(server, client, remote(nullptr), config, config);
     assert(p.next(p.near, WAKEFUL_EVENT_READY).tls_names == "127.0.0.1 far");
@@ -88,10 +89,43 @@ TEST(bad_settings_name_their_cause) {
     FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), UNSUPPORTED, "direct transport");
     tls.key = {other.data(), other.size()};
     FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "does not belong");
-    tls = settings(far, empty);
+    tls = settings(far, empty), tls.flags = 0;
     FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "authorities file");
-    tls.flags = 4;
+    tls.flags = 8;
     FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "flag");
+    tls.flags = WAKEFUL_TLS_REQUIRE_CERTIFICATE | WAKEFUL_TLS_ALLOW_ANONYMOUS;
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "excludes");
+}
+
+TEST(an_empty_file_of_authorities_is_an_error_wherever_certificates_are_required) {
+    const std::vector<char> empty;
+    auto good = settings(far, near), bad = good;
+    bad.authorities = {empty.data(), empty.size()};
+    auto config = direct();
+    config.tls = &bad;
+    wakeful_engine* none = nullptr;
+    FAILS(wakeful_engine_new(&config, &none), INVALID, "authorities: they are missing or empty");
+
+    config.tls = &good;
+    Engine engine(config);
+    auto server = Pair::server();
+    server.bind = any_port, server.tls = &bad;
+    FAILS(wakeful_register(engine.get(), &server, nullptr, nullptr), INVALID, "missing or empty");
+    server.tls = &good;
+    engine.add(server);
+    FAILS(wakeful_set_tls(engine.get(), WAKEFUL_SERVER, "orders", &bad), INVALID, "missing or empty");
+    FAILS(wakeful_set_engine_tls(engine.get(), &bad), INVALID, "missing or empty");
+}
+
+TEST(a_client_without_a_certificate_gets_in_only_if_the_listener_has_no_authorities) {
+    auto server = Pair::server(), client = Pair::client();
+    auto of_far = settings(far, near), of_near = settings(near, far);
+    of_near.certificate = {}, server.tls = &of_far, client.tls = &of_near;
+    Pair p(server, client, remote(nullptr), direct(), direct());
+    assert(p.next(p.near, WAKEFUL_EVENT_FAILED).reason == "tlsNoCertificate");
+    of_far.flags = 0, of_far.authorities = {};
+    OK(wakeful_set_tls(p.far.get(), WAKEFUL_SERVER, "orders", &of_far));
+    assert(p.next(p.far, WAKEFUL_EVENT_READY).tls_names.empty());
 }
 
 }  // namespace under_tls

@@ -73,14 +73,16 @@ pub struct wakeful_registration {
     /// Subscriber: the prefixes of its topics, each at most 128 bytes. An empty prefix matches all.
     pub filters: *const wakeful_bytes,
     pub filter_count: usize,
-    /// A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions.
+    /// A secret that both ends share, 1 to 255 bytes. It does not encrypt. Not for sessions. WARNING: An empty text is
+    /// an error, but null means none, so check the result of `getenv`. The same holds for the keys.
     pub secret: wakeful_text,
     /// A second secret that a listener accepts.
     pub other_secret: wakeful_text,
     /// This end's CURVE keys, in Z85. Not for sessions.
     pub public_key: wakeful_text,
     pub secret_key: wakeful_text,
-    /// The keys that may connect. With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set.
+    /// The keys that may connect. WARNING: With none, all may, unless `WAKEFUL_FLAG_ALLOW_LIST` is set. Set it for a
+    /// list that comes from a file.
     pub allowed: *const wakeful_remote,
     pub allowed_count: usize,
     /// Server, client, mesh node: its security identity.
