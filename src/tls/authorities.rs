@@ -8,16 +8,16 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use webpki::KeyUsage;
 
-use super::certificate::{Fields, PeerCertificate};
+use super::certificate::PeerCertificate;
 use super::error::TlsError;
 use super::pem;
+use super::x509::{Fields, Trusted};
 
 const FILE: &str = "authorities";
 /// Bounds on the certificates that a peer sends besides its own. webpki tries every order of those with one subject.
@@ -28,11 +28,7 @@ const HINT_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Authorities {
-    /// In the order of `roots`.
-    certificates: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
-    /// Those that may issue certificates, unless all may. Each of the others vouches only for itself.
-    issuers: Option<Vec<TrustAnchor<'static>>>,
+    trusted: Trusted,
     has_hints: bool,
     of_diallers: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -44,29 +40,23 @@ impl Authorities {
         if has_revocations {
             return Err(TlsError::RevocationList);
         }
-        let mut roots = RootCertStore::empty();
-        for (at, certificate) in certificates.iter().enumerate() {
-            roots.add(certificate.clone()).map_err(|_| TlsError::Damaged { file: FILE, block: at + 1 })?;
-        }
-        let all = certificates.iter().zip(&roots.roots);
-        let issuers = all.filter(|(it, _)| Fields::of(it).is_some_and(|fields| fields.is_authority()));
-        let issuers: Vec<_> = issuers.map(|(_, root)| root.clone()).collect();
-        let issuers = (issuers.len() < roots.len()).then_some(issuers);
+        let trusted =
+            Trusted::new(certificates).map_err(|at| TlsError::Damaged { file: FILE, block: at + 1 })?;
         let has_hints =
-            roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
-        let (roots, algorithms) = (Arc::new(roots), provider.signature_verification_algorithms);
-        let of_diallers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build();
+            trusted.roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
+        let algorithms = provider.signature_verification_algorithms;
+        let of_diallers =
+            WebPkiClientVerifier::builder_with_provider(trusted.roots.clone(), provider).build();
         let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
-        Ok(Self { certificates, roots, issuers, has_hints, of_diallers, algorithms })
+        Ok(Self { trusted, has_hints, of_diallers, algorithms })
     }
 
     pub(super) fn len(&self) -> usize {
-        self.certificates.len()
+        self.trusted.certificates.len()
     }
 
     pub(super) fn include(&self, others: &Self) -> bool {
-        std::ptr::eq(self, others)
-            || others.certificates.iter().all(|other| self.certificates.contains(other))
+        std::ptr::eq(self, others) || others.trusted.certificates.iter().all(|other| self.trusted.has(other))
     }
 
     /// Describes a chain that these authorities have verified.
@@ -77,7 +67,7 @@ impl Authorities {
     ) -> Option<PeerCertificate> {
         let fields = chain.iter().filter_map(|certificate| Fields::of(certificate));
         let named: Vec<&[u8]> = fields.flat_map(|fields| [fields.issuer, fields.subject]).collect();
-        let all = self.certificates.iter().zip(&self.roots.roots);
+        let all = self.trusted.certificates.iter().zip(&self.trusted.roots.roots);
         let anchors = all.filter(|(_, root)| named.contains(&root.subject.as_ref()));
         PeerCertificate::new(chain, anchors.map(|(anchor, _)| anchor.clone()).collect(), is_of_listener)
     }
@@ -85,7 +75,7 @@ impl Authorities {
     /// Returns whether these authorities vouch for a peer that other ones have verified. A signature is checked only
     /// if one of the peer's authorities is gone, so thousands of peers take little time.
     pub(super) fn trust(&self, peer: &PeerCertificate) -> bool {
-        !peer.anchors.is_empty() && peer.anchors.iter().all(|anchor| self.certificates.contains(anchor))
+        !peer.anchors.is_empty() && peer.anchors.iter().all(|anchor| self.trusted.has(anchor))
             || self.verify(&peer.chain[0], &peer.chain[1..], peer.is_of_listener, UnixTime::now()).is_ok()
     }
 
@@ -99,33 +89,30 @@ impl Authorities {
         if is_tangled(others) {
             return Err(CertificateError::BadEncoding.into());
         }
-        let is_listed = || self.certificates.iter().any(|trusted| trusted == own);
         let verified = if is_of_listener {
             let own = ParsedCertificate::try_from(own)?;
-            verify_server_cert_signed_by_trust_anchor(&own, &self.roots, others, now, self.algorithms.all)
+            verify_server_cert_signed_by_trust_anchor(
+                &own,
+                &self.trusted.roots,
+                others,
+                now,
+                self.algorithms.all,
+            )
         } else {
             self.of_diallers.verify_client_cert(own, others, now).map(drop)
         };
-        // webpki lets every trusted certificate issue others, whatever it says of itself.
-        if let Some(issuers) = self.issuers.as_ref().filter(|_| verified.is_ok() && !is_listed()) {
-            let usage = if is_of_listener {
-                webpki::KeyUsage::server_auth()
-            } else {
-                webpki::KeyUsage::client_auth()
-            };
-            let is_issued = webpki::EndEntityCert::try_from(own).is_ok_and(|own| {
-                own.verify_for_usage(self.algorithms.all, issuers, others, now, usage, None, None).is_ok()
-            });
-            return if is_issued { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) };
+        let usage = if is_of_listener { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
+        if verified.is_ok() && !self.trusted.entitle(own, others, usage, self.algorithms.all, now) {
+            return Err(CertificateError::UnknownIssuer.into());
         }
         let Err(Error::InvalidCertificate(error)) = &verified else { return verified };
         match error {
             // `openssl req -x509` marks a self-signed certificate as an authority. webpki reports that only of one
-            // that is valid now. If this very certificate is trusted, its owner could issue any other.
+            // that is valid now. This very certificate must be trusted.
             CertificateError::Other(other)
                 if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
             {
-                match Fields::of(own).filter(|_| is_listed()) {
+                match Fields::of(own).filter(|_| self.trusted.has(own)) {
                     Some(fields) if fields.is_meant_for(is_of_listener) => Ok(()),
                     Some(_) => Err(CertificateError::InvalidPurpose.into()),
                     None => Err(CertificateError::UnknownIssuer.into()),

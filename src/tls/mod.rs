@@ -20,6 +20,8 @@ mod pem;
 mod settings;
 #[cfg(all(test, feature = "tls"))]
 mod tests;
+#[cfg(feature = "tls")]
+mod x509;
 
 use std::io::IoSlice;
 use std::net::IpAddr;

@@ -8,8 +8,8 @@ use std::hint::black_box;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::certificate::Fields;
 use super::error::TlsError;
+use super::x509::Fields;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";

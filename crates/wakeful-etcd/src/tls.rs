@@ -6,12 +6,18 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore};
+use webpki::KeyUsage;
+
+use crate::x509::Trusted;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -91,12 +97,8 @@ pub(crate) struct Tls {
     pub(crate) identity: Option<(Pem, Pem)>,
 }
 
-pub(crate) fn roots(authorities: &Pem) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in authorities.certificates()? {
-        roots.add(certificate).map_err(|_| TlsError::Certificate)?;
-    }
-    Ok(roots)
+pub(crate) fn roots(authorities: &Pem) -> Result<Trusted, TlsError> {
+    Trusted::new(authorities.certificates()?).map_err(|_| TlsError::Certificate)
 }
 
 pub(crate) fn identity(chain: &Pem, key: &Pem) -> Result<CertifiedKey, TlsError> {
@@ -139,12 +141,14 @@ impl Connectors {
 
 impl Tls {
     fn connector(&self) -> TlsConnector {
-        let roots =
+        let trusted =
             self.authorities.as_ref().map_or_else(system_roots, |pem| roots(pem).expect("it was checked"));
+        let verifier = Verifier { trusted, algorithms: provider().signature_verification_algorithms };
         let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .expect("ring has the default versions")
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.identity {
             Some((chain, key)) => {
                 let pair = identity(chain, key).expect("it was checked");
@@ -158,10 +162,57 @@ impl Tls {
 }
 
 /// Without any, each connection fails with an unknown issuer.
-fn system_roots() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
+fn system_roots() -> Trusted {
+    let mut all = rustls_native_certs::load_native_certs().certs;
+    all.retain(|certificate| webpki::anchor_from_trusted_cert(certificate).is_ok());
+    Trusted::new(all).expect("each was checked")
+}
+
+/// Checks what rustls does by default, and that each issuer was allowed to issue.
+#[derive(Debug)]
+struct Verifier {
+    trusted: Trusted,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.trusted.roots, others, now, algorithms)?;
+        if !self.trusted.entitle(own, others, KeyUsage::server_auth(), algorithms, now) {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
 }
 
 #[allow(deprecated, reason = "the other provider has post-quantum key exchange, but a much longer build")]

@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use rcgen::BasicConstraints::Unconstrained;
+use rcgen::KeyUsagePurpose::DigitalSignature;
 use rustls::{ClientConnection, StreamOwned};
 use wakeful::{
     Endpoint, Engine, Failure, OwnedEvent, OwnedSessionEvent as Told, Packet, RegisterError, Session,
@@ -12,6 +14,7 @@ use wakeful::{
 use wakeful_testkit::tls::{Authority, address, expired, named};
 use wakeful_testkit::{Node, channel, ms, mute, s, seeded, until};
 
+use super::authorities::{authority, descend};
 use super::fairness::{answered, hello};
 use super::{builder, metric, names};
 
@@ -112,6 +115,8 @@ fn a_failed_handshake_opens_no_session_and_both_ends_say_why() {
         Expired, NoCertificate, OwnExpired, OwnRefused, OwnUntrusted, UnknownAuthority, WrongName,
     };
     let (ours, other) = (Authority::new("ours"), Authority::new("other"));
+    let (service, forged) = descend(&[authority("service", &[DigitalSignature], Unconstrained)]);
+    let trusts_service = || ours.issue(&["127.0.0.1"]).shown().authorities(&service.chain).unwrap();
     for (scheme, _) in SCHEMES {
         for (of_listener, of_dialler, at_dialler, at_listener) in [
             (ours.sign(&expired(named(&["127.0.0.1"]))).shown(), ours.trusted(), Expired, OwnExpired),
@@ -119,6 +124,8 @@ fn a_failed_handshake_opens_no_session_and_both_ends_say_why() {
             (ours.issue(&["elsewhere"]).shown(), ours.trusted(), WrongName, OwnRefused),
             (ours.member("server"), ours.trusted(), NoCertificate, NoCertificate),
             (ours.member("server"), other.issue(&["x"]).trusting(&ours), OwnUntrusted, UnknownAuthority),
+            (trusts_service(), forged.trusting(&ours), OwnUntrusted, UnknownAuthority),
+            (forged.shown(), trusts_service(), UnknownAuthority, OwnUntrusted),
         ] {
             let (mut server, at) = listening(listener(scheme).tls(of_listener));
             let mut client = dialling(&at, Some(of_dialler));

@@ -21,13 +21,17 @@ impl Certificates {
         let kinds =
             [("ca", ""), ("other", ""), ("member", &member), ("shop", &by("ca")), ("root", &by("ca"))];
         for (name, kind) in kinds.into_iter().chain([("stranger", &*by("other"))]) {
-            let words = format!(
-                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem {kind}"
-            );
-            let made = Command::new("openssl").args(words.split_whitespace()).current_dir(&all.0).output();
-            assert!(made.as_ref().expect("this test needs openssl").status.success(), "{made:?}");
+            all.make(name, kind);
         }
         all
+    }
+
+    fn make(&self, name: &str, kind: &str) {
+        let words = format!(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem {kind}"
+        );
+        let made = Command::new("openssl").args(words.split_whitespace()).current_dir(&self.0).output();
+        assert!(made.as_ref().expect("this test needs openssl").status.success(), "{made:?}");
     }
 
     fn path(&self, file: &str) -> String {
@@ -109,6 +113,35 @@ fn under_tls_a_member_must_have_its_name_from_a_trusted_authority() {
     until(&mut hosts, |hosts| {
         hosts.iter().all(|host| host.told("TLS") > 0 && host.told("is available") == 0)
     });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_member_is_refused_if_its_issuer_may_not_sign_certificates() {
+    let mut etcd = Etcd::stopped();
+    let all = Certificates::new(&etcd);
+    let leaf = format!("-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{}", etcd.address.ip());
+    all.make("service", "-CA ca.pem -CAkey ca.key -addext keyUsage=digitalSignature");
+    all.make("member", &format!("-CA service.pem -CAkey service.key {leaf}"));
+    let chain = ["member.pem", "service.pem"].map(|file| fs::read(all.path(file)).unwrap()).concat();
+    fs::write(all.path("member.pem"), chain).unwrap();
+    // etcdctl refuses this chain, too.
+    etcd.client_flags.push("--insecure-skip-tls-verify".into());
+    all.start(&mut etcd, false);
+    is_denied(&all.trusting(&etcd), "UnknownIssuer");
+    is_denied(&options(&etcd.url()).authorities(all.pem("service.pem")).unwrap(), "UnknownIssuer");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_member_may_be_trusted_by_its_own_self_signed_certificate() {
+    let mut etcd = Etcd::stopped();
+    let all = Certificates::new(&etcd);
+    let leaf = format!("-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{}", etcd.address.ip());
+    all.make("member", &leaf);
+    fs::copy(all.path("member.pem"), all.path("ca.pem")).unwrap();
+    all.start(&mut etcd, false);
+    works(&all.trusting(&etcd));
 }
 
 #[test]
