@@ -297,7 +297,8 @@ impl Core {
         let leads_there = |of: IntentIx| self.waits_for(intent, of);
         let is_lane_closing = |lane: &LaneEntry| matches!(lane.attached, Attached::Closed { intent: Some(of) } if leads_there(of));
         let is_ending = |connection: &Connection| {
-            matches!(connection.phase(), Phase::Closing(_)) && connection.intent().is_some_and(leads_there)
+            (matches!(connection.phase(), Phase::Closing(_)) || connection.confirmed_close.is_some())
+                && connection.intent().is_some_and(leads_there)
         };
         self.table.lanes().any(|(_, lane)| is_lane_closing(lane))
             || self.table.iter().any(|(_, connection)| is_ending(connection))

@@ -111,6 +111,21 @@ fn a_client_that_is_registered_again_announces_higher_revisions() {
     }
 }
 
+/// Contract §5, "Close before redial". The old connection stays until its server has taken the last message.
+#[test]
+fn a_client_that_is_registered_again_dials_after_the_end_of_its_old_connection() {
+    let (mut raw, mut node) = Raw::ready_server("raw");
+    node.send("last");
+    node.engine.unregister(&Registration::Client(channel())).unwrap();
+    node.engine.connect(Client::new(channel(), rid("client")).server(raw.endpoint.clone())).unwrap();
+    settle(&mut [&mut node]);
+    raw.poll();
+    assert!(raw.got(raw::HELLO).is_none() && ends(&node.events()).is_empty());
+    let _ = node.pass(ms(200));
+    raw.hello(&mut node);
+    assert_eq!(ends(&node.events()), [LostReason::Unregistered]);
+}
+
 #[test]
 fn unregistering_a_mesh_node_notifies_its_peer_and_closes_both_lanes() {
     for (mut raw, mut node) in [RawNode::ready_dialler("raw"), RawNode::ready_listener("raw")] {
