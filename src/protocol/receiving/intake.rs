@@ -174,7 +174,7 @@ fn offer<H: Handler>(
     if connection.has_credit() && !matches!(connection.phase(), Phase::Fenced) {
         return offer_under_credit(core, index, is_pack, records, handler);
     }
-    let is_paused = egress::is_paused(core, connection);
+    let (is_paused, has_ended) = (egress::is_paused(core, connection), connection.has_ended());
     if is_pack {
         note_read(&mut core.table, index, records.inbound.left().records);
         return offer_payload(core, index, records, handler);
@@ -187,9 +187,11 @@ fn offer<H: Handler>(
     let can_take = !((is_paused || !H::HAS_HOST) && may_bring_work && is_for_the_host(&received));
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
-        Offer::Hold if !is_paused || may_bring_work => drop(core.rotation.hold(records.take())),
+        Offer::Hold if may_bring_work || !(is_paused || has_ended) => {
+            drop(core.rotation.hold(records.take()));
+        }
         Offer::Hold => {
-            core.stats.counters.unadmitted += 1;
+            records::count_unadmitted(core, received.head);
             core.rotation.drop_offered();
         }
         Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.peer(), &received),

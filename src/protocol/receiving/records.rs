@@ -90,9 +90,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Fenced | Phase::Closing(_) = phase {
-        let packed =
-            pack::is_pack(received.head).then(|| pack::check(received.head, usize::MAX, u32::MAX).ok());
-        core.stats.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
+        count_unadmitted(core, received.head);
         if phase == Phase::Fenced && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
@@ -137,6 +135,12 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         broken(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
         Step::Done
     })
+}
+
+/// Counts the records of a frame that is dropped unopened.
+pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
+    let packed = pack::is_pack(head).then(|| pack::check(head, usize::MAX, u32::MAX).ok());
+    core.stats.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
 }
 
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.

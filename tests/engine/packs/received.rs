@@ -374,6 +374,22 @@ fn packs_received_before_a_transport_loss_are_delivered_whole() {
     assert_eq!(heard(&node.events()), numbers(0..150));
 }
 
+/// The second pack is beyond the peer's share, and is read in the turn that frees the connection.
+#[test]
+fn each_record_of_the_packs_of_a_closed_connection_is_counted() {
+    wakeful_testkit::transport::only_libzmq("the direct transport reads nothing from a closed connection");
+    let (mut node, at) = Node::server_with(Config { share_bytes_max: 4 << 10, ..seeded() }, "server");
+    let raw = Raw::join("raw", &at, &mut node);
+    for _ in 0..3 {
+        raw.send(&pack(&vec![(channel_send(CHANNEL), &[&[0; 100][..]][..]); 50]), &[]);
+    }
+    arrive();
+    let connection = node.engine.snapshot().connections[0].peer.connection();
+    assert!(node.engine.close(connection));
+    settle(&mut [&mut node]);
+    assert_eq!(node.engine.snapshot().counters.unadmitted, 150);
+}
+
 // ---- The announcement ----
 
 /// Each admission announces the largest pack that its sender accepts: 16 KiB, or `message_bytes_max` if that
