@@ -54,10 +54,11 @@ pub(crate) fn report(core: &mut Core) {
         let index = core.ends.draining.remove(at);
         if let Some(registration) = core.topologies.get(index).registration() {
             let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
-            core.emit(HostEvent::Drained {
-                registration,
-                is_complete: !has_lost && is_finished(core, index),
-            });
+            let is_complete = !has_lost && is_finished(core, index);
+            if is_complete {
+                last_call::withdraw_all(core, index);
+            }
+            core.emit(HostEvent::Drained { registration, is_complete });
         }
     }
 }
@@ -70,7 +71,9 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
 
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
     let Drain { until, quiet_since, .. } = core.topologies.get(index).drain?;
-    until.into_iter().chain(is_finished(core, index).then(|| quiet_since.plus(QUIET))).min()
+    // A peer that does not say where its earlier messages end may bring more, until the wait for it is over.
+    let is_done = core.ends.last_calls.of(index).next().is_none() && is_finished(core, index);
+    until.into_iter().chain(is_done.then(|| quiet_since.plus(QUIET))).min()
 }
 
 fn is_finished(core: &Core, index: TopologyIx) -> bool {

@@ -6,8 +6,9 @@ use wakeful::{
     ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
     SendError, Server, host_fn,
 };
+use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
-use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, rid, s, until_ready};
+use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, pass_all, rid, s, until_ready};
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
     let of = |event: &OwnedEvent| match event {
@@ -104,6 +105,29 @@ fn the_deadline_reports_an_incomplete_drain_and_leaves_its_requests_open() {
         }
         ends[0].answer(1);
         run(&mut ends, |[_, sender]| sender.host.replies == 1);
+    }
+}
+
+/// Contract §5, "Earlier messages": a peer without credit has 2 s for them.
+#[test]
+fn no_message_of_a_peer_without_credit_follows_a_complete_drain() {
+    for (deadline, expected) in [(s(60), &["message", "complete"][..]), (ms(500), &["complete"])] {
+        let (mut raw, mut node) = Raw::ready_client("raw");
+        node.engine.drain_registration(&Registration::Server(channel()), node.now + deadline).unwrap();
+        for _ in 0..2 {
+            pass_all(&mut [&mut node], ms(1_500), ms(100));
+            raw.message("late");
+            raw.sync(&mut node);
+        }
+        let name = |event: &OwnedEvent| match event {
+            OwnedEvent::Message { .. } => Some("message"),
+            OwnedEvent::Drained { is_complete, .. } => {
+                Some(if *is_complete { "complete" } else { "cut off" })
+            }
+            _ => None,
+        };
+        assert_eq!(node.events().iter().filter_map(name).collect::<Vec<_>>(), expected);
+        assert_eq!(node.engine.snapshot().counters.work_refused, 3 - expected.len() as u64);
     }
 }
 
