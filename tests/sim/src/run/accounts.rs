@@ -34,7 +34,8 @@ impl Run {
     pub(super) fn judge_accounts(&mut self, at: usize) {
         for on in std::mem::take(&mut self.nodes[at].seen.unconfirmed) {
             if matches!(self.theme, Theme::Rollout | Theme::Pauses | Theme::Changes)
-                && on < self.nodes.len()
+                // The time of an orderly end runs on while a gateway holds back its front (contract §5).
+                && self.nodes.get(on).is_some_and(|peer| self.now > peer.held_front_at + 2 * SECOND)
                 && self.now < self.ends_at
             {
                 self.fail(format!(
