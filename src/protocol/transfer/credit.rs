@@ -48,6 +48,11 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     connection.window.tenure = if has(RECLAIM_EXTENSION) { Tenure::Returnable } else { Tenure::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
     core.rotation.set_credit(connection.account, true);
+    // A dialler's hello leaves before it is known whether the lane has credit. If the hello has withheld the first
+    // window, a pause that has ended since then could not grant it.
+    if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.withheld {
+        grant_soon(&mut core.sending, connection);
+    }
 }
 
 /// Charges a frame whose records have this cost. The frame's own charge returns at once, because it is read.

@@ -6,7 +6,7 @@ use wakeful::{Client, Config, LostReason, Pressure, SendError, Silence, Target};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, STEP, TCP, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{channel, ms, rid, s, transport};
+use wakeful_testkit::{arrive, channel, ms, rid, s, transport};
 
 /// Sends `total` messages. `time_of` says how long a turn of the receiver took that handled some of them.
 fn flood(mut ends: [End; 2], total: u64, time_of: impl Fn(u32) -> Duration) {
@@ -93,6 +93,36 @@ fn a_connection_made_during_a_pause_gets_no_credit_but_takes_a_whole_burst() {
         assert_eq!((ends[1].status().flow.in_flight, ends[0].status().held), (0, 0));
         ends[0].engine.set_pressure(Pressure::Running);
         run(&mut ends, |[receiver, sender]| receiver.host.messages == sender.sent);
+    }
+}
+
+/// Each end turns once in a step, so the pause ends once at each point of the handshake.
+#[test]
+fn a_pause_that_ends_within_a_handshake_leaves_both_ends_their_credit() {
+    for (way, paused) in TCP.into_iter().flat_map(|way| [(way, 0), (way, 1)]) {
+        for steps in 0.. {
+            let (receiver, at) = way.receiver();
+            let mut ends = [receiver, way.sender(&[at])];
+            ends[paused].engine.set_pressure(Pressure::Paused);
+            for step in 0..steps {
+                let End { engine, host, now, .. } = &mut ends[step % 2];
+                let _ = engine.turn_at(Instant::now().max(*now), host);
+                arrive();
+            }
+            let was_ready = ends.iter().all(|end| end.host.ready == 1);
+            ends[paused].engine.set_pressure(Pressure::Running);
+            let mut ends = ready(ends);
+            for end in &ends {
+                let windows = 65_536 * (1 + u64::from(way.is_mesh));
+                assert_eq!(end.status().flow.send_window, windows, "{way:?}, end {paused}, {steps} steps");
+            }
+            ends[0].host.reply_bytes = Some(8);
+            ends[1].ask(13);
+            run(&mut ends, |[_, caller]| caller.host.replies == 13);
+            if was_ready {
+                break;
+            }
+        }
     }
 }
 
