@@ -6,14 +6,14 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, TcpKeepalive, Type};
 
 use super::lane::KEEP_ALIVE;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
@@ -82,7 +82,7 @@ pub(crate) enum Accept<A = SocketAddr> {
 impl Listener {
     /// Listens at a port. Returns the address that it got.
     pub(super) fn at_port(at: SocketAddr) -> io::Result<(Self, SocketAddr)> {
-        let listener = TcpListener::bind(at)?;
+        let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
         SockRef::from(&listener).listen(BACKLOG)?;
         let bound = listener.local_addr()?;
         Ok((Self::Tcp(listener), bound))
@@ -121,7 +121,13 @@ impl Listener {
 impl Stream {
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
     pub(super) fn to_port(to: SocketAddr) -> io::Result<Self> {
-        TcpStream::connect(to).map(|stream| Family::Tcp(stream).into())
+        // A system may keep IPv4 away from sockets of IPv6.
+        let plain = Some(to.ip().to_canonical()).filter(IpAddr::is_ipv4);
+        let stream = TcpStream::connect(plain.map_or(to, |ip| (ip, to.port()).into()))?;
+        // The system may have given this socket the port of a local server that is down. That server must be able to
+        // bind it all the same, also while this socket is in TIME_WAIT.
+        let _ = SockRef::from(&stream).set_reuse_address(true);
+        Ok(Family::Tcp(stream).into())
     }
 
     pub(super) fn to_path(path: &str) -> io::Result<Self> {
@@ -354,6 +360,17 @@ impl Wire for Socket {
     fn end_reading(&self) {
         let _ = self.as_ref().shutdown(Shutdown::Read);
     }
+}
+
+/// Binds an address of IPv6. As in libzmq, its wildcard takes clients of IPv4, too, whatever the system's default is.
+fn for_both_versions(at: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket2::Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    // Some systems have no such sockets.
+    let _ = socket.set_only_v6(false);
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&at.into())?;
+    Ok(TcpListener::from_std(socket.into()))
 }
 
 /// Linux reports the network error of a waiting connection as an error of `accept`. The next one may be sound.

@@ -17,14 +17,18 @@ pub fn alone(scene: impl FnOnce()) {
 }
 
 pub fn alone_with(prepare: impl FnOnce(&mut Command) -> &mut Command, scene: impl FnOnce()) {
+    alone_as(prepare(&mut Command::new(env::current_exe().unwrap())), scene);
+}
+
+/// Does the same by a command whose last word is this program.
+pub fn alone_as(command: &mut Command, scene: impl FnOnce()) {
     if env::var_os(SCENE).is_some() {
         return scene();
     }
-    let mut command = Command::new(env::current_exe().unwrap());
     command
         .args([std::thread::current().name().unwrap(), "--exact", "--include-ignored"])
         .env(SCENE, "alone");
-    let output = prepare(&mut command).output().unwrap();
+    let output = command.output().unwrap();
     let [said, error] = [&output.stdout, &output.stderr].map(|said| String::from_utf8_lossy(said));
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}{error}");
 }
@@ -115,7 +119,6 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["id"] => println!("id: {}", std::process::id()),
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
         ["heartbeat", at] => crate::aborts::send_a_heartbeat(&at.parse().unwrap()),
-        ["link-local"] => crate::listening::link_local(),
         ["fork"] => fork::play(),
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         ["allocator", kind] => crate::memory::play(kind == "mesh"),

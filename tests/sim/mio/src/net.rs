@@ -26,6 +26,11 @@ fn address(end: usize) -> SocketAddr {
 pub struct TcpListener(SocketAddr);
 
 impl TcpListener {
+    /// Takes a socket that is bound already.
+    pub fn from_std(listener: Self) -> Self {
+        listener
+    }
+
     /// Listens at exactly this address.
     pub fn bind(at: SocketAddr) -> Result<Self> {
         let process = owner()?;

@@ -1,8 +1,8 @@
 //! Stands in for the `socket2` crate: the options and calls of sockets that `mio` lacks. Options have no effect.
 
-use std::io::{IoSlice, Result, Write};
+use std::io::{ErrorKind, IoSlice, Result, Write};
 use std::mem::MaybeUninit;
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream, UnixStream};
@@ -41,6 +41,11 @@ impl SockRef<'_> {
 
     /// Has no effect.
     pub fn set_tcp_keepalive(&self, _: &TcpKeepalive) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has no effect.
+    pub fn set_reuse_address(&self, _: bool) -> Result<()> {
         Ok(())
     }
 
@@ -113,5 +118,56 @@ impl TcpKeepalive {
     /// Has no effect.
     pub fn with_retries(self, _: u32) -> Self {
         self
+    }
+}
+
+/// The family of a socket's addresses.
+#[derive(Debug)]
+pub enum Domain {
+    /// IPv6.
+    IPV6,
+}
+
+/// The kind of a socket.
+#[derive(Debug)]
+pub enum Type {
+    /// TCP.
+    STREAM,
+}
+
+/// A socket that is not bound yet. The engine makes one only for IPv6, which is not simulated.
+#[derive(Debug)]
+pub enum Socket {}
+
+impl Socket {
+    /// Fails.
+    pub fn new(_: Domain, _: Type, _: Option<()>) -> Result<Self> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    /// Cannot be called.
+    pub fn set_only_v6(&self, _: bool) -> Result<()> {
+        match *self {}
+    }
+
+    /// Cannot be called.
+    pub fn set_reuse_address(&self, _: bool) -> Result<()> {
+        match *self {}
+    }
+
+    /// Cannot be called.
+    pub fn set_nonblocking(&self, _: bool) -> Result<()> {
+        match *self {}
+    }
+
+    /// Cannot be called.
+    pub fn bind(&self, _: &SocketAddr) -> Result<()> {
+        match *self {}
+    }
+}
+
+impl From<Socket> for TcpListener {
+    fn from(socket: Socket) -> Self {
+        match socket {}
     }
 }
