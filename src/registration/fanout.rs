@@ -204,8 +204,8 @@ impl Subscriber {
     /// the publisher is lost at once as [`LostReason::Protocol`](crate::LostReason::Protocol). Other
     /// publishers are not affected.
     ///
-    /// A single frame of more than twice the limit costs no memory. ZeroMQ closes the connection at the first
-    /// bytes of the frame and gives no reason. So this loss appears as
+    /// A single frame of more than twice the limit costs no memory. The connection ends at the first
+    /// bytes of the frame. libzmq gives no reason for that, so there this loss appears as
     /// [`LostReason::Transport`](crate::LostReason::Transport).
     ///
     /// In both cases the engine dials the publisher again, and loses it again at the next record above the

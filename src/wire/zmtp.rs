@@ -36,6 +36,8 @@ pub(crate) enum Fault {
     TooLarge,
     /// A command is malformed or out of place.
     Command,
+    /// The peer has sent an ERROR, with which it ends the connection.
+    Refusal,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

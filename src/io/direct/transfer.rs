@@ -11,7 +11,7 @@ use super::{Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener, ke
 use crate::io::error::SendRefused;
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, ORDERLY};
-use crate::wire::zmtp::{self, Command, Decoded, Fault};
+use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
 const READ_BYTES: usize = 256 << 10;
@@ -22,6 +22,8 @@ const RECEIVED_COMMANDS_MAX: usize = 16;
 const FULL_BYTES: usize = 32 << 10;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
 const CATCH_UP_BYTES: usize = 1 << 20;
+/// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
+const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
 impl Direct {
     #[inline]
@@ -41,8 +43,8 @@ impl Direct {
         loop {
             let link = &mut self.links.all[index];
             link.listing = Listing::Taken;
-            let decoded = link.input.decode(link.frame_bytes_max);
-            if let Ok(Decoded::Message(message)) = decoded {
+            let decoded = link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(BROKEN));
+            if let Decoded::Message(message) = decoded {
                 link.input.hand_over(message, into, &mut self.links.pool);
                 if link.input.unread == Unread::ToTheEnd && !std::mem::replace(&mut link.is_end_told, true) {
                     self.heard.push_back((LaneId(key), LaneEvent::Ending));
@@ -56,17 +58,25 @@ impl Direct {
             into.clear();
             if bytes >= RECEIVED_BYTES_MAX || commands > RECEIVED_COMMANDS_MAX {
                 // The decoder has passed a command within a message, so it must be obeyed now or never.
-                if !matches!(decoded, Ok(Decoded::Command { used: 0, .. })) {
+                if !matches!(decoded, Decoded::Command { used: 0, .. }) {
                     return Reading::PassedOver;
                 }
             }
             let filled = match decoded {
-                Ok(Decoded::Needs(needed)) => self.links.read(index, needed, READ_BYTES),
-                Ok(Decoded::Command { body, used }) => {
-                    commands += 1;
-                    self.obey(registry, index, body, used).map_or(Filled::Ended, |()| Filled::Bytes(0))
-                }
-                Ok(Decoded::Message(_)) | Err(_) => Filled::Ended,
+                Decoded::Needs(needed) => self.links.read(index, needed, READ_BYTES),
+                Decoded::Command { body, used } => match self.obey(registry, index, body, used) {
+                    Ok(()) => {
+                        commands += 1;
+                        Filled::Bytes(0)
+                    }
+                    Err(Fault::Refusal) => Filled::Ended,
+                    Err(_) => {
+                        into.message = BROKEN;
+                        self.note_special(index, true);
+                        return Reading::Record;
+                    }
+                },
+                Decoded::Message(_) => Filled::Ended,
             };
             match filled {
                 Filled::Bytes(read @ FULL_BYTES..) if self.moment.gap >= ORDERLY => {
@@ -140,7 +150,7 @@ impl Direct {
                     .then_some(())
                     .ok_or(Fault::TooLarge)?;
             }
-            (Command::Error { .. }, _) => return Err(Fault::Command),
+            (Command::Error { .. }, _) => return Err(Fault::Refusal),
             _ => {}
         }
         self.links.consume(index, used);

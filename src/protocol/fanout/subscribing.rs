@@ -69,6 +69,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     );
     let checked = match (record, channel) {
         (FanoutRecord::Malformed, _) => Err(Failure::Protocol),
+        _ if received.is_truncated => Err(Failure::Protocol),
         (_, None) if received.exceeds(bytes_max) => Err(Failure::Protocol),
         // A numbered publisher sends its counts before each beacon.
         (FanoutRecord::Beacon, Some(_)) if connection.run.is_none() => Err(Failure::NotNumbered),

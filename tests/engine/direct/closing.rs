@@ -1,10 +1,15 @@
 //! The direct transport closes accepted connections, and each is a lane of its own.
 
-use wakeful::{Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Transport};
+use std::io::Write;
+
+use wakeful::{
+    Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Subscriber, Transport,
+};
+use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
 use wakeful_testkit::stream::{ALL, pass, run};
-use wakeful_testkit::zmtp::{large, record};
+use wakeful_testkit::zmtp::{Trap, large, record};
 use wakeful_testkit::{CHANNEL, Node, Watchdog, ms, s, seeded, settle, transport, until, until_lost};
 
 use super::{Wire, hello, server, server_with};
@@ -107,22 +112,45 @@ fn a_full_table_closes_each_newcomer_and_answers_100_hellos_a_second() {
 }
 
 #[test]
-fn a_record_of_endless_parts_or_above_the_limit_ends_its_connection_before_it_is_complete() {
+fn endless_parts_a_record_above_the_limit_and_bad_zmtp_are_protocol_errors_before_the_record_is_complete() {
     let mut node = super::node_with(seeded());
     let server =
         wakeful::Server::new(CHANNEL.parse().unwrap(), "server".parse().unwrap(), wakeful_testkit::any());
     let at = node.serve(server.message_bytes_max(10_000));
     let head = [large(1, 12), channel_send(CHANNEL)].concat();
-    for (rest, reason) in [
-        (b"\x01\0".repeat(255), LostReason::Protocol),
-        ([large(1, 9000), vec![0; 9000], large(1, 9000)].concat(), LostReason::Protocol),
-        (large(0, 10_001), LostReason::Transport),
-    ] {
+    let too_long = [large(1, 9000), vec![0; 9000], large(1, 9000)].concat();
+    for (count, rest) in (1..).zip([b"\x01\0".repeat(255), too_long].into_iter().chain(bad_frames(10_000))) {
         let mut wire = Wire::ready(&mut node, &at, "peer");
         wire.write(&mut node, &[&head[..], &rest].concat());
         wire.await_end(&mut node);
         until_lost(&mut [&mut node]);
-        assert_eq!(losses(&mut node), [reason]);
+        assert_eq!(losses(&mut node), [LostReason::Protocol]);
+        assert_eq!(node.engine.snapshot().counters.protocol_errors, count);
+    }
+}
+
+/// Returns a frame above the limit, two with bad flags, and a malformed command.
+fn bad_frames(bytes_max: u64) -> [Vec<u8>; 4] {
+    [large(0, bytes_max + 1), b"\x08\0".to_vec(), b"\x05\0".to_vec(), b"\x04\x01\x09".to_vec()]
+}
+
+#[test]
+fn a_publisher_that_breaks_zmtp_is_lost_for_that_after_its_earlier_records() {
+    for bad in bad_frames(2 * 4096) {
+        let (mut node, trap) = (super::node_with(seeded()), Trap::new());
+        let subscriber = Subscriber::new(ticks()).filter(b"t").message_bytes_max(4096);
+        node.engine.subscribe(subscriber.publisher(trap.endpoint.clone())).unwrap();
+        let mut stream = trap.met(&mut node);
+        stream.write_all(&[record(&[b"t", b"valid"]), bad].concat()).unwrap();
+        until(&mut [&mut node], "the loss", |nodes| {
+            matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::PublisherLost { .. }))
+        });
+        let events = node.events();
+        assert!(matches!(
+            events[1..],
+            [OwnedEvent::Published { .. }, OwnedEvent::PublisherLost { reason: LostReason::Protocol, .. }]
+        ));
+        assert_eq!(node.engine.snapshot().counters.protocol_errors, 1);
     }
 }
 

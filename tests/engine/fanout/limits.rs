@@ -87,7 +87,8 @@ fn a_frame_that_claims_more_than_twice_the_limit_ends_its_publisher_at_once() {
         stream.write_all(&record(&[b"before"])).unwrap();
         stream.write_all(&large(0, claimed)).unwrap();
         stage.until("lost", |stage| !stage.lost().is_empty());
-        assert!(matches!(stage.lost()[..], [(_, 1, LostReason::Transport)]), "{claimed}: {:?}", stage.lost());
+        let reason = if stage.node.is_direct() { LostReason::Protocol } else { LostReason::Transport };
+        assert!(matches!(stage.lost()[..], [(_, 1, it)] if it == reason), "{claimed}: {:?}", stage.lost());
         assert_eq!(stage.published(), [(1, vec![b"before".to_vec()])]);
         assert!(is_closed(&mut stream) && stage.is_ready(0));
     }

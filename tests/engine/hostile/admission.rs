@@ -371,7 +371,7 @@ fn two_peers_with_the_same_routing_id_disturb_only_each_other() {
     scene.all_gone();
 }
 
-/// libzmq closes the transport for a single frame above the limit. Frames that exceed the limit together are
+/// libzmq closes the transport for a single frame above the limit, and does not say why. Frames that exceed the limit together are
 /// a protocol error.
 #[test]
 fn a_record_above_the_size_limit_ends_only_its_own_connection() {
@@ -391,7 +391,8 @@ fn a_record_above_the_size_limit_ends_only_its_own_connection() {
     scene.until("the reject", |_| just.rejected() == Some(14));
     let frame = scene.ready("frame");
     frame.offer(&record(&[LIMIT + 1]));
-    scene.until("the frame's end", |scene| loss_of(&scene.server, "frame") == Some(LostReason::Transport));
+    let reason = if scene.server.is_direct() { LostReason::Protocol } else { LostReason::Transport };
+    scene.until("the frame's end", |scene| loss_of(&scene.server, "frame") == Some(reason));
     scene.neighbour_is_served();
     let mut greeting = scene.stranger();
     let long =
