@@ -12,11 +12,12 @@ use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, IoError, Limits, ORDERLY, Waker};
+use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
 use crate::protocol::closing::{confirmed_close, host_state};
+use crate::protocol::fanout::publishing;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::closing;
 use crate::registration::client_server::{self, Client, Server};
@@ -54,6 +55,7 @@ pub struct Engine {
 /// The longest time for which dropping an engine waits for its last records to leave and for ZeroMQ to close.
 /// It is measured by the monotonic clock, because libzmq's own timers may follow another clock.
 const DROP_TIME_MAX: Duration = Duration::from_secs(1);
+const _: () = assert!(LAST_RECORDS.as_millis() + ORDERLY.as_millis() < DROP_TIME_MAX.as_millis());
 /// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
 const DROP_STEP: Duration = Duration::from_millis(100);
 
@@ -374,7 +376,7 @@ impl Engine {
     /// registered or sent. The sockets close in the background. Connections under keys, and all those of the
     /// direct transport, close only if the host goes on turning the engine or drops it.
     ///
-    /// This call waits up to 200 ms, until the peers have taken all records. Dropping the engine waits up to
+    /// This call waits up to 200 ms, until the peers and subscribers have taken all records. Dropping the engine waits up to
     /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
     /// deadline.
     pub fn stop<H: Host + ?Sized>(&mut self, host: &mut H) {
@@ -388,9 +390,8 @@ impl Engine {
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        while (!self.core.ends.confirming.is_empty() || !self.core.sessions.is_unused())
-            && !std::thread::panicking()
-        {
+        host_state::finish_stops(core);
+        while self.core.host.undone.is_some() && !std::thread::panicking() {
             let begun = self.core.clock.now();
             let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
@@ -400,6 +401,9 @@ impl Engine {
         }
         confirmed_close::advance(&mut self.core, until);
         closing::stop(&mut self.core, now);
+        publishing::finish(&mut self.core, until);
+        // The publishers that are left have the deadline of a drain, and go on in later turns.
+        self.core.ends.publishers.clear();
         host_state::finish_stops(&mut self.core);
         monitor::drain_events(&mut self.core);
         turn::deliver_to_the_last(&mut self.core, host);
@@ -432,8 +436,7 @@ impl Engine {
         Reach::of(&self.core, channel, topic)
     }
 
-    /// Returns how many sockets are left. After a drain with a deadline, turn until none is open: the last published
-    /// records then have until that deadline, and not only the second that dropping the engine waits.
+    /// Returns how many sockets are left. They close in turns, also after the engine has stopped.
     pub fn sockets(&self) -> Sockets {
         Sockets::of(&self.core)
     }
@@ -494,13 +497,20 @@ impl Engine {
 impl Drop for Engine {
     /// Stops the engine as [`Engine::stop`] does, with the same wait, but without a host. Then waits up to
     /// 200 ms for the last records to leave. This takes up to 1 s if the host was relocating or draining with
-    /// a deadline, or if libzmq's timers follow a wall clock that is set back. Sockets that are still open
-    /// then are left to libzmq's threads. Time in which the process is held up does not use up that second.
+    /// a deadline. Time in which the process is held up does not use up that second.
+    ///
+    /// libzmq cannot be hurried. Its sockets and threads remain if its timers follow a wall clock that is set back, or if a
+    /// publisher's drain has begun to wait for a subscriber that reads nothing. So let a drain reach
+    /// [`Event::Stopped`](crate::Event).
     fn drop(&mut self) {
         let core = self.core();
         let begun = core.clock.now();
-        let time = core.host.leaving.map_or(ORDERLY, |leaving| leaving.until.since(core.clock_now()));
-        let time = time.clamp(ORDERLY, DROP_TIME_MAX - ORDERLY);
+        let (now, mut time) = (core.clock_now(), ORDERLY);
+        if let Some(leaving) = &mut core.host.leaving {
+            // A socket of libzmq that got more time would outlive the engine.
+            time = leaving.until.since(now).clamp(ORDERLY, LAST_RECORDS);
+            leaving.until = now.plus(time);
+        }
         self.stop_within(time, &mut host_fn(|_, _| {}));
         let core = &mut self.core;
         let mut now = core.clock.now();

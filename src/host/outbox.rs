@@ -3,6 +3,7 @@
 use super::Answerable;
 use crate::error::SendError;
 use crate::protocol::closing::{confirmed_close, drain, half_close, host_state};
+use crate::protocol::fanout::publishing;
 use crate::protocol::receiving::intake;
 use crate::protocol::transfer::{confirmation, writable};
 use crate::protocol::{calls, flushing, session};
@@ -95,6 +96,7 @@ fn is_due_sooner(core: &Core) -> bool {
         confirmation::due_at(&core.sending),
         host_state::leaves_at(core),
         confirmed_close::due_at(&core.ends, &core.watch),
+        publishing::ends_at(&core.ends),
         drain::due_at(core),
         session::timers::due_at(core),
     ];

@@ -12,6 +12,8 @@ use crate::tls::{PeerCertificate, TlsFailure};
 
 /// The time that an orderly close gives the last records to leave.
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
+/// The most time that the last records get while an engine is dropped. The rest of its second is for the sockets to close.
+pub(crate) const LAST_RECORDS: Duration = Duration::from_millis(700);
 /// Idle time, probe interval and probe count of TCP keep-alive. They free the file descriptor of a half-open
 /// connection, unless libzmq lacks keep-alive. The engine bases no decision on them. While sent data is
 /// not acknowledged, Linux retransmits it and sends no keep-alive probes. It gives up only after some 15
@@ -78,6 +80,8 @@ pub(crate) enum Listen {
         filters_queued: u32,
         /// How many filters a subscriber may have on the direct transport.
         filters_max: u32,
+        /// How many subscribers it takes, if that is limited.
+        subscribers_max: Option<u32>,
     },
 }
 
@@ -138,6 +142,10 @@ pub(crate) enum LaneEvent {
     Subscribers(usize),
     /// A publisher has closed a subscriber that broke the protocol or a bound.
     BadSubscriber,
+    /// A closed publisher has dropped this many records in its whole life. `Stopped` follows.
+    Dropped(u64),
+    /// A listener has closed a connection that had not gone on with its handshake, to accept another.
+    Evicted,
     /// The peer has closed, and records are still unread. `Disconnected` follows the last one.
     Ending,
 }
@@ -148,6 +156,8 @@ pub(crate) enum Handshake {
     /// Authentication refused the key: on a dialled lane the other side refused our key, on a listening lane
     /// we refused theirs.
     KeyRefused,
+    /// The publisher has as many subscribers as it takes.
+    Full,
     /// The two sides use different security mechanisms: one uses keys, and the other does not.
     Mechanism,
     /// The other side closed the connection, or the handshake timed out. A wrong key looks the same.
@@ -190,6 +200,10 @@ pub(crate) enum Credential<'a> {
     Nothing,
 }
 
+/// The statuses of ZeroMQ's authentication that refuse credentials, and a subscriber of a full publisher.
+pub(super) const REFUSED_STATUS: &[u8] = b"400";
+pub(super) const FULL_STATUS: &[u8] = b"500";
+
 /// The result of an authentication request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answered {
@@ -198,7 +212,7 @@ pub(crate) enum Answered {
     Refused(PublicKey),
     /// The client has shown a wrong secret.
     WrongSecret,
-    /// The lane was open to all, but has closed.
+    /// The lane was open to all but has closed, or it is full.
     Closed,
     /// The client was refused, because libzmq's request had an unexpected form.
     Malformed,

@@ -48,8 +48,8 @@ pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 pub(crate) use self::lane::{
-    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_PATIENCE, LaneEvent, LaneId, Limits, Linger,
-    Listen, Mechanism, ORDERLY, SubscriberCounts,
+    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_PATIENCE, LAST_RECORDS, LaneEvent, LaneId,
+    Limits, Linger, Listen, Mechanism, ORDERLY, SubscriberCounts,
 };
 pub(crate) use self::libzmq::{generate_keys, has_curve};
 pub use self::parts::{Parts, PartsIter, Slices};
@@ -228,7 +228,7 @@ impl Io {
 
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
     /// that the transport took the record. A route can look open for a moment after its connection has ended. A
-    /// record that is sent in that moment is lost. A published record may wait for [`Io::flush`].
+    /// record that is sent in that moment is lost.
     #[inline]
     pub(crate) fn send(
         &mut self,
@@ -240,6 +240,21 @@ impl Io {
         match &mut self.lanes {
             Lanes::Libzmq(lanes) => lanes.send(lane, to, head, parts),
             Lanes::Direct(lanes) => lanes.send(self.poller.registry(), lane, to, head, parts),
+        }
+    }
+
+    /// Publishes one message, which may wait for [`Io::flush`]. It carries this many of the host's `records`.
+    #[inline]
+    pub(crate) fn publish(
+        &mut self,
+        lane: LaneId,
+        topic: &[u8],
+        parts: &[&[u8]],
+        records: u32,
+    ) -> Result<(), SendRefused> {
+        match &mut self.lanes {
+            Lanes::Libzmq(lanes) => lanes.send(lane, None, topic, parts),
+            Lanes::Direct(lanes) => lanes.publish(self.poller.registry(), lane, topic, parts, records),
         }
     }
 
@@ -263,7 +278,7 @@ impl Io {
         is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
         match &mut self.lanes {
-            Lanes::Libzmq(lanes) => lanes.answer_authentication(is_let_in),
+            Lanes::Libzmq(lanes) => lanes.answer_authentication(self.poller.registry(), is_let_in),
             Lanes::Direct(lanes) => lanes.answer_authentication(self.poller.registry(), is_let_in),
         }
     }
@@ -463,10 +478,18 @@ impl Io {
         }
     }
 
-    /// Lets a lane that is about to close take as many more records as [`Limits`] say, whatever its socket takes.
+    /// Lets a lane that is about to close take as many more records as [`Limits`] say, whatever its socket takes. A
+    /// publisher then drops nothing more for a full queue.
     pub(crate) fn allow_last(&mut self, lane: LaneId) {
         if let Some(lanes) = self.own_mut() {
             lanes.allow_last(lane);
+        }
+    }
+
+    /// Writes what the subscribers of a closed publisher take now, and drops the rest.
+    pub(crate) fn give_up(&mut self, lane: LaneId) {
+        if let Lanes::Direct(lanes) = &mut self.lanes {
+            lanes.give_up(self.poller.registry(), lane);
         }
     }
 
@@ -480,7 +503,7 @@ impl Io {
         self.own().map_or(0, Direct::silent)
     }
 
-    /// Returns how many frames a publisher has dropped in all, and its subscribers, if it knows them.
+    /// Returns how many records a publisher has dropped in all, and its subscribers, if it knows them.
     pub(crate) fn subscribers(&self, lane: LaneId) -> Option<(u64, impl Iterator<Item = SubscriberCounts>)> {
         self.own()?.subscribers(lane)
     }
@@ -488,6 +511,11 @@ impl Io {
     /// Returns how many subscribers want a topic, and the longest of their queues, if the publisher knows them.
     pub(crate) fn reach(&self, lane: LaneId, topic: &[u8]) -> Option<(usize, usize)> {
         self.own()?.reach(lane, topic)
+    }
+
+    /// Returns how many records all publishers have dropped.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.own().map_or(0, Direct::dropped)
     }
 
     /// Returns how many connections of subscribers were reset.

@@ -52,6 +52,7 @@ enum Family {
 struct Socket {
     family: Family,
     is_reset: bool,
+    has_written: bool,
 }
 
 #[derive(Debug)]
@@ -62,7 +63,7 @@ pub(crate) struct Stream {
 
 impl From<Family> for Stream {
     fn from(family: Family) -> Self {
-        Self { socket: Socket { family, is_reset: false }, tls: None }
+        Self { socket: Socket { family, is_reset: false, has_written: false }, tls: None }
     }
 }
 
@@ -278,6 +279,11 @@ impl Stream {
         self.tls.as_mut().map_or(Ok(true), |tls| tls.shake(&mut self.socket))
     }
 
+    /// Returns whether the handshake has written anything since the last call.
+    pub(super) fn take_written(&mut self) -> bool {
+        std::mem::take(&mut self.socket.has_written)
+    }
+
     #[inline]
     pub(crate) fn is_shaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_shaking())
@@ -347,7 +353,9 @@ impl Wire for Socket {
     }
 
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
-        self.transfer(|socket| socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL))
+        let written = self.transfer(|socket| socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL));
+        self.has_written |= written > Some(0);
+        written
     }
 
     fn peek(&self) -> Option<usize> {

@@ -228,6 +228,10 @@ pub(super) static FAMILIES: &[Family] = &[
         ),
         |all, emit| count(emit, all.snapshot.counters.failed_handshakes),
     ),
+    engine(
+        counter("wakeful_evictions", "Accepted connections whose stalled handshake gave way to a newer one"),
+        |all, emit| count(emit, all.snapshot.counters.evictions),
+    ),
     engine(counter("wakeful_keys_refused", "Connection attempts whose key is not allowed"), |all, emit| {
         count(emit, all.snapshot.counters.keys_refused);
     }),
@@ -307,7 +311,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     topology(
         counter("wakeful_connections_refused", "Connections that this host refused, by reason"),
-        accepts,
+        |end| accepts(end) || matches!(end, Registration::Publisher(_)),
         |row, emit| kinds(emit, "reason", row.totals.refused.iter()),
     ),
     topology(
@@ -452,7 +456,7 @@ pub(super) static FAMILIES: &[Family] = &[
     topology(
         counter(
             "wakeful_published_dropped",
-            "Records dropped for slow subscribers; only the direct transport counts them",
+            "Records dropped for slow or ending subscribers; only the direct transport counts them",
         ),
         |end| matches!(end, Registration::Publisher(_)),
         |row, emit| row.status.dropped.into_iter().for_each(|dropped| count(emit, dropped)),

@@ -68,6 +68,7 @@ pub struct Publisher {
     queue: Queue,
     filters_queued_max: u32,
     filters_max: u32,
+    subscribers_max: Option<u32>,
     reports: bool,
 }
 
@@ -84,6 +85,7 @@ impl Publisher {
             queue: Queue::default(),
             filters_queued_max: 16,
             filters_max: 1 << 16,
+            subscribers_max: None,
             reports: false,
         }
     }
@@ -124,6 +126,17 @@ impl Publisher {
     /// such limit.
     pub fn filters_max(mut self, filters: u32) -> Self {
         self.filters_max = filters;
+        self
+    }
+
+    /// Sets how many subscribers may be connected. No limit by default; 1 to 1,000,000. A further one fails as
+    /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. Subscribers take no place
+    /// of [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
+    ///
+    /// A subscriber whose machine vanishes keeps its place until TCP gives up, on Linux after some 15 minutes. On libzmq,
+    /// a handshake with any listener of the engine may then wait for a turn.
+    pub fn subscribers_max(mut self, subscribers: u32) -> Self {
+        self.subscribers_max = Some(subscribers);
         self
     }
 }
@@ -292,9 +305,11 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         queue,
         filters_queued_max,
         filters_max,
+        subscribers_max,
         reports,
     } = publisher;
     bound("filters_max", filters_max.into(), 1..=1 << 24)?;
+    bound("subscribers_max", subscribers_max.unwrap_or(1).into(), 1..=1_000_000)?;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
@@ -313,7 +328,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let (id, bound) = core
         .io
         .listen(
-            Listen::Pub { frames, filters_queued: filters_queued_max, filters_max },
+            Listen::Pub { frames, filters_queued: filters_queued_max, filters_max, subscribers_max },
             &bind,
             lane.number(),
             frame_bytes_max,

@@ -11,7 +11,7 @@ use crate::state::Core;
 use crate::state::topology::TopologyEnd;
 use crate::tls::PeerCertificate;
 
-/// A subscriber of one of this host's publishers. On a numbered channel, the counts are of batches.
+/// A subscriber of one of this host's publishers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SubscriberStatus {
@@ -21,7 +21,7 @@ pub struct SubscriberStatus {
     pub remote: Option<IpAddr>,
     /// The number of its filters, without the one for the beacon.
     pub filters: usize,
-    /// The records that wait, because its socket is full.
+    /// The records that wait, because its socket is full. On a numbered channel, a batch counts as one.
     pub queued: usize,
     /// The records that the publisher has dropped for it, because its queue was full, too.
     pub dropped: u64,
@@ -36,8 +36,8 @@ impl SubscriberStatus {
     }
 }
 
-/// Whom a record of one topic would reach now. A host that publishes at most the length of a queue while `queued`
-/// is 0 loses nothing to a slow subscriber.
+/// Whom a record of one topic would reach now. A host that publishes a burst of at most `queue_records_max` records only
+/// when `queued` is 0 loses nothing to a slow subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reach {
@@ -77,15 +77,14 @@ impl Snapshot {
     pub(super) fn take_subscribers(&mut self, core: &Core, limit: usize) {
         self.subscribers.clear();
         for (index, topology) in core.topologies.iter() {
-            let TopologyEnd::Publisher { lane, .. } = topology.end else { continue };
-            let Some((dropped, all)) = core.table.lane(lane).and_then(|lane| core.io.subscribers(lane.id))
-            else {
-                continue;
-            };
+            let TopologyEnd::Publisher { lane, state, .. } = &topology.end else { continue };
+            let (dropped, all) = core.table.lane(*lane).and_then(|lane| core.io.subscribers(lane.id)).unzip();
             if let Some(place) = self.place_of(index) {
-                self.topologies[place].dropped = Some(dropped);
+                self.topologies[place].dropped = dropped.or(state.dropped);
             }
-            for SubscriberCounts { remote, filters, queued, dropped, certificate } in all {
+            for SubscriberCounts { remote, filters, queued, dropped, certificate } in
+                all.into_iter().flatten()
+            {
                 if self.subscribers.len() == limit {
                     self.left_out.subscribers += 1;
                 } else {

@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::ids::{ConnectionIx, LaneIx, TopologyIx};
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, WatchTime};
+use crate::io::LaneId;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ends {
@@ -24,6 +25,8 @@ pub(crate) struct Ends {
     pub(crate) draining: Vec<TopologyIx>,
     /// Topologies that have stopped, with the listening lanes that close after their last confirmed close.
     pub(crate) stopping: Vec<(TopologyIx, [Option<LaneIx>; 2])>,
+    /// The lanes of publishers that have stopped and still send their last records, with their deadlines.
+    pub(crate) publishers: Vec<(LaneId, ClockTime)>,
 }
 
 impl Ends {

@@ -200,6 +200,12 @@ pub struct Counters {
     /// Accepted connections whose handshake of TLS failed, or of which only one side used TLS. Those of sessions count,
     /// too. The metrics have the causes.
     pub tls_failures: u64,
+    /// Published records that did not leave for a subscriber: its queue was full, or it or the publisher ended while they
+    /// waited. A record counts once for each subscriber. Only the direct transport counts this.
+    pub published_dropped: u64,
+    /// Accepted connections that were closed in their handshake to make room for newer ones, because their dialler did
+    /// not go on. Those of sessions count, too.
+    pub evictions: u64,
 }
 
 impl Counters {

@@ -259,6 +259,7 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     due(session::timers::due_at(core), DueReason::Session);
     due(publishing::settles_at(&core.sending, &core.topologies), DueReason::Probe);
     due(confirmed_close::due_at(&core.ends, &core.watch), DueReason::Closing);
+    due(publishing::ends_at(&core.ends), DueReason::Closing);
     due(reclaim::due_at(core), DueReason::Reclaim);
     due(drain::due_at(core), DueReason::Leaving);
     due(host_state::leaves_at(core), DueReason::Leaving);

@@ -9,7 +9,7 @@ use wakeful::{
     Subscriber,
 };
 use wakeful_testkit::mesh::{mesh, named};
-use wakeful_testkit::{channel, ms, rid, s, transport, wait_until};
+use wakeful_testkit::{Node, any_path, channel, ms, rid, s, settle, transport, until, wait_until};
 
 use crate::child;
 
@@ -85,6 +85,48 @@ fn a_drop_that_is_held_up_beyond_its_second_leaves_no_file_descriptor() {
         HOLD_UP.0.store(true, Ordering::Relaxed);
         drop(engine);
         assert_eq!((HOLD_UP.0.load(Ordering::Relaxed), beyond(outside).0), (false, 0));
+    });
+}
+
+/// libzmq goes on with a closed socket while anything is unsent, and its context ends only then.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
+    child::alone(|| {
+        let ticks = named("ticks");
+        for what in ["subscriber", "publisher", "client"] {
+            let outside = held();
+            let [mut node, mut peer] = [(); 2].map(|()| Node::new());
+            let (source, sink) =
+                if what == "subscriber" { (&mut peer, &mut node) } else { (&mut node, &mut peer) };
+            if what == "client" {
+                let at = sink.serve(Server::new(channel(), rid("server"), any_path()));
+                source.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();
+            } else {
+                let at = source.engine.bind_publisher(Publisher::new(ticks.clone(), any_path())).unwrap();
+                let subscriber = Subscriber::new(ticks.clone()).filter(b"").queue_records_max(2);
+                sink.engine.subscribe(subscriber.publisher(Endpoint::try_from(&at).unwrap())).unwrap();
+            }
+            until(&mut [source, sink], "ready", |nodes| {
+                let _ = nodes[0].engine.send_beacon(&ticks);
+                nodes[1].engine.snapshot().topologies[0].ready == 1
+            });
+            match what {
+                "publisher" => {
+                    (0..100).for_each(|_| node.engine.publish(&ticks, b"", &[&[0; 200_000]]).unwrap())
+                }
+                "client" => node.send("unconfirmed"),
+                _ => peer.engine.stop(&mut peer.inbox),
+            }
+            node.engine.drain(node.now + s(60)).unwrap();
+            if what != "publisher" {
+                settle(&mut [&mut node]);
+                let _ = node.pass(s(1));
+            }
+            drop(node.into_engine());
+            drop(peer.into_engine());
+            wait_until(what, || held() == outside);
+        }
     });
 }
 

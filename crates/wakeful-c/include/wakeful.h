@@ -492,6 +492,10 @@ typedef struct wakeful_counters {
     uint64_t published_missed;
     // Messages, requests and replies that the host never got, because their connection ended first.
     uint64_t unhandled;
+    // Published records that did not leave for a subscriber, once for each. Only the direct transport counts this.
+    uint64_t published_dropped;
+    // Accepted connections whose stalled handshake gave way to a newer one.
+    uint64_t evictions;
 } wakeful_counters;
 
 // What is known of sent messages. If both numbers are 0, the peers have handled all.
@@ -811,6 +815,8 @@ typedef struct wakeful_registration {
     uint32_t window_bytes_max;
     // Publisher on the direct transport: a subscriber with more filters is closed. Default 65,536; 1 to 16,777,216.
     uint32_t filters_max;
+    // Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
+    uint64_t subscribers_max;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -907,8 +913,7 @@ wakeful_status wakeful_read_reach(struct wakeful_engine *engine,
                                   struct wakeful_bytes topic,
                                   struct wakeful_reach *reach);
 
-// Gives how many sockets are left. After a drain with a deadline, turn until none is open: the last published records
-// then have until that deadline, and not only the second of `wakeful_engine_free`. Not inside a callback.
+// Gives how many sockets are left. They close in turns, also after the engine has stopped. Not inside a callback.
 wakeful_status wakeful_read_sockets(struct wakeful_engine *engine, struct wakeful_sockets *sockets);
 
 // Gives the totals of the engine. It takes a snapshot for that. Not inside a callback.

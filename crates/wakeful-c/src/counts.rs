@@ -71,6 +71,10 @@ pub struct wakeful_counters {
     pub published_missed: u64,
     /// Messages, requests and replies that the host never got, because their connection ended first.
     pub unhandled: u64,
+    /// Published records that did not leave for a subscriber, once for each. Only the direct transport counts this.
+    pub published_dropped: u64,
+    /// Accepted connections whose stalled handshake gave way to a newer one.
+    pub evictions: u64,
 }
 
 // SAFETY: Numbers after the size, without padding.
@@ -106,8 +110,7 @@ pub unsafe extern "C" fn wakeful_read_reach(
     })
 }
 
-/// Gives how many sockets are left. After a drain with a deadline, turn until none is open: the last published records
-/// then have until that deadline, and not only the second of `wakeful_engine_free`. Not inside a callback.
+/// Gives how many sockets are left. They close in turns, also after the engine has stopped. Not inside a callback.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_read_sockets(
     engine: Option<&wakeful_engine>,
@@ -156,6 +159,8 @@ pub unsafe extern "C" fn wakeful_read_counters(
             requests_shed: found.requests_shed,
             published_missed: found.published_missed,
             unhandled: found.unhandled,
+            published_dropped: found.published_dropped,
+            evictions: found.evictions,
         });
         Ok(())
     })

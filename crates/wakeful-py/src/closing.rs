@@ -65,7 +65,8 @@ impl Linger {
     pub(crate) fn finish(&self, mut state: State) -> (u64, Vec<Line>) {
         state.engine.stop(&mut state.inbox);
         let untaken = self.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
-        let (unconfirmed, unhandled) = (state.inbox.unconfirmed, state.engine.snapshot().counters.unhandled);
+        let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
+        let (unhandled, dropped) = (counters.unhandled, counters.published_dropped);
         let mut lines = std::mem::take(&mut state.lines);
         drop(state);
         logs::collect(&mut lines);
@@ -77,6 +78,9 @@ impl Linger {
         }
         if self.sessions > 0 {
             warn(format!("sessions may have missed their last packets: {}", self.sessions));
+        }
+        if dropped > 0 {
+            warn(format!("published records were dropped for slow subscribers: {dropped}"));
         }
         if untaken > 0 {
             warn(format!("received messages were never taken: {untaken}"));

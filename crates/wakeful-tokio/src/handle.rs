@@ -56,6 +56,9 @@ pub struct Drained {
     /// The records of peers that the end of their connection cut off before they reached a queue, since the start of the
     /// engine.
     pub unhandled: u64,
+    /// The published records that did not leave for a subscriber, since the start of the engine. Only the direct transport
+    /// counts them.
+    pub published_dropped: u64,
 }
 
 impl Handle {
@@ -235,8 +238,16 @@ impl Handle {
         let result = |State { engine, host }: &mut State| {
             let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
             let discarded = host.messages.discarded() + host.published.discarded();
-            let (queued, unhandled) = (host.queued(false), engine.snapshot().counters.unhandled);
-            Ok(Drained { unfinished, queued, unconfirmed: host.unconfirmed, discarded, unhandled })
+            let wakeful::Counters { unhandled, published_dropped, .. } = engine.snapshot().counters;
+            let queued = host.queued(false);
+            Ok(Drained {
+                unfinished,
+                queued,
+                unconfirmed: host.unconfirmed,
+                discarded,
+                unhandled,
+                published_dropped,
+            })
         };
         self.until(Wait::State, result).await.unwrap_or_default()
     }

@@ -13,6 +13,7 @@ use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage, Writing};
 use super::listener::{Backlog, OPENINGS_MAX};
+use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
@@ -79,7 +80,10 @@ impl Direct {
                 && listener.publisher.as_ref().is_none_or(|publisher| !publisher.has_links())
         });
         if is_done {
-            self.listeners.remove(key);
+            if let Some(publisher) = self.listeners.remove(key).and_then(|listener| listener.publisher) {
+                self.dropped += publisher.dropped;
+                self.heard.push_back((id_of_listener(key), LaneEvent::Dropped(publisher.dropped)));
+            }
             self.heard.push_back((id_of_listener(key), LaneEvent::Stopped));
         }
     }
@@ -87,7 +91,25 @@ impl Direct {
     pub(in crate::io) fn allow_last(&mut self, lane: LaneId) {
         if let Some(link) = self.links.all.get_mut(lane.0) {
             link.allow_last(self.limits.hwm);
+        } else if let Some(publisher) = self.publisher_mut(lane) {
+            publisher.allow_last();
         }
+    }
+
+    pub(in crate::io) fn give_up(&mut self, registry: &Registry, lane: LaneId) {
+        let links: Vec<u32> = self.publisher_mut(lane).iter().flat_map(|it| it.links()).collect();
+        for index in links {
+            self.drain(registry, index);
+            if let Some((number, publisher)) = self.links.all[index].subscriber.zip(self.publisher_mut(lane))
+            {
+                publisher.drop_queue(number);
+            }
+            self.go_on_closing(registry, index);
+        }
+    }
+
+    fn publisher_mut(&mut self, lane: LaneId) -> Option<&mut Publisher> {
+        self.listeners.get_mut(key_of_listener(lane))?.publisher.as_mut()
     }
 
     pub(in crate::io) fn close(
@@ -106,8 +128,8 @@ impl Direct {
         let Some(socket) = listener.socket.take() else { return };
         socket.close(registry);
         (listener.path, listener.backlog) = (None, Backlog::Empty);
-        let subscribers: Vec<u32> =
-            listener.publisher.iter().flat_map(super::publisher::Publisher::links).collect();
+        listener.awaited.clear();
+        let subscribers: Vec<u32> = listener.publisher.iter().flat_map(Publisher::links).collect();
         for (_, link) in std::mem::take(&mut listener.openings) {
             if self.links.all.get(link).is_some_and(|link| link.is_opening && link.owner.is_none()) {
                 self.remove(registry, link.index());

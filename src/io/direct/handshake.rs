@@ -1,13 +1,11 @@
 //! The steps of ZeroMQ's own handshake, under the mechanisms NULL and PLAIN. This module must not know a socket.
 
-use crate::io::lane::Handshake as Failure;
+use crate::io::lane::{FULL_STATUS, Handshake as Failure, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
 const USER: &[u8] = b"wakeful";
-/// The status with which libzmq refuses credentials.
-const REFUSED: &[u8] = b"400";
 
 /// What one end is, as far as its handshakes say it.
 #[derive(Debug, Clone, Copy)]
@@ -16,6 +14,15 @@ pub(super) struct Own {
     pub(super) mechanism: Mechanism,
     pub(super) identity: Option<u8>,
     pub(super) listens: bool,
+    /// Whether it may refuse a dialler for lack of a place.
+    pub(super) may_be_full: bool,
+}
+
+impl Own {
+    /// Returns whether its READY follows its greeting at once, which saves the dialler a step.
+    fn is_ready_at_once(self) -> bool {
+        self.listens && self.mechanism == Mechanism::Null && !self.may_be_full
+    }
 }
 
 /// What a handshake waits for.
@@ -64,7 +71,7 @@ impl Handshake {
     pub(super) fn begin(&mut self, out: &mut Vec<u8>) {
         let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
         out.extend_from_slice(if self.own.listens { &greeting } else { &greeting[..GREETING_BEGINNING] });
-        if self.own.listens && self.own.mechanism == Mechanism::Null {
+        if self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
         self.awaited = Awaited::Greeting;
@@ -98,8 +105,13 @@ impl Handshake {
         Ok(true)
     }
 
-    /// Takes a command. Returns what is known of the peer if the handshake is complete.
-    pub(super) fn take(&mut self, command: Command<'_>, out: &mut Vec<u8>) -> Result<Option<Met>, Failure> {
+    /// Takes a command. A listener that `is_full` refuses the dialler in the end. Returns what is known of the peer if the handshake is complete.
+    pub(super) fn take(
+        &mut self,
+        command: Command<'_>,
+        is_full: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<Met>, Failure> {
         match (self.awaited, command) {
             (Awaited::Hello, Command::Hello { .. }) => self.awaited = Awaited::Decision,
             (Awaited::Welcome, Command::Welcome) => {
@@ -110,8 +122,13 @@ impl Handshake {
                 if !self.own.socket_type.meets(peer.socket_type) {
                     return Err(Failure::WrongType);
                 }
+                if is_full {
+                    self.refuse(FULL_STATUS, out);
+                    return Err(Failure::Full);
+                }
                 return Ok(Some(self.finish(peer, out)));
             }
+            (_, Command::Error { reason: FULL_STATUS }) if !self.own.listens => return Err(Failure::Full),
             (_, Command::Error { reason: [b'3'..=b'5', b'0', b'0'] }) if !self.own.listens => {
                 return Err(Failure::KeyRefused);
             }
@@ -122,8 +139,16 @@ impl Handshake {
 
     /// Tells the dialler the engine's decision about its password.
     pub(super) fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
-        if is_let_in { Command::Welcome } else { Command::Error { reason: REFUSED } }.emit(out);
+        if is_let_in {
+            Command::Welcome.emit(out)
+        } else {
+            self.refuse(REFUSED_STATUS, out)
+        }
         self.awaited = Awaited::Initiate;
+    }
+
+    fn refuse(&self, reason: &[u8], out: &mut Vec<u8>) {
+        zmtp::put_error(out, self.own.mechanism, reason);
     }
 
     /// Keeps a change of a filter until the handshake is complete.
@@ -132,7 +157,7 @@ impl Handshake {
     }
 
     fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> Met {
-        if self.awaited == Awaited::Initiate {
+        if self.own.listens && !self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
         let mut filters = &self.filters[..];

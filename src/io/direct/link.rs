@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use mio::{Registry, Token};
 
-use super::handshake::{Handshake, Met};
+use super::handshake::{Awaited, Handshake, Met};
 use super::input::{Filled, Input, Unread};
 use super::pool::Pool;
+use crate::clock::WatchTime;
 use crate::collections::slots::{Key, Slots};
 use crate::io::block::Block;
 use crate::io::error::SendRefused;
@@ -92,6 +93,8 @@ pub(super) struct Link {
     pub(super) certificate: Option<Arc<PeerCertificate>>,
     /// Whether it counts among the handshakes of its listener.
     pub(super) is_opening: bool,
+    /// Since when its handshake waits for the dialler's next step. `None` while the next step is this engine's.
+    pub(super) awaited_since: Option<WatchTime>,
     pub(super) listing: Listing,
     /// Whether it is on the list of links with work for the next turn.
     pub(super) is_busy: bool,
@@ -113,6 +116,7 @@ impl Link {
             remote: None,
             certificate: None,
             is_opening: false,
+            awaited_since: None,
             listing: Listing::Quiet,
             is_busy: false,
             is_end_told: false,
@@ -125,6 +129,11 @@ impl Link {
 
     pub(super) fn stream_mut(&mut self) -> Option<&mut Stream> {
         self.stream.as_mut()
+    }
+
+    /// Returns what its handshake waits for, while it has one.
+    pub(super) fn awaited(&self) -> Option<Awaited> {
+        if let Stage::Shaking(handshake) = &self.stage { Some(handshake.awaited) } else { None }
     }
 
     /// Returns whether its handshake of TLS is still to be completed.

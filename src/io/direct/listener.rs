@@ -17,8 +17,8 @@ use crate::tls::Tls;
 const OPENING_PATIENCE: Duration = Duration::from_secs(20);
 /// The most handshakes of one listener. Further connections wait in the kernel.
 pub(super) const OPENINGS_MAX: usize = 1024;
-/// After this time, the oldest of them gives way to a connection that waits. So strangers cannot keep peers out, and
-/// a crowd of peers does not push out its own members.
+/// A dialler that has left its next step undone for this time gives way to a connection that waits. So strangers cannot
+/// keep peers out, and a crowd of peers does not push out its own members, however slowly the host turns.
 const OPENING_SAFE: Duration = Duration::from_secs(1);
 /// How long a listener rests when it has found no file descriptor.
 pub(super) const REST: Duration = Duration::from_millis(100);
@@ -42,6 +42,8 @@ pub(super) struct Listener {
     pub(super) backlog: Backlog,
     /// When each link that is opening was accepted, the oldest first. Some have opened or ended since.
     pub(super) openings: VecDeque<(WatchTime, Key)>,
+    /// Since when each of them has waited for its dialler, the longest wait first. Some entries are out of date.
+    pub(super) awaited: VecDeque<(WatchTime, Key)>,
     /// How many are still opening.
     pub(super) opening: usize,
     pub(super) publisher: Option<Publisher>,
@@ -60,6 +62,21 @@ impl Listener {
         }
         self.openings.push_back((now, link));
         self.opening += 1;
+    }
+
+    pub(super) fn note_awaited(&mut self, links: &Links, link: Key, now: WatchTime) {
+        if self.awaited.len() >= 8 * OPENINGS_MAX {
+            self.awaited.retain(|entry| is_awaited(links, *entry));
+        }
+        self.awaited.push_back((now, link));
+    }
+
+    /// Returns the link that has waited for its dialler for the longest time, and since when.
+    pub(super) fn idlest(&mut self, links: &Links) -> Option<(WatchTime, Key)> {
+        while !is_awaited(links, *self.awaited.front()?) {
+            self.awaited.pop_front();
+        }
+        self.awaited.front().copied()
     }
 
     /// Returns the link that has been opening for the longest time, and since when.
@@ -82,8 +99,10 @@ impl Listener {
             Backlog::Maybe => now,
             Backlog::RestsUntil(until) => until,
         };
-        let oldest = self.oldest(links).filter(|_| self.opening >= OPENINGS_MAX);
-        Some(oldest.map_or(rested, |(since, _)| since.plus(OPENING_SAFE).max(rested)))
+        if self.opening < OPENINGS_MAX {
+            return Some(rested);
+        }
+        self.idlest(links).map(|(since, _)| since.plus(OPENING_SAFE).max(rested))
     }
 
     /// Returns when it has work without a wake-up.
@@ -97,4 +116,8 @@ impl Listener {
 
 fn is_opening(links: &Links, link: Key) -> bool {
     links.all.get(link).is_some_and(|link| link.is_opening)
+}
+
+fn is_awaited(links: &Links, (since, link): (WatchTime, Key)) -> bool {
+    links.all.get(link).is_some_and(|link| link.is_opening && link.awaited_since == Some(since))
 }

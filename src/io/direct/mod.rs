@@ -76,6 +76,8 @@ pub(super) struct Direct {
     closing: BinaryHeap<Reverse<(RealTime, Key)>>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
+    /// How many records the publishers have dropped that are gone.
+    dropped: u64,
     /// Lanes with output that leaves at the next flush: publishers with a batch, and subscribers with filters.
     unflushed: Vec<LaneId>,
     /// A link has written its rest since the last turn, so it takes messages again.
@@ -98,6 +100,7 @@ impl Direct {
             undecided: VecDeque::new(),
             closing: BinaryHeap::new(),
             refused: 0,
+            dropped: 0,
             unflushed: Vec::new(),
             has_new_room: false,
             is_blind: false,
@@ -106,6 +109,11 @@ impl Direct {
 
     pub(super) fn resets(&self) -> u64 {
         self.links.resets
+    }
+
+    pub(super) fn dropped(&self) -> u64 {
+        let publishers = self.listeners.iter().filter_map(|(_, listener)| listener.publisher.as_ref());
+        self.dropped + publishers.map(|publisher| publisher.dropped).sum::<u64>()
     }
 
     /// Handles one wake-up from the poller.

@@ -11,7 +11,8 @@ use super::link::{Link, Stage};
 use super::listener::{Backlog, Listener, OPENINGS_MAX, REST};
 use super::publisher::Publisher;
 use super::securing::BATCH_BYTES;
-use super::{ACCEPT_WORK, Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener};
+use super::{ACCEPT_WORK, Direct, FILTER_WORK, SMALL_READ_BYTES, id_of_listener};
+use crate::clock::WatchTime;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::error::IoError;
@@ -63,7 +64,13 @@ impl Direct {
             Dial::Router => SocketType::Router,
             Dial::Sub(_) => SocketType::Sub,
         };
-        let own = Own { socket_type, mechanism: mechanism_of(mechanism)?, identity: None, listens: false };
+        let own = Own {
+            socket_type,
+            mechanism: mechanism_of(mechanism)?,
+            identity: None,
+            listens: false,
+            may_be_full: false,
+        };
         let secret =
             if let Mechanism::PlainDialler(secret) = mechanism { Some(secret.clone()) } else { None };
         check_descriptors(registry)?;
@@ -94,11 +101,13 @@ impl Direct {
     ) -> Result<(LaneId, BindEndpoint), IoError> {
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
-            Listen::Pub { frames, filters_max, .. } => {
-                (SocketType::Pub, None, Some(Publisher::new(frames, filters_max)))
+            Listen::Pub { frames, filters_max, subscribers_max, .. } => {
+                (SocketType::Pub, None, Some(Publisher::new(frames, filters_max, subscribers_max)))
             }
         };
-        let own = Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true };
+        let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
+        let own =
+            Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, may_be_full };
         check_descriptors(registry)?;
         let path = ipc::prepare(endpoint)?;
         let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);
@@ -120,6 +129,7 @@ impl Direct {
             frame_bytes_max: limit_of(frame_bytes_max),
             backlog: Backlog::Empty,
             openings: VecDeque::new(),
+            awaited: VecDeque::new(),
             opening: 0,
             publisher,
             is_attended: false,
@@ -170,7 +180,15 @@ impl Direct {
         let (now, mut has_tried) = (self.moment.watched, false);
         while let Some(listener) = self.listeners.get_mut(key).filter(|_| *left > 0) {
             let is_due = listener.accepts_at(&self.links, now).is_some_and(|at| at <= now);
-            let Some(socket) = listener.socket.as_ref().filter(|_| is_due) else { break };
+            if !is_due {
+                break;
+            }
+            let idlest = listener.idlest(&self.links).filter(|_| listener.opening >= OPENINGS_MAX);
+            if idlest.is_some_and(|idlest| self.goes_on(registry, idlest, left)) {
+                continue;
+            }
+            let listener = &mut self.listeners[key.index()];
+            let Some(socket) = &listener.socket else { break };
             *left = left.saturating_sub(ACCEPT_WORK);
             let (mut stream, remote) = match socket.accept() {
                 Accept::Stream(stream, remote) => (stream, remote),
@@ -207,11 +225,10 @@ impl Direct {
                 self.links.attend(link.index());
             }
             listener.note_opening(&self.links, link, now);
-            if let Some((_, oldest)) =
-                listener.oldest(&self.links).filter(|_| listener.opening > OPENINGS_MAX)
-            {
-                *left = left.saturating_sub(STEP_WORK);
-                self.end(registry, oldest.index(), Failure::CutOff);
+            self.await_dialler(link.index());
+            if let Some((_, idlest)) = idlest {
+                self.end(registry, idlest.index(), Failure::CutOff);
+                self.heard.push_back((id_of_listener(key), LaneEvent::Evicted));
             }
         }
         if has_tried {
@@ -219,17 +236,46 @@ impl Direct {
         }
     }
 
+    /// Takes what has arrived on a link that is about to give way. Returns whether that was its dialler's next step.
+    fn goes_on(&mut self, registry: &Registry, (since, key): (WatchTime, Key), left: &mut usize) -> bool {
+        if self.links.all[key.index()].is_securing() {
+            // Such a step is dear. The listener goes on when it has queued again.
+            *left = 0;
+            self.step_tls(registry, key.index());
+        } else {
+            self.step(registry, key.index(), left);
+        }
+        self.links.all.get(key).is_none_or(|link| !link.is_opening || link.awaited_since != Some(since))
+    }
+
+    /// Notes that the next step of a link's handshake is its dialler's. Bytes that complete no step do not count.
+    pub(super) fn await_dialler(&mut self, index: u32) {
+        let (now, key) = (self.moment.watched, self.links.all.key_at(index));
+        let link = &mut self.links.all[index];
+        let listener = link.listener.filter(|_| link.is_opening).and_then(|key| self.listeners.get_mut(key));
+        if let Some((listener, key)) = listener.zip(key).filter(|_| link.awaited_since != Some(now)) {
+            link.awaited_since = Some(now);
+            listener.note_awaited(&self.links, key, now);
+        }
+    }
+
     /// Continues ZeroMQ's handshake with the input that has come.
     pub(super) fn shake(&mut self, registry: &Registry, index: u32) {
         let link = &mut self.links.all[index];
-        if matches!(link.stage, Stage::Shaking(Handshake { awaited: Awaited::Connection, .. })) {
+        if link.awaited() == Some(Awaited::Connection) {
             match (link.stream().and_then(Stream::is_connected), &mut link.stage) {
                 (Some(true), Stage::Shaking(handshake)) => handshake.begin(&mut self.links.out),
                 (Some(_), _) => return self.end(registry, index, Failure::CutOff),
                 (None, _) => return,
             }
         }
+        let before = self.links.all[index].awaited();
         let shaken = self.take_handshake(index);
+        match self.links.all[index].awaited() {
+            Some(Awaited::Decision) => self.links.all[index].awaited_since = None,
+            awaited if awaited != before || matches!(shaken, Ok(Some(_))) => self.await_dialler(index),
+            _ => {}
+        }
         self.links.put(registry, index);
         let is_flushed = self.links.flush(registry, index);
         self.links.want_room(registry, index, !is_flushed);
@@ -245,9 +291,11 @@ impl Direct {
     fn take_handshake(&mut self, index: u32) -> Result<Option<Met>, Failure> {
         loop {
             let key = self.links.all.key_at(index);
-            let Link { stage: Stage::Shaking(handshake), input, .. } = &mut self.links.all[index] else {
+            let Link { stage: Stage::Shaking(handshake), input, listener, .. } = &mut self.links.all[index]
+            else {
                 return Ok(None);
             };
+            let publisher = listener.and_then(|key| self.listeners.get(key)?.publisher.as_ref());
             let needed = match handshake.awaited {
                 Awaited::Connection | Awaited::Tls | Awaited::Decision => return Ok(None),
                 Awaited::Greeting => {
@@ -265,7 +313,11 @@ impl Direct {
                     Ok(Decoded::Needs(needed)) => needed,
                     Ok(Decoded::Command { body, used }) => {
                         let command = Command::parse(&input.bytes()[body]).map_err(|_| Failure::Broken)?;
-                        let met = handshake.take(command, &mut self.links.out)?;
+                        let met = handshake.take(
+                            command,
+                            publisher.is_some_and(Publisher::is_full),
+                            &mut self.links.out,
+                        )?;
                         if handshake.awaited == Awaited::Decision {
                             // The password stays in the input until the engine asks for it.
                             self.undecided.extend(key);
@@ -353,7 +405,7 @@ impl Direct {
         let link = &mut self.links.all[index];
         let listener = link.listener.and_then(|listener| self.listeners.get(listener));
         if let (Stage::Silent(met), Some(listener)) = (&link.stage, listener) {
-            link.stage = Stage::Open(*met);
+            (link.stage, link.awaited_since) = (Stage::Open(*met), None);
             self.arrivals.push_back(Arrival {
                 lane: LaneId(key),
                 listener: listener.owner,
@@ -387,6 +439,7 @@ impl Direct {
             self.end(registry, key.index(), Failure::KeyRefused);
             return Some(Answered::WrongSecret);
         }
+        self.await_dialler(key.index());
         let link = &self.links.all[key.index()];
         if !link.input.is_empty() || link.may_have_input() {
             self.links.attend(key.index());

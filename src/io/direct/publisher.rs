@@ -2,7 +2,7 @@
 //! what a message means.
 //!
 //! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
-//! queued, and only what a queue refuses is dropped.
+//! queued. What a queue refuses is dropped, and so is the queue of a link that ends. Each dropped record is counted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
@@ -21,6 +21,8 @@ use crate::io::block::Block;
 use crate::io::lane::SubscriberCounts;
 use crate::wire::{RESERVED_TOPIC, zmtp};
 
+/// What a write to a link returns if its socket is broken.
+const BROKEN: usize = usize::MAX;
 /// A batch of this size leaves at once.
 const BATCH_BYTES: usize = 64 << 10;
 /// wakeful's subscriber sets the beacon's filter last, and counts at once. After any other filter, a subscriber counts
@@ -46,19 +48,28 @@ struct Subscriber {
     counts_at: Option<(WatchTime, WatchTime)>,
 }
 
+#[derive(Clone, Copy)]
+struct Batched {
+    /// Where it begins in the bytes of the batch.
+    at: usize,
+    /// How many of the host's records it carries.
+    records: u32,
+    /// Its number in the store, if a subscriber has had to queue it.
+    stored: Option<u32>,
+}
+
 #[derive(Default)]
 struct Batch {
     bytes: Block,
-    /// Where each message begins, and its number in the store if a subscriber has had to queue it.
-    messages: Vec<(usize, Option<u32>)>,
+    messages: Vec<Batched>,
     /// The subscribers that have messages in it.
     readers: Vec<u32>,
 }
 
 impl Batch {
     fn bytes_of(&self, run: &Range<u32>) -> &[u8] {
-        let end = self.messages.get(run.end as usize).map_or(self.bytes.len(), |(at, _)| *at);
-        &self.bytes[self.messages[run.start as usize].0..end]
+        let end = self.messages.get(run.end as usize).map_or(self.bytes.len(), |next| next.at);
+        &self.bytes[self.messages[run.start as usize].at..end]
     }
 }
 
@@ -69,6 +80,7 @@ pub(super) struct Publisher {
     store: Store,
     frames_max: usize,
     filters_max: usize,
+    subscribers_max: usize,
     /// How many subscribers count, and each change of that number which the caller has not taken.
     count: usize,
     pub(super) changes: Vec<usize>,
@@ -76,11 +88,12 @@ pub(super) struct Publisher {
     pub(super) counts_at: Option<WatchTime>,
     /// Subscribers that have gone and still have filters.
     gone: Vec<u32>,
+    /// The records that were dropped, once for each subscriber.
     pub(super) dropped: u64,
 }
 
 impl Publisher {
-    pub(super) fn new(frames_max: u32, filters_max: u32) -> Self {
+    pub(super) fn new(frames_max: u32, filters_max: u32, subscribers_max: Option<u32>) -> Self {
         Self {
             subscribers: Slab::new(),
             filters: Filters::default(),
@@ -88,12 +101,22 @@ impl Publisher {
             store: Store::default(),
             frames_max: frames_max as usize,
             filters_max: filters_max as usize,
+            subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             count: 0,
             changes: Vec::new(),
             counts_at: None,
             gone: Vec::new(),
             dropped: 0,
         }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.subscribers.len() - self.gone.len() >= self.subscribers_max
+    }
+
+    /// Lets the last messages of a publisher pass the bound of the queues.
+    pub(super) fn allow_last(&mut self) {
+        self.frames_max = usize::MAX;
     }
 
     /// Adds the subscriber behind a link, and returns its number.
@@ -120,10 +143,20 @@ impl Publisher {
             self.count -= 1;
             self.changes.push(self.count);
         }
+        self.drop_queue(number);
+        self.gone.push(number);
+    }
+
+    /// Drops what waits for a subscriber. A message may be cut off by that, so its link must carry nothing more.
+    pub(super) fn drop_queue(&mut self, number: u32) {
+        let subscriber = &mut self.subscribers[number as usize];
+        subscriber.at = 0;
         for message in mem::take(&mut subscriber.queue) {
+            let records = u64::from(self.store.records(message));
+            subscriber.dropped += records;
+            self.dropped += records;
             self.store.release(message);
         }
-        self.gone.push(number);
     }
 
     /// Sets or removes a filter. Returns false if the subscriber has too many.
@@ -230,7 +263,14 @@ impl Publisher {
 
     /// Adds a message to the batch, if a subscriber wants it. Flushes a full batch.
     #[inline]
-    pub(super) fn publish(&mut self, registry: &Registry, links: &mut Links, topic: &[u8], parts: &[&[u8]]) {
+    pub(super) fn publish(
+        &mut self,
+        registry: &Registry,
+        links: &mut Links,
+        topic: &[u8],
+        parts: &[&[u8]],
+        records: u32,
+    ) {
         let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
             is_wanted = true;
@@ -248,9 +288,10 @@ impl Publisher {
             if number == 0 {
                 self.batch.bytes = links.pool.take_rest();
             }
-            self.batch.messages.push((self.batch.bytes.len(), None));
+            self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
-            if self.batch.bytes.len() >= BATCH_BYTES {
+            // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
+            if self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.frames_max / 2 {
                 self.flush(registry, links);
             }
         }
@@ -269,10 +310,14 @@ impl Publisher {
                     || overflows() && self.drain(registry, links, number);
                 let slices = runs.iter().map(|run| self.batch.bytes_of(run));
                 let written = if is_clear { links.write(link, slices.clone()) } else { 0 };
-                if written < slices.map(<[u8]>::len).sum() {
+                if written == BROKEN {
+                    self.drop_runs(number, &runs);
+                } else if written < slices.map(<[u8]>::len).sum() {
                     self.enqueue(number, &runs, written);
                     links.want_room(registry, link, true);
                 }
+            } else {
+                self.drop_runs(number, &runs);
             }
             runs.clear();
             self.subscribers[number as usize].runs = runs;
@@ -287,21 +332,31 @@ impl Publisher {
         let subscriber = &mut self.subscribers[number as usize];
         for message in runs.iter().flat_map(Range::clone) {
             let bytes = self.batch.bytes_of(&(message..message + 1));
+            let Batched { records, stored, .. } = self.batch.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
             } else if subscriber.queue.len() < self.frames_max {
-                let stored =
-                    self.batch.messages[message as usize].1.unwrap_or_else(|| self.store.insert(bytes));
-                self.batch.messages[message as usize].1 = Some(stored);
+                let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records));
+                self.batch.messages[message as usize].stored = Some(stored);
                 self.store.retain(stored);
                 // Bytes were written only if the queue was empty, so only its first message can have begun.
                 subscriber.at += mem::take(&mut written);
                 subscriber.queue.push_back(stored);
             } else {
-                subscriber.dropped += 1;
-                self.dropped += 1;
+                subscriber.dropped += u64::from(records);
+                self.dropped += u64::from(records);
             }
         }
+    }
+
+    /// Drops the messages of `runs`, because the link of their subscriber has ended.
+    #[cold]
+    fn drop_runs(&mut self, number: u32, runs: &[Range<u32>]) {
+        let messages =
+            runs.iter().flat_map(Range::clone).map(|message| self.batch.messages[message as usize]);
+        let records: u64 = messages.map(|message| u64::from(message.records)).sum();
+        self.subscribers[number as usize].dropped += records;
+        self.dropped += records;
     }
 
     /// Writes what is queued for a subscriber. Returns whether nothing is left.
@@ -314,7 +369,12 @@ impl Publisher {
         }
         let mut skipped = *at;
         let slices = queue.iter().map(|message| &self.store.get(*message)[mem::take(&mut skipped)..]);
-        *at = at.saturating_add(links.write(*link, slices));
+        let written = links.write(*link, slices);
+        if written == BROKEN {
+            self.drop_queue(number);
+            return true;
+        }
+        *at += written;
         while let Some(&first) = queue.front() {
             let Some(beyond) = at.checked_sub(self.store.get(first).len()) else { return false };
             *at = beyond;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mio::Registry;
 
-use super::handshake::{Awaited, Handshake};
+use super::handshake::Awaited;
 use super::input::Unread;
 use super::link::{Costly, Link, Stage};
 use super::{ACCEPT_WORK, Direct, STEP_WORK, key_of_listener};
@@ -78,12 +78,12 @@ impl Direct {
         }
     }
 
-    fn step_tls(&mut self, registry: &Registry, index: u32) {
+    pub(super) fn step_tls(&mut self, registry: &Registry, index: u32) {
         let link = &mut self.links.all[index];
         if !link.is_securing() {
             return self.links.attend(index);
         }
-        if matches!(link.stage, Stage::Shaking(Handshake { awaited: Awaited::Connection, .. })) {
+        if link.awaited() == Some(Awaited::Connection) {
             match link.stream().and_then(Stream::is_connected) {
                 Some(true) => await_tls(link),
                 Some(false) => return self.end(registry, index, Failure::CutOff),
@@ -94,6 +94,11 @@ impl Direct {
         let shaken = stream.shake();
         let (certificate, holds_input, has_output) =
             (stream.certificate(), stream.holds_input(), stream.has_output());
+        // A handshake of TLS has few answers, and each follows a whole step of the dialler.
+        if stream.take_written() || shaken == Ok(true) {
+            self.await_dialler(index);
+        }
+        let link = &mut self.links.all[index];
         match (shaken, &mut link.stage) {
             (Err(failure), _) => self.end(registry, index, Failure::Tls(failure)),
             (Ok(true), Stage::Shaking(handshake)) => {

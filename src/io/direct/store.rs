@@ -10,10 +10,17 @@ const CLASS_MIN: u32 = 6;
 const CLASSES: usize = 15;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
+struct Stored {
+    bytes: Block,
+    /// How many of the host's records it carries.
+    records: u32,
+    /// How many subscribers wait for it.
+    waiting: u32,
+}
+
 #[derive(Default)]
 pub(super) struct Store {
-    /// Each message, and how many wait for it.
-    messages: Slab<(Block, u32)>,
+    messages: Slab<Stored>,
     spares: [Vec<Block>; CLASSES],
     spare_bytes: usize,
 }
@@ -24,30 +31,34 @@ fn class_of(bytes: usize) -> usize {
 
 impl Store {
     /// Copies a message for which nobody waits yet, and returns its number.
-    pub(super) fn insert(&mut self, message: &[u8]) -> u32 {
+    pub(super) fn insert(&mut self, message: &[u8], records: u32) -> u32 {
         let mut bytes = self.spares.get_mut(class_of(message.len())).and_then(Vec::pop).unwrap_or_default();
         self.spare_bytes -= bytes.capacity();
         // The bound on the bytes of a queue should hold for its memory, too. So a buffer grows no more than it must.
         bytes.reserve_exact(message.len().max(1 << CLASS_MIN));
         bytes.extend_from_slice(message);
-        self.messages.insert((bytes, 0)) as u32
+        self.messages.insert(Stored { bytes, records, waiting: 0 }) as u32
     }
 
     pub(super) fn get(&self, number: u32) -> &[u8] {
-        &self.messages[number as usize].0
+        &self.messages[number as usize].bytes
+    }
+
+    pub(super) fn records(&self, number: u32) -> u32 {
+        self.messages[number as usize].records
     }
 
     pub(super) fn retain(&mut self, number: u32) {
-        self.messages[number as usize].1 += 1;
+        self.messages[number as usize].waiting += 1;
     }
 
     pub(super) fn release(&mut self, number: u32) {
-        let waiting = &mut self.messages[number as usize].1;
+        let waiting = &mut self.messages[number as usize].waiting;
         *waiting -= 1;
         if *waiting > 0 {
             return;
         }
-        let (mut bytes, _) = self.messages.remove(number as usize);
+        let mut bytes = self.messages.remove(number as usize).bytes;
         let spares = self.spares.get_mut(class_of(bytes.capacity()));
         if let Some(spares) = spares.filter(|_| self.spare_bytes + bytes.capacity() <= SPARE_BYTES_MAX) {
             bytes.clear();

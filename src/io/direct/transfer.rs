@@ -85,7 +85,11 @@ impl Direct {
                 }
                 Filled::Bytes(read) => bytes += read,
                 Filled::Empty => {
-                    self.links.all[index].listing = Listing::Quiet;
+                    let link = &mut self.links.all[index];
+                    link.listing = Listing::Quiet;
+                    if link.is_opening && link.awaited_since.is_none() {
+                        self.await_dialler(index);
+                    }
                     return Reading::Nothing;
                 }
                 Filled::Ended => {
@@ -167,9 +171,7 @@ impl Direct {
         head: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendRefused> {
-        let Some(link) = self.links.all.get_mut(lane.0) else {
-            return self.publish(registry, lane, head, parts);
-        };
+        let link = self.links.all.get_mut(lane.0).ok_or(SendRefused::NoLane)?;
         match (&link.stage, to) {
             // A dialling ROUTER reaches a listener only by the identity that the listener has shown.
             (Stage::Open(Met { identity, .. }) | Stage::Spoiled(Met { identity, .. }), Some([wanted]))
@@ -190,19 +192,20 @@ impl Direct {
     }
 
     #[inline]
-    fn publish(
+    pub(in crate::io) fn publish(
         &mut self,
         registry: &Registry,
         lane: LaneId,
         topic: &[u8],
         parts: &[&[u8]],
+        records: u32,
     ) -> Result<(), SendRefused> {
         let listener =
             self.listeners.get_mut(key_of_listener(lane)).filter(|listener| listener.socket.is_some());
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoLane)?;
         let had_batch = publisher.has_batch();
-        publisher.publish(registry, &mut self.links, topic, parts);
+        publisher.publish(registry, &mut self.links, topic, parts, records);
         if !had_batch && publisher.has_batch() && !self.unflushed.contains(&lane) {
             self.unflushed.push(lane);
         }

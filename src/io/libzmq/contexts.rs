@@ -52,14 +52,14 @@ impl Contexts {
         Ok(())
     }
 
-    /// Returns the next authentication socket with a request, and reads the request. Starts after the context
+    /// Returns the next context with an authentication request, and reads the request. Starts after the context
     /// that was answered last, so that all get their turn.
-    pub(super) fn next_request(&mut self) -> Option<&mut ZapSocket> {
+    pub(super) fn next_request(&mut self) -> Option<usize> {
         let count = self.all.len();
         let mut others = (1..=count).map(|step| (self.answered + step) % count);
         self.answered =
             others.find(|at| self.all[*at].authentication.as_mut().is_some_and(ZapSocket::read))?;
-        self.all[self.answered].authentication.as_mut()
+        Some(self.answered)
     }
 
     pub(super) fn authentication(&mut self, number: usize) -> Option<&mut ZapSocket> {

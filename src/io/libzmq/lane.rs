@@ -3,6 +3,7 @@
 //!
 //! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::monitor::{self, Handshakes};
@@ -12,7 +13,8 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::calls::{catch_panic, retry};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
-use crate::io::lane::{Dial, KEEP_ALIVE, Limits, Listen, Mechanism};
+use crate::io::lane::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism};
+use crate::rng::random;
 
 /// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
 /// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
@@ -25,6 +27,10 @@ const BACKLOG: i32 = 1024;
 /// The bytes that encryption adds to a frame: a header of 16 bytes, the flags and a code of 16 bytes. libzmq
 /// checks the size of the encrypted frame.
 const CURVE_BYTES: i64 = 33;
+/// libzmq aborts if a peer disconnects at the very moment at which a linger ends within a message of several frames.
+/// A publisher's full queues stop within such messages, and its subscribers often have the same deadline. So its linger
+/// is longer by a time drawn from this range.
+const SPREAD_MS: Range<u64> = 30..100;
 
 /// The options to open a lane with.
 pub(super) struct Plan<'k> {
@@ -35,6 +41,7 @@ pub(super) struct Plan<'k> {
     pub(super) frame_bytes_max: u32,
     /// The high-water marks for sending and receiving, if the lane has its own.
     marks: Option<(u32, u32)>,
+    subscribers_max: Option<u32>,
     pub(super) owner: u32,
     pub(super) mechanism: Mechanism<'k>,
 }
@@ -55,7 +62,17 @@ impl<'k> Plan<'k> {
         let ipv6 = endpoint.is_ipv6();
         // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
         let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
-        Self { socket, dialled: true, marks, identity: None, ipv6, frame_bytes_max, owner, mechanism }
+        Self {
+            socket,
+            dialled: true,
+            marks,
+            subscribers_max: None,
+            identity: None,
+            ipv6,
+            frame_bytes_max,
+            owner,
+            mechanism,
+        }
     }
 
     pub(super) fn listen(
@@ -70,17 +87,29 @@ impl<'k> Plan<'k> {
             Listen::Pub { .. } => (zmq::PUB, None),
         };
         let ipv6 = endpoint.is_ipv6();
-        let marks = if let Listen::Pub { frames, filters_queued, .. } = kind {
-            Some((frames, filters_queued))
-        } else {
-            None
+        let (marks, subscribers_max) = match kind {
+            Listen::Pub { frames, filters_queued, subscribers_max, .. } => {
+                (Some((frames, filters_queued)), subscribers_max)
+            }
+            Listen::Router { .. } => (None, None),
         };
-        Self { socket, dialled: false, marks, identity, ipv6, frame_bytes_max, owner, mechanism }
+        Self {
+            socket,
+            dialled: false,
+            marks,
+            subscribers_max,
+            identity,
+            ipv6,
+            frame_bytes_max,
+            owner,
+            mechanism,
+        }
     }
 
     /// Returns whether clients of this lane must pass authentication.
     pub(super) fn needs_zap(&self) -> bool {
         matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
+            || self.subscribers_max.is_some()
     }
 
     fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
@@ -166,6 +195,8 @@ pub(super) struct Lane {
     /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
     pub(super) known: bool,
     pub(super) handshakes: Handshakes,
+    pub(super) subscribers_max: Option<u32>,
+    kind: zmq::SocketType,
     /// The place of a lane that listens at `ipc://*`.
     pub(super) path: Option<TemporaryPath>,
 }
@@ -195,6 +226,8 @@ impl Lane {
             input: Input::Quiet,
             known: false,
             handshakes: Handshakes::default(),
+            subscribers_max: plan.subscribers_max,
+            kind: plan.socket,
             path: None,
         })
     }
@@ -226,6 +259,21 @@ impl Lane {
     pub(super) fn connect(&self, endpoint: &Endpoint) -> Result<(), IoError> {
         let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
         catch_panic(|| socket.connect(endpoint.as_str()))
+    }
+
+    /// Returns how long libzmq goes on sending after the close. Nothing can shorten that time later, and a context
+    /// ends only after it. So only a publisher gets more than a dropped engine waits: all others have had the
+    /// confirmation of their peers, or their time for it.
+    pub(super) fn linger(&self, wanted: Linger) -> Duration {
+        match self.kind {
+            // It has only filters to send, and waits the whole time if its publisher has gone.
+            zmq::SUB => Duration::ZERO,
+            zmq::PUB if wanted != Linger::None => {
+                wanted.time()
+                    + Duration::from_millis(SPREAD_MS.start + random() % (SPREAD_MS.end - SPREAD_MS.start))
+            }
+            _ => wanted.time().min(LAST_RECORDS),
+        }
     }
 
     /// Returns whether a record can be read now. The call makes libzmq process all pending commands,

@@ -27,7 +27,8 @@ use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
 use super::ipc;
 use super::lane::{
-    Answered, Credential, Dial, Handshake, LaneEvent, LaneId, Limits, Linger, Listen, Mechanism,
+    Answered, Credential, Dial, FULL_STATUS, Handshake, LaneEvent, LaneId, Limits, Linger, Listen, Mechanism,
+    REFUSED_STATUS,
 };
 use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::collections::slots::{Key, Slots};
@@ -219,14 +220,14 @@ impl Libzmq {
     }
 
     pub(super) fn close(&mut self, registry: &Registry, lane: LaneId, linger: Linger) {
-        let Some(Lane { socket, input, .. }) = self.lane_mut(lane) else { return };
-        let Some(socket) = socket.take() else { return };
-        *input = Input::Quiet;
+        let Some(lane) = self.lane_mut(lane) else { return };
+        let Some(socket) = lane.socket.take() else { return };
+        lane.input = Input::Quiet;
         // The socket closes when this function returns. Its monitor reports `Stopped` once the connections
         // are gone, too.
         forget(registry, &socket);
         // This fails only while the context ends. Then no record leaves anyway.
-        let _ = socket.set_linger(linger.time().as_millis().try_into().unwrap_or(i32::MAX));
+        let _ = socket.set_linger(lane.linger(linger).as_millis().try_into().unwrap_or(i32::MAX));
     }
 
     /// Leaks every socket and context, and makes no call on them.
@@ -248,15 +249,29 @@ impl Libzmq {
 
     pub(super) fn answer_authentication(
         &mut self,
+        registry: &Registry,
         is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
-        let authentication = self.contexts.next_request()?;
+        let context = self.contexts.next_request()?;
+        let asked = self.contexts.authentication(context)?.credential().map(|(lane, _)| lane);
+        if let Some(lane) =
+            asked.filter(|lane| self.lanes.get(*lane).is_some_and(|it| it.subscribers_max.is_some()))
+        {
+            // The count of subscribers must include the connection that asks.
+            self.hear_up_to(registry, lane.index(), MONITOR_EVENTS_MAX);
+        }
+        let authentication = self.contexts.authentication(context)?;
         let credential = authentication.credential();
         let let_in = credential.filter(|(lane, key)| {
             let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
             lane.is_some_and(|lane| is_let_in(lane.owner, key))
         });
-        authentication.answer(let_in.map(|(_, key)| key));
+        let lane = let_in.and_then(|(lane, _)| self.lanes.get_mut(lane));
+        if lane.is_some_and(|lane| lane.subscribers_max.is_some_and(|most| !lane.handshakes.admit(most))) {
+            authentication.answer(Err(FULL_STATUS));
+            return Some(Answered::Closed);
+        }
+        authentication.answer(let_in.map(|(_, key)| key).ok_or(REFUSED_STATUS));
         Some(match (let_in, credential) {
             (Some(_), _) => Answered::Allowed,
             (None, Some((_, Credential::Secret(_)))) => Answered::WrongSecret,

@@ -16,16 +16,35 @@ pub(super) struct Handshakes {
     open: Vec<i32>,
     /// Reported failures whose disconnect is still to come.
     failed: usize,
+    /// All connections, and those that authentication has admitted and whose handshake goes on.
+    connections: usize,
+    admitted: usize,
 }
 
 impl Handshakes {
+    /// Takes one of `places` for a connection in its handshake. Returns false if none is free.
+    pub(super) fn admit(&mut self, places: u32) -> bool {
+        // The handshake of an admitted connection may have failed.
+        self.admitted = self.admitted.min(self.open.len().saturating_sub(1));
+        let is_free = self.connections.saturating_sub(self.open.len()) + self.admitted < places as usize;
+        self.admitted += usize::from(is_free);
+        is_free
+    }
+
     /// Notes an event. Returns whether it ends a handshake whose failure libzmq has not reported.
     pub(super) fn reveals_failure(&mut self, event: LaneEvent) -> bool {
         match event {
-            LaneEvent::Accepted { fd } => self.open.push(fd),
-            LaneEvent::Connected => drop(self.open.pop()),
+            LaneEvent::Accepted { fd } => {
+                self.open.push(fd);
+                self.connections += 1;
+            }
+            LaneEvent::Connected => {
+                self.open.pop();
+                self.admitted = self.admitted.saturating_sub(1);
+            }
             LaneEvent::HandshakeFailed(_) => self.failed += 1,
             LaneEvent::Disconnected { fd } => {
+                self.connections = self.connections.saturating_sub(1);
                 let was_open =
                     self.open.iter().rposition(|open| *open == fd).map(|at| self.open.remove(at)).is_some();
                 if self.failed == 0 {
@@ -37,12 +56,7 @@ impl Handshakes {
                     self.open.pop();
                 }
             }
-            LaneEvent::Unreachable
-            | LaneEvent::Stopped
-            | LaneEvent::UsedDescriptors
-            | LaneEvent::BadSubscriber
-            | LaneEvent::Ending
-            | LaneEvent::Subscribers(_) => {}
+            _ => {}
         }
         false
     }
@@ -58,6 +72,9 @@ const PROTOCOL: u16 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as u16;
 const AUTH: u16 = SocketEvent::HANDSHAKE_FAILED_AUTH as u16;
 /// `ZMQ_PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH`. The binding has no name for it.
 const MECHANISM_MISMATCH: i32 = 0x1100_0002;
+
+/// `FULL_STATUS` as the value of an event.
+const FULL: i32 = 500;
 
 /// The events that libzmq sends to the monitor. Useless events are left out, such as the announcement of a
 /// retry that never comes. Failed accepts are left out, too. Without free file descriptors, libzmq would
@@ -89,6 +106,7 @@ fn translate(kind: u16, value: i32, dialled: bool) -> Option<LaneEvent> {
         // A listening socket reports this only for itself, when it closes.
         CLOSED if dialled => Some(LaneEvent::Unreachable),
         ACCEPTED => Some(LaneEvent::Accepted { fd: value }),
+        AUTH if value == FULL => Some(LaneEvent::HandshakeFailed(Handshake::Full)),
         AUTH => Some(LaneEvent::HandshakeFailed(Handshake::KeyRefused)),
         PROTOCOL if value == MECHANISM_MISMATCH => Some(LaneEvent::HandshakeFailed(Handshake::Mechanism)),
         PROTOCOL => Some(LaneEvent::HandshakeFailed(Handshake::Broken)),

@@ -16,7 +16,8 @@ use crate::io::{Io, Lanes};
 const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
 
-const PUBLISHER: Listen = Listen::Pub { frames: 1000, filters_queued: 16, filters_max: 16 };
+const PUBLISHER: Listen =
+    Listen::Pub { frames: 1000, filters_queued: 16, filters_max: 16, subscribers_max: None };
 
 impl Io {
     fn libzmq(&self) -> &Libzmq {

@@ -81,19 +81,19 @@ impl ZapSocket {
         Some((Key::from_u64(domain)?, credential))
     }
 
-    /// Answers the last request: admits the owner of this key, or refuses the client. Every later record of
-    /// an admitted client carries its key. A client that has gone gets no answer.
-    pub(super) fn answer(&self, let_in: Option<Credential<'_>>) {
+    /// Answers the last request: admits the owner of this key, or refuses the client with this status. Every later
+    /// record of an admitted client carries its key. A client that has gone gets no answer.
+    pub(super) fn answer(&self, let_in: Result<Credential<'_>, &[u8]>) {
         let question = self.question.look();
         let request = question.parts.get(REQUEST).unwrap_or_default();
         let key: [u8; KEY_CHARS];
         let (status, text, user): (&[u8], &[u8], &[u8]) = match let_in {
-            Some(Credential::Secret(_) | Credential::Nothing) => (b"200", b"OK", b""),
-            Some(Credential::Key(known)) => {
+            Ok(Credential::Secret(_) | Credential::Nothing) => (b"200", b"OK", b""),
+            Ok(Credential::Key(known)) => {
                 key = known.to_z85();
                 (b"200", b"OK", &key)
             }
-            None => (b"400", b"not allowed", b""),
+            Err(status) => (status, b"not allowed", b""),
         };
         let answer: [&[u8]; 6] = [VERSION, request, status, text, user, b""];
         let _ = send_whole(&self.socket, Some(self.question.peer()), b"", &answer);

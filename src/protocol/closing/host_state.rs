@@ -47,6 +47,7 @@ pub(crate) fn abandon(core: &mut Core) {
     core.ends.forget_all();
     core.events.clear();
     stop(core, ClockTime::START);
+    core.ends.publishers.clear();
     finish_stops(core);
     core.events.clear();
 }
@@ -70,16 +71,21 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         }
         let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
         for index in all {
-            mark_stopped(core, index);
+            mark_stopped(core, index, last_records_until(core, until));
         }
     }
     part(core, |_| true, LostReason::Stopped, until);
     closing::stop(core, until);
 }
 
+/// Returns `until`, or the deadline of a host that leaves if that is later.
+fn last_records_until(core: &Core, until: ClockTime) -> ClockTime {
+    core.host.leaving.map_or(until, |leaving| leaving.until.max(until))
+}
+
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
-fn mark_stopped(core: &mut Core, index: TopologyIx) {
-    publishing::stop(core, index);
+fn mark_stopped(core: &mut Core, index: TopologyIx, until: ClockTime) {
+    publishing::stop(core, index, until);
     core.ends.draining.retain(|each| *each != index);
     let topology = core.topologies.get_mut(index);
     if let Some(body) = &mut topology.body {
@@ -116,9 +122,9 @@ pub(crate) fn finish_stops(core: &mut Core) -> bool {
             close_listening(core, lane);
         }
     }
-    let Some(unfinished) =
-        core.host.undone.take_if(|_| core.ends.stopping.is_empty() && core.sessions.is_unused())
-    else {
+    publishing::finish(core, core.watch.moment().now);
+    let is_done = core.ends.stopping.is_empty() && core.ends.publishers.is_empty();
+    let Some(unfinished) = core.host.undone.take_if(|_| is_done && core.sessions.is_unused()) else {
         return false;
     };
     // Clear the timers only now, because the sweep adds reminders and retries.
@@ -149,13 +155,10 @@ fn close_listening(core: &mut Core, lane: LaneIx) {
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_stuck(core);
-    mark_stopped(core, topology);
+    let until = last_records_until(core, core.clock_now().plus(ORDERLY));
+    mark_stopped(core, topology, until);
     let own = core.topologies.node(topology).map(|node| node.loopback);
     core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
-    let until = core
-        .clock_now()
-        .plus(ORDERLY)
-        .max(core.host.leaving.map_or(ClockTime::START, |leaving| leaving.until));
     part(core, |connection| connection.topology == topology, LostReason::Unregistered, until);
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.topology == topology) {
         (intent.phase, intent.waiting_hello) = (IntentPhase::Retired, None);

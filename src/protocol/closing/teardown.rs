@@ -158,12 +158,11 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Returns when a turn must end a closed lane whose peer has not closed. That time is real, so it can lie before
-/// the time of a host's turn. An engine that has stopped asks for no turn: its lanes end when it is dropped.
+/// the time of a host's turn.
 #[inline]
 pub(crate) fn lane_closes_at(core: &mut Core) -> Option<ClockTime> {
     let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
-    let at = if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) };
-    (core.host.state != HostState::Stopped).then_some(at)
+    Some(if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) })
 }
 
 /// Adds the traffic of a connection to its topology's totals, before the connection is freed.

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Io, LaneEvent};
+use crate::io::{Io, LaneEvent, LaneId};
 use crate::logs::{About, Level};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
+use crate::state::ends::Ends;
 use crate::state::events::HostEvent;
 use crate::state::ids::{LaneIx, TopologyIx};
 use crate::state::table::Table;
@@ -61,7 +62,7 @@ pub(crate) fn publish(
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     match Socket::of(io, table, *lane, state) {
-        (mut socket, None) => socket.send(topic, parts)?,
+        (mut socket, None) => socket.send(topic, parts, 1)?,
         (mut socket, Some(numbers)) => {
             let size = numbers.batch.len();
             if size == 0
@@ -81,6 +82,7 @@ pub(crate) fn publish(
             }
             pack::put(&mut numbers.batch, &[], parts);
             numbers.counts[numbers.index as usize] += 1;
+            numbers.batched += 1;
         }
     }
     topology.totals.sent.count(bytes);
@@ -115,22 +117,58 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     if let Some(numbers) = numbers {
         socket.send_counts(numbers);
     }
-    if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD]) {
+    if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0) {
         core.log(About::Host, Level::Error, format_args!("a beacon could not be sent: {error}"));
     }
 }
 
-/// Tells the subscribers of a numbered channel that the publisher stops.
-pub(crate) fn stop(core: &mut Core, index: TopologyIx) {
+/// Begins the end of a publisher, whose subscribers have `until` to take its last records. Those of a numbered channel
+/// are told that it stops.
+pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.sending.changed.retain(|each| *each != index);
-    if let Some((_, state)) = core.topologies.publishing(index) {
-        state.audience.count = 0;
-    }
-    let Some((mut socket, Some(numbers))) = socket(core, index) else { return };
+    let Some((lane, state)) = core.topologies.publishing(index) else { return };
+    let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
+    state.audience.count = 0;
+    core.ends.publishers.push((id, until));
+    let (mut socket, Some(numbers)) = Socket::of(&mut core.io, &core.table, lane, state) else { return };
+    socket.send_batch(numbers);
+    socket.io.flush();
+    // The counts show a slow subscriber what it has missed, so its full queue must not drop them.
+    socket.io.allow_last(id);
     socket.refresh_next();
     socket.send_counts(numbers);
     numbers.source.emit_stopped(&mut numbers.batch);
     socket.send_status(&mut numbers.batch);
+}
+
+/// Stops waiting for each ending publisher whose subscribers have all, or whose time is over at `now`.
+#[inline]
+pub(crate) fn finish(core: &mut Core, now: ClockTime) {
+    let Core { ends, io, .. } = core;
+    ends.publishers.retain(|&(lane, until)| {
+        if until <= now {
+            io.give_up(lane);
+        }
+        until > now && io.owner(lane).is_some()
+    });
+}
+
+/// Returns when [`finish`] gives up the first publisher.
+#[inline]
+pub(crate) fn ends_at(ends: &Ends) -> Option<ClockTime> {
+    ends.publishers.iter().map(|(_, until)| *until).min()
+}
+
+/// Keeps the count of a publisher whose lane has ended.
+pub(crate) fn keep_dropped(core: &mut Core, id: LaneId, dropped: u64) {
+    let is_there =
+        |lane: Option<LaneIx>| lane.and_then(|lane| core.table.lane(lane)).is_some_and(|it| it.id == id);
+    let found = core.topologies.iter().find(|(_, topology)| is_there(topology.end.listening()[0]));
+    if let Some((_, state)) =
+        found.map(|(index, _)| index).and_then(|index| core.topologies.publishing(index))
+    {
+        state.dropped = Some(dropped);
+    }
 }
 
 /// Counts a subscriber that comes or goes.
@@ -145,11 +183,7 @@ pub(crate) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(_) => state.audience.failed(),
         LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
         LaneEvent::Subscribers(count) => state.audience.count = count,
-        LaneEvent::Unreachable
-        | LaneEvent::Stopped
-        | LaneEvent::UsedDescriptors
-        | LaneEvent::Ending
-        | LaneEvent::BadSubscriber => {}
+        _ => {}
     }
     if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {
         let next = now.plus(SETTLING.0);
@@ -237,7 +271,7 @@ impl<'a> Socket<'a> {
         *self.frames = self.refresh_every;
     }
 
-    fn send(&mut self, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
+    fn send(&mut self, topic: &[u8], parts: &[&[u8]], records: u32) -> Result<(), SendError> {
         let lost = SendError::RouteNotConnected(NoRoute::Lost);
         let lane = self.table.lane(self.lane).ok_or(lost)?.id;
         *self.frames += 1;
@@ -245,12 +279,12 @@ impl<'a> Socket<'a> {
             *self.frames = 0;
             self.io.refresh(lane);
         }
-        self.io.send(lane, None, topic, parts).map_err(|_| lost)
+        self.io.publish(lane, topic, parts, records).map_err(|_| lost)
     }
 
     fn send_batch(&mut self, numbers: &mut Numbers) {
         if !numbers.batch.is_empty() {
-            let _ = self.send(&numbers.topic, &[&numbers.batch]);
+            let _ = self.send(&numbers.topic, &[&numbers.batch], std::mem::take(&mut numbers.batched));
             numbers.batch.clear();
         }
     }
@@ -270,7 +304,7 @@ impl<'a> Socket<'a> {
     }
 
     fn send_status(&mut self, envelope: &mut Vec<u8>) {
-        let _ = self.send(&STATUS_TOPIC, &[envelope]);
+        let _ = self.send(&STATUS_TOPIC, &[envelope], 0);
         envelope.clear();
     }
 }

@@ -15,6 +15,7 @@ use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
 use crate::tls::TlsFailure;
+use crate::wire::RejectReason;
 
 /// Separates two causes of a handshake that was cut off. A peer that rejects our greeting closes the
 /// connection at once. If the connection ends only after this time, no answer came, because the peer's host
@@ -26,6 +27,7 @@ pub(crate) fn drain_events(core: &mut Core) {
     while let Some((id, event)) = core.io.next_event() {
         match event {
             LaneEvent::Stopped => dialling::lane_stopped(core, id),
+            LaneEvent::Dropped(records) => publishing::keep_dropped(core, id, records),
             event => {
                 let Some(lane) = core.io.owner(id).map(LaneIx::of_number) else { continue };
                 match core.table.lane(lane).map(|entry| &entry.attached) {
@@ -73,7 +75,11 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
             let Some(dialled) = core.table.get(connection) else { return };
             let now = core.watch.moment().now;
             let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
-            let failure = match (how, &core.topologies.get(dialled.topology).secret) {
+            let topology = core.topologies.get(dialled.topology);
+            // Only a publisher refuses in this way. A foreign listener may have the same status for any failure.
+            let how =
+                if how == Handshake::Full && topology.body.is_some() { Handshake::KeyRefused } else { how };
+            let failure = match (how, &topology.secret) {
                 (Handshake::KeyRefused, Some(_)) => Failure::SecretRefused,
                 (Handshake::Mechanism, Some(_)) => Failure::NoSecret,
                 _ => failure_of(how, dialled.key.is_some(), took),
@@ -83,12 +89,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
         LaneEvent::Unreachable | LaneEvent::Disconnected { .. } => {
             lifecycle::transport_lost(core, connection);
         }
-        LaneEvent::Accepted { .. }
-        | LaneEvent::Stopped
-        | LaneEvent::UsedDescriptors
-        | LaneEvent::BadSubscriber
-        | LaneEvent::Ending
-        | LaneEvent::Subscribers(_) => {}
+        _ => {}
     }
 }
 
@@ -99,6 +100,7 @@ fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
             Failure::TimedOut
         }
         (Handshake::Tls(failure), _) => Failure::Tls(failure),
+        (Handshake::Full, _) => Failure::Refused(RejectReason::ResourceLimit),
         (Handshake::WrongType, _) => Failure::Unreachable,
         (Handshake::KeyRefused, true) => Failure::KeyRefused,
         (Handshake::CutOff, true) => Failure::WrongKey,
@@ -135,6 +137,13 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
                 );
             }
         }
+        LaneEvent::Evicted => core.stats.counters.evictions += 1,
+        LaneEvent::HandshakeFailed(Handshake::Full) => {
+            core.stats.counters.refused += 1;
+            if let Some(topology) = core.topologies.listening_on_mut(lane) {
+                topology.totals.refused.count(RejectReason::ResourceLimit.name());
+            }
+        }
         LaneEvent::UsedDescriptors => core.file_descriptors.note_use(),
         LaneEvent::HandshakeFailed(
             Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken,
@@ -161,6 +170,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         | LaneEvent::Connected
         | LaneEvent::Unreachable
         | LaneEvent::Subscribers(_)
+        | LaneEvent::Dropped(_)
         | LaneEvent::Ending
         | LaneEvent::Stopped => {}
     }

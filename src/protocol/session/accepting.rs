@@ -97,6 +97,7 @@ fn accept(core: &mut Core, key: Key) -> bool {
     let link = opening::add(core, key, stream, remote);
     if let Some(oldest) = oldest {
         core.sessions.origins[key.index()].totals.failed += 1;
+        core.stats.counters.evictions += 1;
         closing::remove(core, oldest);
     }
     handshake::begin(core, link);

@@ -17,6 +17,8 @@ pub(crate) struct Publishing {
     /// When the subscribers last changed, and when the publisher next acts on that.
     pub(crate) changed: Option<(ClockTime, ClockTime)>,
     pub(crate) numbers: Option<Numbers>,
+    /// How many records it has dropped, once its lane has ended and cannot tell any more.
+    pub(crate) dropped: Option<u64>,
 }
 
 /// Counts the connections of a listening socket that have completed ZeroMQ's handshake. The monitor does not say
@@ -70,6 +72,8 @@ pub(crate) struct Numbers {
     pub(crate) index: u32,
     /// An envelope, or nothing.
     pub(crate) batch: Vec<u8>,
+    /// How many records it has.
+    pub(crate) batched: u32,
 }
 
 impl Numbers {
@@ -81,6 +85,7 @@ impl Numbers {
             topic: Vec::new(),
             index: 0,
             batch: Vec::new(),
+            batched: 0,
         }
     }
 

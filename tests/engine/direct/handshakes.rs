@@ -1,9 +1,9 @@
 //! The bounds on handshakes: in bytes, in watched time, in number, and for each turn.
 
-use wakeful::{Client, Secret, Server};
+use wakeful::{Client, Engine, Secret, Server, Transport};
 use wakeful_testkit::raw::ADMIT;
 use wakeful_testkit::zmtp::{greeting, large, ready};
-use wakeful_testkit::{Node, any, arrive, channel, ms, rid, s, seeded, until, until_ready};
+use wakeful_testkit::{Node, any, arrive, channel, ms, rid, s, seeded, settle, tls, until, until_ready};
 
 use super::{Wire, hello, node_with, server};
 
@@ -84,7 +84,72 @@ fn a_listener_has_1024_handshakes_at_once_and_the_oldest_gives_way_after_a_secon
     node.now += ms(1);
     until_ready(&mut [&mut node, &mut client], 1);
     strangers[0].await_end(&mut node);
-    assert_eq!((silent(&node), node.engine.snapshot().counters.failed_handshakes), (1023, 1));
+    let counters = node.engine.snapshot().counters;
+    assert_eq!((silent(&node), counters.failed_handshakes, counters.evictions), (1023, 1, 1));
+}
+
+#[test]
+#[ignore = "needs 2,200 file descriptors"]
+fn bytes_that_complete_no_step_of_a_handshake_keep_no_place() {
+    let (mut node, at) = server();
+    let shaken = [greeting(), ready("DEALER", b"")].concat();
+    // The first stops in its greeting, the second sends PINGs, and the third stops in a large first record.
+    let begun =
+        [greeting()[..20].to_vec(), shaken.clone(), [shaken, large(0, 500_000), vec![0; 9_000]].concat()];
+    let mut slow = begun.map(|bytes| {
+        let mut wire = Wire::connect(&at);
+        wire.write(&mut node, &bytes);
+        wire
+    });
+    settle(&mut [&mut node]);
+    let _ = node.pass(ms(500));
+    let _others: Vec<Wire> = (0..1024).map(|_| Wire::connect(&at)).collect();
+    settle(&mut [&mut node]);
+    for (wire, bytes) in slow.iter_mut().zip([&[0][..], b"\x04\x07\x04PING\0\0", &[0]]) {
+        wire.write(&mut node, bytes);
+    }
+    arrive();
+    node.now += ms(500);
+    for wire in &mut slow {
+        wire.await_end(&mut node);
+    }
+    assert_eq!(node.engine.snapshot().counters.evictions, 3);
+}
+
+/// The crowd turns between any two turns of the server, which are a second apart.
+#[test]
+#[ignore = "needs 2,600 file descriptors"]
+fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
+    const CROWD: usize = 1_250;
+    let authority = tls::Authority::new("authority");
+    for guard in ["none", "secret", "tls"] {
+        let secret = Secret::new("right").ok().filter(|_| guard == "secret");
+        let [mut server, mut crowd] = [(); 2].map(|()| {
+            let builder =
+                Engine::builder(seeded()).transport(Transport::Direct).connections_max(2 * CROWD as u32);
+            Node::of(
+                if guard == "tls" { builder.tls(authority.member("127.0.0.1")) } else { builder }
+                    .build()
+                    .unwrap(),
+            )
+        });
+        let end = Server::new(channel(), rid("server"), any());
+        let at = server.serve(secret.iter().cloned().fold(end, Server::secret));
+        for number in 0..CROWD {
+            // A hello for another channel is refused, which is its whole handshake.
+            let client = Client::new(number.to_string().parse().unwrap(), rid("client")).server(at.clone());
+            crowd.engine.connect(secret.iter().cloned().fold(client, Client::secret)).unwrap();
+        }
+        for _ in 0..15 {
+            settle(&mut [&mut crowd]);
+            let _ = server.pass(s(1));
+        }
+        until(&mut [&mut server, &mut crowd], guard, |nodes| {
+            let counters = nodes[0].engine.snapshot().counters;
+            assert_eq!((counters.evictions, counters.failed_handshakes), (0, 0), "{guard}");
+            counters.refused == CROWD as u64
+        });
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod closing;
 mod handshakes;
 mod meeting;
 mod publisher;
+mod publisher_ends;
 mod reading;
 
 use std::io::{ErrorKind, Read, Write};

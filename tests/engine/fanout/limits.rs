@@ -4,10 +4,13 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use wakeful::{FILTER_BYTES_MAX, Failure, LostReason, MESSAGE_BYTES_MIN, OwnedEvent, Silence, Subscriber};
+use wakeful::{
+    Endpoint, FILTER_BYTES_MAX, Failure, LostReason, MESSAGE_BYTES_MIN, OwnedEvent, Publisher, RejectReason,
+    Secret, Silence, Subscriber,
+};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::zmtp::{Trap, beside, connect, is_closed, large, record, shake_hands_with};
-use wakeful_testkit::{Node, ms, s};
+use wakeful_testkit::{Node, any, ms, s, transport, until};
 
 const LIMIT: usize = MESSAGE_BYTES_MIN as usize;
 
@@ -175,4 +178,42 @@ fn a_subscriber_with_a_filter_above_the_limit_is_disconnected_alone() {
 fn beacon_comes(node: &mut Node, healthy: &RawSubscriber) {
     let _ = node.pass(s(5));
     healthy.up_to(&[TOPIC.to_vec(), PAYLOAD.to_vec()]);
+}
+
+#[test]
+fn a_full_publisher_refuses_each_further_subscriber_until_one_leaves() {
+    let pairs = transport::BOTH.into_iter().flat_map(|listens| transport::BOTH.map(|dials| (listens, dials)));
+    for (pair, secret) in pairs.flat_map(|pair| [(pair, None), (pair, Secret::new("right").ok())]) {
+        transport::pin(pair.0);
+        let (mut source, publisher) = (Node::new(), Publisher::new(ticks(), any()).subscribers_max(2));
+        let publisher = secret.iter().cloned().fold(publisher, Publisher::secret);
+        let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
+        transport::pin(pair.1);
+        let mut sinks: Vec<Node> = (0..5).map(|_| Node::new()).collect();
+        for sink in &mut sinks {
+            let subscriber = Subscriber::new(ticks()).publisher(at.clone());
+            sink.engine.subscribe(secret.iter().cloned().fold(subscriber, Subscriber::secret)).unwrap();
+        }
+        let is_ready = |node: &Node| node.engine.snapshot().topologies[0].ready == 1;
+        let is_refused = |node: &Node| {
+            let full = Failure::Refused(RejectReason::ResourceLimit);
+            matches!(node.inbox.events[..], [OwnedEvent::Failed { failure, .. }] if failure == full)
+        };
+        until(&mut [&mut source].into_iter().chain(&mut sinks).collect::<Vec<_>>(), "all answers", |nodes| {
+            nodes[0].engine.send_beacon(&ticks()).unwrap();
+            nodes[1..].iter().all(|node| is_ready(node) || is_refused(node))
+                && nodes[0].engine.snapshot().counters.refused >= 3
+        });
+        assert_eq!(sinks.iter().filter(|node| is_ready(node)).count(), 2, "{pair:?}");
+        let counters = source.engine.snapshot().counters;
+        assert_eq!((counters.refused, counters.secrets_refused), (3, 0), "{pair:?}");
+
+        sinks.sort_by_key(is_ready);
+        drop(sinks.pop().map(Node::into_engine));
+        until(&mut [&mut source, &mut sinks[0]], "the free place", |nodes| {
+            nodes[0].engine.send_beacon(&ticks()).unwrap();
+            nodes[1].now += ms(5);
+            is_ready(nodes[1])
+        });
+    }
 }

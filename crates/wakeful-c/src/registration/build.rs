@@ -135,6 +135,7 @@ impl wakeful_registration {
             ("queue_records_max", self.queue_records_max != 0, fanout),
             ("window_bytes_max", self.window_bytes_max != 0, answers || client),
             ("filters_max", self.filters_max != 0, publisher),
+            ("subscribers_max", self.subscribers_max != 0, publisher),
             ("filters_queued_max", self.filters_queued_max != 0, publisher),
             ("sessions_max", self.sessions_max != 0, listener),
             ("ping_time_apart", self.ping_time_apart != 0, session),
@@ -289,6 +290,7 @@ impl wakeful_registration {
             .with(self.allowed_keys()?, Publisher::allowed_keys)
             .with(given(self.filters_queued_max), Publisher::filters_queued_max)
             .with(given(self.filters_max), Publisher::filters_max)
+            .with(given(u32::try_from(self.subscribers_max).unwrap_or(u32::MAX)), Publisher::subscribers_max)
             .with(given(self.queue_records_max), Publisher::queue_records_max)
             .with(given(self.queue_bytes_max), |end, bytes| {
                 end.queue_bytes_max(bytes, self.message_bytes_max)

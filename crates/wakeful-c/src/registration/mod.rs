@@ -147,6 +147,8 @@ pub struct wakeful_registration {
     pub window_bytes_max: u32,
     /// Publisher on the direct transport: a subscriber with more filters is closed. Default 65,536; 1 to 16,777,216.
     pub filters_max: u32,
+    /// Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
+    pub subscribers_max: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

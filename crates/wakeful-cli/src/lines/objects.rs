@@ -46,7 +46,8 @@ objects! {
     }
     Counters(it: &wakeful::Counters) [
         late_replies, misdirected, unadmitted, unsubscribed, protocol_errors, refused, failed_handshakes, keys_refused,
-        secrets_refused, tls_failures, lost_orderly, lost_transport, lost_silence, lost_otherwise, work_refused, unclaimed
+        secrets_refused, tls_failures, lost_orderly, lost_transport, lost_silence, lost_otherwise, work_refused, unclaimed,
+        published_dropped, evictions
     ] {}
     Connection(it: &wakeful::ConnectionStatus) [asks, held, queue_full] {
         topology: String = if matches!(it.peer.topology(), wakeful::TopologyName::RouteMesh(_)) { ROUTE_MESH } else { CLIENT_SERVER }.into(),

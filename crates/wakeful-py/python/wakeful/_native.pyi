@@ -100,6 +100,7 @@ class _Fanout(TypedDict, total=False):
 @type_check_only
 class _PublisherOptions(_Fanout, total=False):
     filters_max: int
+    subscribers_max: int
     report_subscribers: bool
 
 @type_check_only
