@@ -13,7 +13,7 @@ use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
 use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
-use crate::logs::{self, About, Level};
+use crate::logs::{self, About, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
 use crate::protocol::closing::{confirmed_close, host_state};
@@ -461,7 +461,7 @@ impl Engine {
             logs::write(
                 About::Host,
                 Level::Error,
-                format_args!("a fork has copied this engine: the copy is stopped"),
+                anonymous!("a fork has copied this engine: the copy is stopped"),
             );
             host_state::abandon(&mut self.core);
         }
@@ -482,8 +482,9 @@ impl Engine {
                 self.core.log(
                     About::Host,
                     Level::Error,
-                    format_args!(
-                        "polling fails, so new input on a socket is found only after a send on it: {error}"
+                    anonymous!(
+                        "polling fails, so new input on a socket is found only after a send on it: {}",
+                        error
                     ),
                 );
             }

@@ -1,6 +1,7 @@
 //! The host's log. This module owns the log targets and their limits, and it alone writes log lines. If no
 //! logger wants a level, a line costs one comparison. Lines of `Info` and above name no RID, endpoint or
-//! connection (contract §9). Lines of `Debug` may name them.
+//! connection (contract §9). The types see to that: such a line is a [`Line`], whose values are all [`Anonymous`]. Only a
+//! *detail* is free text, and it has the level `Debug`.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,6 +15,43 @@ use crate::clock::ClockTime;
 /// towards this limit.
 const LINES_MAX: u32 = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A value whose text can name no peer and no address. `state/stats/log_text.rs` lists these types.
+pub(crate) trait Anonymous {}
+
+/// A text that names no peer and no address.
+#[derive(Clone, Copy)]
+pub(crate) struct Line<'a>(fmt::Arguments<'a>);
+
+/// Makes a [`Line`] as `format_args!` would, of [`Anonymous`] values. `concat!` keeps the text from capturing any other.
+macro_rules! anonymous {
+    ($text:literal $(, $value:expr)* $(,)?) => {
+        $crate::logs::Line::unchecked(format_args!(concat!($text) $(, $crate::logs::checked(&$value))*))
+    };
+}
+pub(crate) use anonymous;
+
+pub(crate) fn checked<T: Anonymous + ?Sized>(value: &T) -> &T {
+    value
+}
+
+impl<'a> Line<'a> {
+    /// Only [`anonymous!`] may call this.
+    pub(crate) fn unchecked(text: fmt::Arguments<'a>) -> Self {
+        Self(text)
+    }
+}
+
+/// A text that a function puts together from [`Line`]s.
+pub(crate) struct Composed<F: Fn(&mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result>(pub(crate) F);
+
+impl<F: Fn(&mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result> Anonymous for Composed<F> {}
+
+impl<F: Fn(&mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result> fmt::Display for Composed<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0(&mut |line| f.write_fmt(line.0))
+    }
+}
 
 /// The subject of a line, which selects its target. The targets' names are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,10 +105,15 @@ impl Logs {
     }
 
     /// Writes a line, unless its level is off or its target has reached the limit.
-    pub(crate) fn line(&mut self, now: ClockTime, about: About, level: Level, line: fmt::Arguments<'_>) {
+    pub(crate) fn line(&mut self, now: ClockTime, about: About, level: Level, line: Line<'_>) {
         if self.may(now, about, level) {
             write(about, level, line);
         }
+    }
+
+    /// Writes a line of `Debug`, which may name anything.
+    pub(crate) fn detail(&mut self, now: ClockTime, about: About, text: fmt::Arguments<'_>) {
+        self.line(now, about, Level::Debug, Line(text));
     }
 
     /// Writes a line about a change. If `Debug` is on, a second line names the peer or the endpoint.
@@ -79,12 +122,12 @@ impl Logs {
         now: ClockTime,
         about: About,
         level: Level,
-        what: fmt::Arguments<'_>,
+        what: Line<'_>,
         whom: &dyn fmt::Display,
     ) {
         if self.may(now, about, level) {
             write(about, level, what);
-            self.line(now, about, Level::Debug, format_args!("that is {whom}"));
+            self.detail(now, about, format_args!("that is {whom}"));
         }
     }
 
@@ -96,7 +139,7 @@ impl Logs {
         if now.since(*since) >= INTERVAL {
             let left_out = lines.saturating_sub(LINES_MAX);
             if left_out > 0 {
-                write(about, level, format_args!("{left_out} more lines were left out"));
+                write(about, level, anonymous!("{} more lines were left out", left_out));
             }
             (*since, *lines) = (now, u32::from(left_out > 0));
         }
@@ -116,8 +159,8 @@ fn is_read(about: About, level: Level) -> bool {
 }
 
 /// Writes one line without the limit. Callers use this only for lines that cannot repeat.
-pub(crate) fn write(about: About, level: Level, line: fmt::Arguments<'_>) {
-    guarded(|| log::log!(target: about.target(), level, "{}", Escaped(line)));
+pub(crate) fn write(about: About, level: Level, line: Line<'_>) {
+    guarded(|| log::log!(target: about.target(), level, "{}", Escaped(line.0)));
 }
 
 /// Escapes control characters. A name may have them, and they would end the line or command a terminal.

@@ -12,7 +12,7 @@ use mio::{Registry, Token};
 use smallvec::SmallVec;
 
 use super::error::IoError;
-use crate::logs::{self, About, Level};
+use crate::logs::{self, About, Level, anonymous};
 
 /// File descriptors that must stay free for the host when a lane is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
@@ -168,7 +168,7 @@ impl Poller {
                 logs::write(
                     About::Host,
                     Level::Error,
-                    format_args!("the waker fails, so the host may sleep too long: {error}"),
+                    anonymous!("the waker fails, so the host may sleep too long: {}", IoError::from(error)),
                 );
             }
             Err(_) => {}

@@ -6,7 +6,7 @@ use super::lifecycle;
 use super::transfer::writable::has_room;
 use super::transfer::{egress, writable};
 use crate::error::{NoRoute, SendError};
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
@@ -200,8 +200,10 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
         core.log(
             About::Host,
             Level::Warn,
-            format_args!(
-                "a request was neither answered nor claimed: declined as {reason}, {unclaimed} so far"
+            anonymous!(
+                "a request was neither answered nor claimed: declined as {}, {} so far",
+                reason,
+                unclaimed
             ),
         );
     }

@@ -12,7 +12,7 @@ use super::transfer::{confirmation, credit, egress};
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
-use crate::logs::{About, Level};
+use crate::logs::About;
 use crate::name::{Rid, TopologyName};
 use crate::state::Core;
 use crate::state::connection::phase::{End, HalfClosed, Phase};
@@ -423,10 +423,9 @@ pub(crate) fn refuse(core: &mut Core, index: ConnectionIx, reason: RejectReason)
         let now = core.watch.moment().now;
         let topology = core.topologies.get_mut(connection.topology);
         topology.totals.refused.count(reason.name());
-        core.logs.line(
+        core.logs.detail(
             now,
             About::Connection,
-            Level::Debug,
             format_args!("{}: a connection is refused: {reason}", topology.name),
         );
     }

@@ -4,7 +4,7 @@
 use std::hash::Hash;
 
 use crate::error::RegisterError;
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::name::TopologyName;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
@@ -46,7 +46,7 @@ pub(super) fn take<T: Hash>(core: &mut Core, index: TopologyIx, snapshot: Descri
             now,
             About::Topology,
             Level::Info,
-            format_args!("{}: the service registry can be read again, after {lasted:.1?}", topology.name),
+            anonymous!("{}: the service registry can be read again, after {:.1?}", topology.name, lasted),
         );
     }
 }
@@ -81,7 +81,7 @@ pub(crate) fn unavailable(core: &mut Core, name: &TopologyName) -> Result<(), Re
             now,
             About::Topology,
             Level::Warn,
-            format_args!("{name}: the service registry cannot be read; its last snapshot stays valid"),
+            anonymous!("{}: the service registry cannot be read; its last snapshot stays valid", name),
         );
     }
     Ok(())

@@ -9,7 +9,7 @@ use crate::clock::ClockTime;
 use crate::config::{ConfigError, bound};
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::name::ChannelName;
 use crate::protocol::session::{accepting, closing, draining};
 use crate::state::Core;
@@ -255,7 +255,7 @@ pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), R
     if !closing::unregister(core, |origin| origin.channel == *channel) {
         return Err(RegisterError::UnknownChannel { channel: channel.clone() });
     }
-    core.log(About::Topology, Level::Info, format_args!("sessions {channel}: unregistered"));
+    core.log(About::Topology, Level::Info, anonymous!("sessions {}: unregistered", channel));
     Ok(())
 }
 
@@ -274,7 +274,7 @@ pub(crate) fn drain(
     core.sessions.drains.push((key, until));
     accepting::wake_listeners(core);
     draining::begin(&mut core.sessions);
-    core.log(About::Topology, Level::Info, format_args!("sessions {channel}: the listener drains"));
+    core.log(About::Topology, Level::Info, anonymous!("sessions {}: the listener drains", channel));
     Ok(())
 }
 
@@ -288,7 +288,7 @@ fn add(
 ) {
     let mut totals = SessionTotals::default();
     totals.tls_failed.is_under_tls = tls.is_some();
-    core.log(About::Topology, Level::Info, format_args!("sessions {channel}: registered"));
+    core.log(About::Topology, Level::Info, anonymous!("sessions {}: registered", channel));
     let key = core.sessions.origins.insert(Origin {
         channel,
         scheme,

@@ -27,7 +27,7 @@ use crate::error::RegisterError;
 use crate::flow::{Budget, Delivery, Ledger};
 use crate::io::{Inbound, Io, Linger, Records};
 use crate::liveness::Liveness;
-use crate::logs::{self, About, Level, Logs};
+use crate::logs::{self, About, Level, Line, Logs, anonymous};
 use crate::name::Registration;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
@@ -309,7 +309,7 @@ impl Core {
         self.log(
             About::Topology,
             Level::Info,
-            format_args!("{}: {} registered", topology.name, topology.end.name()),
+            anonymous!("{}: {} registered", topology.name, topology.end.name()),
         );
         self.topologies.add(index, topology);
     }
@@ -390,8 +390,13 @@ impl Core {
 
     /// Writes one line to the host's log. Use this for lines that a peer, an outsider or the host can cause
     /// again and again: the log limits their number.
-    pub(crate) fn log(&mut self, about: About, level: Level, line: fmt::Arguments<'_>) {
+    pub(crate) fn log(&mut self, about: About, level: Level, line: Line<'_>) {
         self.logs.line(self.watch.moment().now, about, level, line);
+    }
+
+    /// Does the same for a line of `Debug`, which may name a peer.
+    pub(crate) fn log_detail(&mut self, about: About, text: fmt::Arguments<'_>) {
+        self.logs.detail(self.watch.moment().now, about, text);
     }
 
     /// Returns what a connection has received and sent. For a pair both lanes count, because replies use the

@@ -259,3 +259,25 @@ fn a_logger_that_blocks_or_panics_changes_no_verdict_and_no_event() {
     assert_eq!(scene(Manners::Panics), fine);
     assert_eq!(scene(Manners::PanicsAtOnce), fine);
 }
+
+#[test]
+fn only_a_debug_line_names_the_address_at_which_a_listener_cannot_listen_again() {
+    let mut node = Node::new();
+    let listener = wakeful::SessionListener::new(channel(), wakeful_testkit::any()).tcp_health_checks(true);
+    let bound = node.engine.listen_sessions(listener).unwrap();
+    let address = bound.as_str().trim_start_matches("tcp://");
+    node.engine.prepare().unwrap();
+    let mut squatter = None;
+    until(&mut [&mut node], "the port is closed", |_| {
+        squatter = std::net::TcpListener::bind(address).ok();
+        squatter.is_some()
+    });
+    read(LevelFilter::Debug);
+    node.engine.resume().unwrap();
+    let _ = node.pass(ms(100));
+    let error = "sessions orders: cannot listen again yet: the address is already in use".to_owned();
+    assert_eq!(
+        texts("wakeful::session"),
+        [(Level::Error, error), (Level::Debug, format!("that is {address}"))]
+    );
+}

@@ -40,8 +40,14 @@ const ORDER: [(&str, &str); 10] = [
     ("src/registration", "intents+policy+registry+verify keys+tls client_server mesh fanout session"),
 ];
 /// Sequences of tokens, the code in which they are banned, the paths that are exempt, and what to do instead.
-const BANS: [(&[&str], Scope, &[&str], &str); 11] = [
+const BANS: [(&[&str], Scope, &[&str], &str); 12] = [
     (&["log ::"], Shipped, &["src/logs.rs"], "log through `Core::log` or `crate::logs`"),
+    (
+        &["Line :: unchecked", "Anonymous for"],
+        Shipped,
+        &["src/logs.rs", "src/state/stats/log_text.rs"],
+        "use `anonymous!`, or a detail (contract §9)",
+    ),
     (
         &["authority"],
         Shipped,
@@ -129,6 +135,8 @@ fn no_file_has_code_that_is_banned_there() {
     };
     for code in [
         "log::warn!(\"no\")",
+        "logs::Line::unchecked(text)",
+        "impl Anonymous for Rid {}",
         "crate::authority::release()",
         "impl Core {}",
         "core.sending.head.clear()",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::last_call;
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::{confirmation, egress};
 use crate::state::Core;
@@ -28,7 +28,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
             drain.quiet_since,
             About::Topology,
             Level::Info,
-            format_args!("{}: {} drains", topology.name, topology.end.name()),
+            anonymous!("{}: {} drains", topology.name, topology.end.name()),
         );
     }
     if !core.ends.draining.contains(&index) {

@@ -5,7 +5,7 @@ use crate::clock::ClockTime;
 use crate::error::StateError;
 use crate::flow::Buffers;
 use crate::io::ORDERLY;
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
 use crate::protocol::handshake::mesh;
 use crate::protocol::session::{accepting, closing, draining};
@@ -171,7 +171,7 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     finish_stops(core);
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
-    core.logs.line(now, About::Topology, Level::Info, format_args!("{name}: {} unregistered", end.name()));
+    core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
     core.topologies.remove(topology);
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         if !state.admits() {
             writable::emit_all(core);
         }
-        core.log(About::Host, Level::Info, format_args!("state: {state}, was {before}"));
+        core.log(About::Host, Level::Info, anonymous!("state: {}, was {}", state, before));
     }
     core.host.leaving = until.map(|until| Leaving { until, quiet_since: now });
     core.host.handlers = match (state, core.host.handlers) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
 use crate::io::{Io, LaneEvent, LaneId};
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
@@ -118,7 +118,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
         socket.send_counts(numbers);
     }
     if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0) {
-        core.log(About::Host, Level::Error, format_args!("a beacon could not be sent: {error}"));
+        core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::clock::WATCH_STEP;
 use crate::io::{Answered, Credential};
-use crate::logs::{About, Level};
+use crate::logs::About;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::LaneIx;
@@ -44,7 +44,7 @@ pub(crate) fn answer_requests(core: &mut Core) {
             Some(Answered::WrongSecret) => core.stats.counters.secrets_refused += 1,
             Some(Answered::Refused(key)) => {
                 core.stats.counters.keys_refused += 1;
-                core.log(About::Connection, Level::Debug, format_args!("refused: key {key} is not allowed"));
+                core.log_detail(About::Connection, format_args!("refused: key {key} is not allowed"));
             }
             Some(Answered::Malformed) => core.stats.counters.keys_refused += 1,
         }

@@ -4,7 +4,7 @@
 use super::replacement;
 use crate::endpoint::Endpoint;
 use crate::io::{Dial, IoError, LaneId};
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::lifecycle;
 use crate::rng::random;
@@ -328,7 +328,7 @@ fn dial_lane(
                     now,
                     About::Intent,
                     Level::Warn,
-                    format_args!("no socket to connect with: {error}"),
+                    anonymous!("no socket to connect with: {}", error),
                     endpoint,
                 );
             }

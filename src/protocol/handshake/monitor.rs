@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{authentication, dialling};
 use crate::io::{Handshake, LaneEvent};
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
 use crate::protocol::lifecycle;
 use crate::state::Core;
@@ -131,8 +131,9 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
                 core.log(
                     About::Connection,
                     Level::Warn,
-                    format_args!(
-                        "{name}: a subscriber has exceeded filters_max or broken the protocol, and is closed"
+                    anonymous!(
+                        "{}: a subscriber has exceeded filters_max or broken the protocol, and is closed",
+                        name
                     ),
                 );
             }
@@ -157,10 +158,9 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             core.stats.counters.tls_failures += 1;
             if let Some(topology) = core.topologies.listening_on_mut(lane) {
                 topology.totals.tls_refused.count(failure);
-                core.logs.line(
+                core.logs.detail(
                     core.watch.moment().now,
                     About::Connection,
-                    Level::Debug,
                     format_args!("{}: an accepted connection fails: {failure}", topology.name),
                 );
             }

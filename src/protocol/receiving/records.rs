@@ -4,7 +4,7 @@
 
 use crate::flow::{Assembly, Control, Tenure};
 use crate::io::Received;
-use crate::logs::{About, Level};
+use crate::logs::About;
 use crate::protocol::closing::last_call;
 use crate::protocol::handshake::{client_server, mesh, replacement};
 use crate::protocol::transfer::{confirmation, credit, egress};
@@ -99,7 +99,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     let record = match &parsed {
         Ok(record) => record,
         Err(error) => {
-            core.log(About::Record, Level::Debug, format_args!("malformed: {error}"));
+            core.log_detail(About::Record, format_args!("malformed: {error}"));
             broken(core, index, RejectReason::for_malformed(received.head, error));
             return Step::Done;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{closing, handshake, opening};
 use crate::collections::slots::Key;
 use crate::io::tcp::Accept;
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::sessions::{Origin, Role};
 
@@ -55,11 +55,12 @@ fn reopen(core: &mut Core, key: Key) {
         Ok((socket, _)) => (port.socket, port.is_taken) = (Some(socket), false),
         Err(error) => {
             if !std::mem::replace(&mut port.is_taken, true) {
-                core.logs.line(
+                core.logs.change(
                     now,
                     About::Session,
                     Level::Error,
-                    format_args!("sessions {channel}: cannot listen at {address} again yet: {error}"),
+                    anonymous!("sessions {}: cannot listen again yet: {}", channel, error),
+                    address,
                 );
             }
             core.sessions.wake_origin(key, now.plus(REST));

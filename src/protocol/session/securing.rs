@@ -7,7 +7,7 @@
 use super::{accepting, closing, dialling, handshake};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
-use crate::logs::{About, Level};
+use crate::logs::About;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::SessionEnd;
@@ -114,12 +114,7 @@ fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
     origin.totals.tls_failed.count(failure);
     core.stats.counters.tls_failures += 1;
     let channel = &origin.channel;
-    core.logs.line(
-        now,
-        About::Session,
-        Level::Debug,
-        format_args!("sessions {channel}: a connection fails: {failure}"),
-    );
+    core.logs.detail(now, About::Session, format_args!("sessions {channel}: a connection fails: {failure}"));
 }
 
 /// Counts or reports that the other end uses TLS and this end does not, if these malformed bytes show that.

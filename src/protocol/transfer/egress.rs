@@ -4,7 +4,7 @@
 use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
 use crate::io::{LaneId, SendRefused};
-use crate::logs::{About, Level};
+use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
@@ -198,11 +198,12 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
         let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
         let application = core.table.get(core.table.application_lane_of(index));
         let Some(peer) = application.and_then(|it| Some(&it.peer.as_ref()?.rid)) else { return };
-        core.logs.line(
+        core.logs.change(
             now,
             About::Connection,
             Level::Warn,
-            format_args!("{name}: window_bytes_max ({bytes} bytes) limits how fast {peer} can send; raise it if the link is fast"),
+            anonymous!("{}: window_bytes_max ({} bytes) limits how fast a peer can send; raise it if the link is fast", name, bytes),
+            peer,
         );
     }
 }

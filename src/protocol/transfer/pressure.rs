@@ -1,7 +1,7 @@
 //! The host's pause (contract §9), of the whole engine or of one registration.
 
 use super::credit;
-use crate::logs::{About, Level};
+use crate::logs::About;
 use crate::state::Core;
 use crate::state::events::Pressure;
 use crate::state::ids::TopologyIx;
@@ -15,7 +15,7 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
     if std::mem::replace(setting, pressure) == pressure {
         return;
     }
-    core.log(About::Host, Level::Debug, format_args!("pressure: {pressure:?}"));
+    core.log_detail(About::Host, format_args!("pressure: {pressure:?}"));
     for (_, lane) in core.table.lanes().filter(|(_, lane)| lane.traffic == Traffic::Application) {
         let topology = match &lane.attached {
             Attached::Listener(listener) => Some(listener.topology),

@@ -1,4 +1,5 @@
-//! The log line for each event of the host: what changed, why, and the figures that go with it.
+//! The log line for each event of the host: what changed, why, and the figures that go with it. This file also
+//! lists the types that a line of `Info` or above may show.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,9 +7,24 @@ use std::time::Duration;
 use super::traffic::Measured;
 use crate::clock::Watch;
 use crate::endpoint::Endpoint;
-use crate::logs::{About, Level, Logs};
+use crate::error::SendError;
+use crate::io::IoError;
+use crate::logs::{About, Anonymous, Composed, Level, Line, Logs, anonymous};
+use crate::name::{ChannelName, Registration, TopologyName};
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::{Failure, LostReason, Peer};
+use crate::wire::{DeclineReason, HostState};
+
+macro_rules! are_anonymous {
+    ($($each:ty),+) => { $(impl Anonymous for $each {})+ };
+}
+
+// Numbers, the engine's own words, the names of registrations, and reasons, which hold only these.
+are_anonymous!(u8, u32, u64, usize, Duration, &'static str, ChannelName, TopologyName, Registration);
+are_anonymous!(HostState, LostReason, Failure, DeclineReason, IoError, SendError);
+
+impl<T: Anonymous> Anonymous for &T {}
+impl<T: Anonymous> Anonymous for &mut T {}
 
 /// A stall is not logged if less than this time has passed since the previous stall.
 const STALLS_APART: Duration = Duration::from_secs(60);
@@ -19,10 +35,17 @@ pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, c
     if is_one_of_many(watch, event) {
         return;
     }
-    let (now, told) = (watch.moment().now, LogText { event, carried });
-    match whom(event) {
-        Some(whom) => logs.change(now, about, level, format_args!("{told}"), &whom),
-        None => logs.line(now, about, level, format_args!("{told}")),
+    let (now, text) = (watch.moment().now, LogText { event, carried });
+    let told = Composed(|put| text.write(put));
+    match (event, whom(event)) {
+        (HostEvent::Session(SessionNews::Opened(session)), _) => {
+            logs.detail(now, about, format_args!("{session}: open"))
+        }
+        (HostEvent::Session(SessionNews::Closed(session, end, _)), _) => {
+            logs.detail(now, about, format_args!("{session}: {end}"))
+        }
+        (_, Some(whom)) => logs.change(now, about, level, anonymous!("{}", told), &whom),
+        (_, None) => logs.line(now, about, level, anonymous!("{}", told)),
     }
 }
 
@@ -112,68 +135,75 @@ struct LogText<'a> {
     carried: Option<Carried>,
 }
 
-impl fmt::Display for LogText<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl LogText<'_> {
+    fn write(&self, put: &mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result {
         match self.event {
-            HostEvent::Admitted(peer) => write!(f, "{}: a peer is admitted", peer.topology),
-            HostEvent::Ready(peer) => write!(f, "{}: a peer is ready", peer.topology),
+            HostEvent::Admitted(peer) => put(anonymous!("{}: a peer is admitted", peer.topology)),
+            HostEvent::Ready(peer) => put(anonymous!("{}: a peer is ready", peer.topology)),
             HostEvent::StateChanged { peer, state } => {
-                write!(f, "{}: the state of a peer's host: {state}", peer.topology)
+                put(anonymous!("{}: the state of a peer's host: {}", peer.topology, state))
             }
             HostEvent::Missed { peer, asks } => {
-                write!(f, "{}: a peer left {asks} of 3 probes unanswered", peer.topology)
+                put(anonymous!("{}: a peer left {} of 3 probes unanswered", peer.topology, asks))
             }
             HostEvent::Lost { peer, reason } => {
-                write!(f, "{}: a peer is lost: {reason}", peer.topology)?;
-                self.carried(f)?;
-                let unhandled = peer.unhandled().filter(|records| *records > 0);
-                unhandled.map_or(Ok(()), |records| write!(f, "; {records} of its records were not handled"))
+                put(anonymous!("{}: a peer is lost: {}", peer.topology, reason))?;
+                self.carried(put)?;
+                let Some(records @ 1..) = peer.unhandled() else { return Ok(()) };
+                put(anonymous!("; {} of its records were not handled", records))
             }
-            HostEvent::Disconnected { peer, reason, unhandled } => {
-                write!(f, "{}: a peer is gone, and {unhandled} of its records wait: {reason}", peer.topology)
-            }
+            HostEvent::Disconnected { peer, reason, unhandled } => put(anonymous!(
+                "{}: a peer is gone, and {} of its records wait: {}",
+                peer.topology,
+                unhandled,
+                reason
+            )),
             HostEvent::PublisherDisconnected(source) => {
-                write!(f, "Fanout {}: a publisher is gone, and its last records wait", source.channel)
+                put(anonymous!("Fanout {}: a publisher is gone, and its last records wait", source.channel))
             }
             HostEvent::Drained { registration, is_complete } => {
-                write!(f, "{registration}: {}", drained(*is_complete))
+                put(anonymous!("{}: {}", registration, drained(*is_complete)))
             }
             HostEvent::Session(SessionNews::Drained { channel, is_complete }) => {
-                write!(f, "sessions {channel}: {}", drained(*is_complete))
+                put(anonymous!("sessions {}: {}", channel, drained(*is_complete)))
             }
-            HostEvent::PublisherReady(source) => write!(f, "Fanout {}: a publisher is ready", source.channel),
+            HostEvent::PublisherReady(source) => {
+                put(anonymous!("Fanout {}: a publisher is ready", source.channel))
+            }
             HostEvent::PublisherLost { source, reason } => {
-                write!(f, "Fanout {}: a publisher is lost: {reason}", source.channel)?;
-                self.carried(f)
+                put(anonymous!("Fanout {}: a publisher is lost: {}", source.channel, reason))?;
+                self.carried(put)
             }
             HostEvent::Failed { topology, failure, attempt, .. } => {
-                write!(f, "{topology}: attempt {attempt} to connect failed: {failure}")
+                put(anonymous!("{}: attempt {} to connect failed: {}", topology, attempt, failure))
             }
             HostEvent::DescriptorsExhausted => {
-                f.write_str("no file descriptors are left: connections wait to be accepted or dialled")
+                put(anonymous!("no file descriptors are left: connections wait to be accepted or dialled"))
             }
             HostEvent::DescriptorsFree { lasted } => {
-                write!(f, "file descriptors are free again after {lasted:.1?}")
+                put(anonymous!("file descriptors are free again after {:.1?}", lasted))
             }
-            HostEvent::Stalled { unwatched } => {
-                write!(f, "the host turned too late: {unwatched:.1?} unwatched, not held against any peer")
+            HostEvent::Stalled { unwatched } => put(anonymous!(
+                "the host turned too late: {:.1?} unwatched, not held against any peer",
+                unwatched
+            )),
+            HostEvent::Subscribers(channel, count) => {
+                put(anonymous!("Fanout {}: {} subscribers", channel, count))
             }
-            HostEvent::Gap { missed, .. } => write!(f, "{missed} records are missing"),
-            HostEvent::Subscribers(channel, count) => write!(f, "Fanout {channel}: {count} subscribers"),
-            HostEvent::Stopped(left) => {
-                write!(f, "stopped; {} replies and {} requests were left undone", left.replies, left.requests)
-            }
-            HostEvent::PeerWritable(_)
-            | HostEvent::Session(SessionNews::Writable(_))
-            | HostEvent::ChannelWritable(..) => f.write_str("a queue has room"),
-            HostEvent::Session(SessionNews::Opened(session)) => write!(f, "{session}: open"),
-            HostEvent::Session(SessionNews::Closed(session, end, _)) => write!(f, "{session}: {end}"),
+            HostEvent::Stopped(left) => put(anonymous!(
+                "stopped; {} replies and {} requests were left undone",
+                left.replies,
+                left.requests
+            )),
             HostEvent::Session(SessionNews::Failed(channel, failure)) => {
-                write!(f, "sessions {channel}: {failure}")
+                put(anonymous!("sessions {}: {}", channel, failure))
             }
-            HostEvent::Session(SessionNews::Ended(_, why)) | HostEvent::Ended { why, .. } => {
-                write!(f, "a request ended: {why}")
-            }
+            // These are not logged, or only as details.
+            HostEvent::Gap { .. }
+            | HostEvent::Ended { .. }
+            | HostEvent::PeerWritable(_)
+            | HostEvent::ChannelWritable(..)
+            | HostEvent::Session(_) => Ok(()),
         }
     }
 }
@@ -184,11 +214,11 @@ fn drained(is_complete: bool) -> &'static str {
 
 impl LogText<'_> {
     /// Writes what the connection carried.
-    fn carried(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn carried(&self, put: &mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result {
         let Some(Carried { ready_for, received, sent, round_trip }) = &self.carried else { return Ok(()) };
-        write!(f, "; ready for {ready_for:.1?}, {received} records in, {sent} out")?;
+        put(anonymous!("; ready for {:.1?}, {} records in, {} out", ready_for, received, sent))?;
         let Some(Measured { smoothed, worst, .. }) = round_trip else { return Ok(()) };
-        write!(f, ", round trip {smoothed:.1?} (worst {worst:.1?})")
+        put(anonymous!(", round trip {:.1?} (worst {:.1?})", smoothed, worst))
     }
 }
 
