@@ -300,7 +300,7 @@ impl Engine {
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
-    /// over. Returns at once while work is left.
+    /// over. Returns at once while work is left. After a stop, it also returns when the time of a closing socket is over.
     ///
     /// # Errors
     ///
@@ -317,7 +317,9 @@ impl Engine {
             return Ok(());
         }
         let begun = self.core.clock.now();
-        let limit = due.map(|(at, _)| at.since(begun.as_clock())).into_iter().chain(timeout).min();
+        let closing = if due.is_none() { self.core.io.closes_at().map(RealTime::as_clock) } else { None };
+        let limit = due.map(|(at, _)| at).or(closing).map(|at| at.since(begun.as_clock()));
+        let limit = limit.into_iter().chain(timeout).min();
         let spin_max = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
         let mut spun = Duration::ZERO;
         while spun < spin_max && !self.core.io.has_work() && !self.core.io.is_woken() {
@@ -436,7 +438,8 @@ impl Engine {
         Reach::of(&self.core, channel, topic)
     }
 
-    /// Returns how many sockets are left. They close in turns, also after the engine has stopped.
+    /// Returns how many sockets are left. They close in turns, also after the engine has stopped. No turn is due then,
+    /// so a host with its own poller needs a time-out while it waits for them. Dropping the engine closes them, too.
     pub fn sockets(&self) -> Sockets {
         Sockets::of(&self.core)
     }

@@ -486,7 +486,7 @@ impl Io {
         }
     }
 
-    /// Writes what the subscribers of a closed publisher take now, and drops the rest.
+    /// Writes what the subscribers of a closed publisher take now, drops the rest, and closes their sockets.
     pub(crate) fn give_up(&mut self, lane: LaneId) {
         if let Lanes::Direct(lanes) = &mut self.lanes {
             lanes.give_up(self.poller.registry(), lane);

@@ -228,7 +228,9 @@ pub(crate) fn next_due_between_turns(core: &mut Core) -> Option<(ClockTime, DueR
 pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     let moment = core.watch.moment();
     let work_left = core.io.has_work() || core.has_pending_work();
-    let (opening, closing) = (core.io.watch_at(), teardown::lane_closes_at(core));
+    let is_running = core.host.state != HostState::Stopped;
+    // No timer is left after a stop (contract §7). The last lanes then end in a wait, or when the engine is dropped.
+    let (opening, closing) = (core.io.watch_at(), teardown::lane_closes_at(core).filter(|_| is_running));
     let table = &core.table;
     let handshake =
         core.timers.handshake_at(&moment, |id| table.find(id).is_some_and(Connection::is_opening));
@@ -253,7 +255,6 @@ pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
     due(flushing::retry_at(core), DueReason::QueueFull);
     due(core.requests.earliest(), DueReason::TimeOut);
     due(core.timers.retry_at(), DueReason::Retry);
-    let is_running = core.host.state != HostState::Stopped;
     due(core.file_descriptors.look_at().filter(|_| is_running), DueReason::Descriptors);
     due(confirmation::due_at(&core.sending), DueReason::Confirmation);
     due(session::timers::due_at(core), DueReason::Session);

@@ -99,12 +99,7 @@ impl Direct {
     pub(in crate::io) fn give_up(&mut self, registry: &Registry, lane: LaneId) {
         let links: Vec<u32> = self.publisher_mut(lane).iter().flat_map(|it| it.links()).collect();
         for index in links {
-            self.drain(registry, index);
-            if let Some((number, publisher)) = self.links.all[index].subscriber.zip(self.publisher_mut(lane))
-            {
-                publisher.drop_queue(number);
-            }
-            self.go_on_closing(registry, index);
+            self.cut_off(registry, index);
         }
     }
 
@@ -197,17 +192,21 @@ impl Direct {
         self.closing.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// Ends the closing links whose time is over. Each gets a last step, because the host may have stood still.
+    /// Ends a closing link whose time is over. It gets a last step, because the host may have stood still.
+    fn cut_off(&mut self, registry: &Registry, index: u32) {
+        self.go_on_closing(registry, index);
+        if self.links.all.at(index).is_some() {
+            self.remove(registry, index);
+        }
+    }
+
     pub(super) fn end_overdue(&mut self, registry: &Registry) {
         for _ in 0..OVERDUE_MAX {
             if self.closes_at().is_none_or(|at| at > self.clock.now()) {
                 return;
             }
             let Some(Reverse((_, key))) = self.closing.pop() else { return };
-            self.go_on_closing(registry, key.index());
-            if self.links.all.contains(key) {
-                self.remove(registry, key.index());
-            }
+            self.cut_off(registry, key.index());
         }
     }
 

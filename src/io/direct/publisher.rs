@@ -147,8 +147,8 @@ impl Publisher {
         self.gone.push(number);
     }
 
-    /// Drops what waits for a subscriber. A message may be cut off by that, so its link must carry nothing more.
-    pub(super) fn drop_queue(&mut self, number: u32) {
+    /// Drops what waits for a subscriber whose link can carry nothing more.
+    fn drop_queue(&mut self, number: u32) {
         let subscriber = &mut self.subscribers[number as usize];
         subscriber.at = 0;
         for message in mem::take(&mut subscriber.queue) {

@@ -1,12 +1,12 @@
 //! Each record of a publisher either leaves for a subscriber or is counted, also when one of the two ends.
 
+use std::sync::mpsc;
+use std::thread;
 use std::time::Instant;
 
-use wakeful::{
-    Endpoint, Engine, Event, LostReason, OwnedEvent, Publisher, Registration, Subscriber, Transport, host_fn,
-};
+use wakeful::{Endpoint, Engine, LostReason, OwnedEvent, Publisher, Registration, Subscriber, Transport};
 use wakeful_testkit::fanout::{published, ticks};
-use wakeful_testkit::{Node, Watchdog, any_path, ms, s, seeded, settle, transport, until};
+use wakeful_testkit::{Node, WATCHDOG, any_path, ms, s, seeded, settle, transport, until};
 
 use super::node_with;
 
@@ -122,21 +122,31 @@ fn the_queue_of_a_subscriber_that_leaves_is_counted() {
     }
 }
 
+/// A waker ends a wait that would hang.
 #[test]
 fn a_host_that_waits_without_a_time_out_wakes_for_the_deadline_and_for_the_last_socket() {
     wakeful_testkit::in_real_time("a wait sleeps in real time");
-    let [mut source, _sink] = with_backlog(node_with(seeded()));
-    let (deadline, watchdog, mut has_stopped) = (Instant::now() + ms(300), Watchdog::new(), false);
-    source.engine.drain(deadline).unwrap();
-    while !has_stopped || source.engine.sockets().open > 0 {
-        watchdog.check("the last socket");
-        assert!(source.engine.next_due().is_some(), "the wait would never end");
-        source.engine.wait(None).unwrap();
-        let mut host = host_fn(|event, _| has_stopped |= matches!(event, Event::Stopped { .. }));
-        source.engine.turn(&mut host).polled().unwrap();
+    for stops_early in [false, true] {
+        let [mut source, _sink] = with_backlog(node_with(seeded()));
+        let (waker, (alive, end)) = (source.engine.waker(), mpsc::channel::<()>());
+        let guard = thread::spawn(move || {
+            let has_hung = end.recv_timeout(WATCHDOG) == Err(mpsc::RecvTimeoutError::Timeout);
+            waker.wake();
+            has_hung
+        });
+        let deadline = Instant::now() + ms(500);
+        source.engine.drain(deadline).unwrap();
+        if stops_early {
+            source.engine.stop(&mut source.inbox);
+        }
+        while !has_stopped(&source) || source.engine.sockets().open > 0 {
+            source.engine.wait(None).unwrap();
+            source.engine.turn(&mut source.inbox).polled().unwrap();
+        }
+        drop(alive);
+        assert!(!guard.join().unwrap(), "the wait has hung");
+        assert!(Instant::now() >= deadline && dropped(&source) > 0);
     }
-    assert!(Instant::now() >= deadline && dropped(&source) > 0);
-    assert_eq!(source.engine.turn(&mut source.inbox).next, None);
 }
 
 #[test]

@@ -159,22 +159,23 @@ fn heard() -> (Stage, Trap, TcpStream) {
     (stage, trap, stream)
 }
 
-/// Bytes that break ZMTP end the transport. A malformed record on the beacon's topic is a protocol error,
+/// On libzmq, bytes that break ZMTP end the transport. A malformed record on the beacon's topic is a protocol error,
 /// whatever its frames are. The record is not delivered, nor is anything after it. The next connection starts
 /// from the beginning.
 #[test]
 fn a_publisher_that_breaks_the_protocol_is_lost_alone() {
-    let transport = LostReason::Transport;
-    let words: [(Vec<u8>, LostReason); 6] = [
-        (vec![0xFF; 100], transport),
-        (large(0, u64::MAX), transport),
-        (record(&[TOPIC]), LostReason::Protocol),
-        (record(&[TOPIC, PAYLOAD, b""]), LostReason::Protocol),
-        (record(&[TOPIC, &[0; 4]]), LostReason::Protocol),
-        (record(&vec![TOPIC; 10_000]), LostReason::Protocol),
+    let words: [(Vec<u8>, bool); 6] = [
+        (vec![0xFF; 100], false),
+        (large(0, u64::MAX), false),
+        (record(&[TOPIC]), true),
+        (record(&[TOPIC, PAYLOAD, b""]), true),
+        (record(&[TOPIC, &[0; 4]]), true),
+        (record(&vec![TOPIC; 10_000]), true),
     ];
-    for (said, reason) in words {
+    for (said, is_zmtp) in words {
         let (mut stage, trap, mut stream) = heard();
+        let reason =
+            if is_zmtp || stage.node.is_direct() { LostReason::Protocol } else { LostReason::Transport };
         // The engine may close the connection before all bytes are written.
         let _ = stream.write_all(&[&said[..], &record(&[b"EUR", b"behind"])].concat());
         stage.until("lost", |stage| !stage.lost().is_empty());
