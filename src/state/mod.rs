@@ -297,7 +297,9 @@ impl Core {
         let leads_there = |of: IntentIx| self.waits_for(intent, of);
         let is_lane_closing = |lane: &LaneEntry| matches!(lane.attached, Attached::Closed { intent: Some(of) } if leads_there(of));
         let is_ending = |connection: &Connection| {
-            (matches!(connection.phase(), Phase::Closing(_)) || connection.confirmed_close.is_some())
+            // A connection that was taken off a list still serves its peer, and may be taken back.
+            let has_stopped = connection.confirmed_close.is_some_and(|it| it.reason != LostReason::Retired);
+            (matches!(connection.phase(), Phase::Closing(_)) || has_stopped)
                 && connection.intent().is_some_and(leads_there)
         };
         self.table.lanes().any(|(_, lane)| is_lane_closing(lane))
