@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use wakeful::{
     ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot, Transport,
 };
-use wakeful_testkit::{CHANNEL, Node, channel, raw, rid, s, transport, until, wait_until, zmtp};
+use wakeful_testkit::{
+    CHANNEL, Node, channel, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
+};
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
 
@@ -108,12 +110,13 @@ impl Nodes {
     }
 }
 
-/// Returns how many allocations `work` makes in steady state: the lowest of up to 40 measurements. Now and then
-/// a queue or a pool grows beyond its earlier size and allocates once, for longer on a busy machine. An allocation
-/// for each record, probe or turn would show in all measurements.
+/// Returns how many allocations `work` makes in steady state, in which the heap keeps its size. Now and then a queue or
+/// a pool grows beyond its earlier size, for longer on a busy machine.
 fn allocations(nodes: &mut Nodes, work: impl Fn(&mut Nodes)) -> u64 {
-    let mut measure = || allocation_counter::measure(|| (0..3).for_each(|_| work(nodes))).count_total;
-    (1..40).fold(measure(), |lowest, _| if lowest == 0 { 0 } else { lowest.min(measure()) })
+    until_met(|| {
+        let used = allocation_counter::measure(|| (0..3).for_each(|_| work(nodes)));
+        require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)
+    })
 }
 
 #[test]

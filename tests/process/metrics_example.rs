@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{WATCHDOG, Watchdog, example, ms};
+use wakeful_testkit::{WATCHDOG, Watchdog, example, ms, patiently};
 
 use crate::node::call::Call;
 
@@ -73,8 +73,7 @@ fn scrapes_show_the_hosts_activity_and_hanging_scrapes_do_not_delay_the_host() {
     example.until("three clients", |exposed| ready(exposed) == 3.0);
     let records = |exposed: &Exposed| exposed.value("wakeful_received_records_total", &[("end", "server")]);
     let stalls = |exposed: &Exposed| exposed.value("wakeful_stalls_total", &[]);
-    // A busy machine can cause a stall, too, but not each time.
-    assert!((0..5).any(|_| {
+    let new_stalls = || {
         let before = example.scrape();
         // Open more connections than the server serves at a time. A third send nothing, a third send half a
         // request, and a third never read the answer.
@@ -89,8 +88,13 @@ fn scrapes_show_the_hosts_activity_and_hanging_scrapes_do_not_delay_the_host() {
         let after =
             example.until("the host goes on receiving", |exposed| records(exposed) > records(&before) + 50.0);
         assert_eq!(after.series(), before.series());
-        stalls(&after) == stalls(&before)
-    }));
+        stalls(&after) - stalls(&before)
+    };
+    // A stall is a gap of a second, which a busy machine can cause, too.
+    patiently([1_000; 10], |_| {
+        let count = new_stalls();
+        (count == 0.0).then_some(()).ok_or(format!("{count} stalls"))
+    });
     assert!(example.ask("GET / HTTP/1.1\r\nHost: h\r\n\r\n").starts_with("HTTP/1.1 404 "));
     assert!(example.ask("PUT /metrics HTTP/1.1\r\nHost: h\r\n\r\n").starts_with("HTTP/1.1 405 "));
     assert!(example.ask("nonsense\r\n\r\n").starts_with("HTTP/1.1 400 "));

@@ -95,19 +95,6 @@ impl Sleeps {
     }
 }
 
-/// Plays a scene that needs one whole share. The engine ends a share after 10 ms of real time at the latest. So a failure
-/// counts at once only if this thread has waited less than half of that for a processor, and otherwise the tenth time.
-pub fn with_a_whole_share(scene: fn()) {
-    for _ in 1..10 {
-        let before = threads::waited();
-        let Err(failure) = std::panic::catch_unwind(scene) else { return };
-        if threads::waited() - before < ms(5) {
-            std::panic::resume_unwind(failure);
-        }
-    }
-    scene();
-}
-
 /// Looks for input, and returns why the engine wants its next turn.
 fn due(engine: &mut Engine) -> Option<DueReason> {
     engine.wait(Some(Duration::ZERO)).unwrap();

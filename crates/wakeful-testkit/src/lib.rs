@@ -12,6 +12,7 @@ pub mod keys;
 pub mod mesh;
 pub mod openmetrics;
 pub mod peer;
+mod preconditions;
 pub mod proxy;
 pub mod python;
 pub mod raw;
@@ -33,6 +34,7 @@ use wakeful::{
 };
 
 pub use drive::*;
+pub use preconditions::*;
 pub use tcp::claim;
 
 pub const CHANNEL: &str = "orders";

@@ -12,7 +12,9 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{WATCHDOG, Watchdog, any, any_path, channel, ms, pause, rid, s, transport};
+use crate::{
+    Unmet, WATCHDOG, Watchdog, any, any_path, channel, ms, pause, require, rid, s, starvation, transport,
+};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -314,22 +316,35 @@ pub fn assert_no_loss(ends: &[End]) {
     }
 }
 
-/// Returns the first attempt whose sender was not robbed of its time. A stop gives its last records 200 ms of real time,
-/// which a busy machine can take from it. An attempt returns its receiver, and how long the stop took.
+/// Runs a stop or a drop whose peers take all its records, so it must end before its limit of 200 ms. A stop that
+/// reaches the limit fails the test, unless the machine has taken more from it than its `slack`.
 #[track_caller]
-pub fn with_time_to_stop(mut attempt: impl FnMut() -> (End, Duration)) -> End {
-    let had_time = |(receiver, took): &(End, Duration)| {
-        receiver.host.lost[0].0 == LostReason::Orderly || *took < ms(200)
-    };
-    (0..20).map(|_| attempt()).find(had_time).expect("no sender has ended in order").0
+pub fn with_time_to_stop(slack: Duration, stop: impl FnOnce()) -> Result<(), Unmet> {
+    let (took, starved) = starvation(|| {
+        let begin = Instant::now();
+        stop();
+        begin.elapsed()
+    });
+    assert!(took < ms(200) || starved > slack, "the stop took {took:?}, and was starved for {starved:?}");
+    require(took < ms(200), "a stop has the processor")
 }
 
-/// Stops and drops a sender on a thread of its own, and turns the receiver until it has lost that sender.
-pub fn stop_beside(receiver: End, mut sender: End) -> (End, Duration) {
-    let (begin, mut ends) = (Instant::now(), [receiver]);
-    let stop = std::thread::spawn(move || sender.engine.stop(&mut sender.host));
-    run(&mut ends, |[receiver]| !receiver.host.lost.is_empty());
-    let ([receiver], took) = (ends, begin.elapsed());
-    stop.join().unwrap();
-    (receiver, took)
+/// Stops and drops a sender, while another thread turns the receiver until it has lost that sender.
+#[track_caller]
+pub fn stop_beside(mut receiver: End, mut sender: End) -> Result<End, Unmet> {
+    let turns = std::thread::spawn(move || {
+        // Unlike `run`, this needs no processor while the stop hangs, so a hang does not look like starvation.
+        let watchdog = Watchdog::new();
+        while receiver.host.lost.is_empty() {
+            watchdog.check("the receiver loses its sender");
+            receiver.engine.wait(Some(ms(100))).unwrap();
+            receiver.now = Instant::now();
+            receiver.turn();
+        }
+        receiver
+    });
+    let stopped = with_time_to_stop(ms(120), || sender.engine.stop(&mut sender.host));
+    drop(sender);
+    let receiver = turns.join().unwrap();
+    stopped.map(|()| receiver)
 }

@@ -91,10 +91,24 @@ pub(crate) fn rest() -> Option<Rest> {
     DRIVER.with(|driver| driver.as_ref().expect("this test needs the /proc of Linux").scan())
 }
 
+/// Returns the nice value by which this thread's test knows its threads, if it has taken one.
+pub(crate) fn mark() -> Option<i32> {
+    let [own, unmarked] = [None, Some(getpid())].map(|each| getpriority_process(each).unwrap());
+    (own != unmarked || unmarked == NICE_MAX).then_some(own)
+}
+
+/// Returns whether the thread with this folder in `/proc` belongs to the test with this mark.
+pub(crate) fn serves(thread: &std::path::Path, mark: Option<i32>) -> bool {
+    mark.is_some() && thread_at(thread).and_then(|thread| getpriority_process(Some(thread)).ok()) == mark
+}
+
 /// Returns how long this thread has waited for a processor.
 pub(crate) fn waited() -> std::time::Duration {
-    let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    std::time::Duration::from_nanos(times.split(' ').nth(1).map_or(0, |nanos| nanos.parse().unwrap()))
+    wait_in(&fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default())
+}
+
+pub(crate) fn wait_in(schedstat: &str) -> std::time::Duration {
+    std::time::Duration::from_nanos(schedstat.split(' ').nth(1).map_or(0, |nanos| nanos.parse().unwrap()))
 }
 
 /// Returns how often this thread has gone to sleep.

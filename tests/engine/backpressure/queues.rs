@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use wakeful::{Config, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::stream::{
-    End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside, with_time_to_stop,
-};
-use wakeful_testkit::{Dice, ms, s, transport};
+use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside};
+use wakeful_testkit::{Dice, ms, s, transport, until_met};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
 /// the real clock decides no time-out.
@@ -151,7 +149,7 @@ fn small_messages_of_a_server_get_in_behind_its_upload() {
 #[test]
 fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
     for way in TCP {
-        let End { host, .. } = &with_time_to_stop(|| {
+        let End { host, .. } = &until_met(|| {
             let [server, mut client] = way.pair();
             (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
             client.send(8).unwrap();

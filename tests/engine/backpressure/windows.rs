@@ -2,9 +2,9 @@
 
 use wakeful::{Config, Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{
-    ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside, with_time_to_stop,
+    ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside,
 };
-use wakeful_testkit::{any, channel, ms, rid, transport};
+use wakeful_testkit::{any, channel, ms, rid, transport, until_met};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -52,7 +52,7 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
 #[test]
 fn a_job_that_sends_and_stops_loses_nothing_while_others_have_the_budget() {
     for way in TCP {
-        let server = with_time_to_stop(|| {
+        let server = until_met(|| {
             let mut ends = once_busy(way);
             let mut job = ends.pop().unwrap();
             job.fill(1_000, 1_000);

@@ -6,10 +6,10 @@ use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, 
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
-use wakeful_testkit::{CHANNEL, channel, ms, mute, s, transport};
+use wakeful_testkit::{CHANNEL, Unmet, channel, ms, mute, s, seeded, transport, until_met};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
-fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
+fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> Result<End, Unmet> {
     let steps = std::thread::spawn(move || {
         for _ in 0..1_800 {
             std::thread::sleep(STEP);
@@ -21,15 +21,23 @@ fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> End {
         }
         receiver
     });
-    end();
-    steps.join().unwrap()
+    let ended = with_time_to_stop(ms(40), end);
+    let receiver = steps.join().unwrap();
+    ended.map(|()| receiver)
 }
 
-/// Returns the receiver of a sender that `end` has dropped.
-fn after_an_end(way: Way, end: impl Fn(End)) -> End {
-    with_time_to_stop(|| {
-        let ([receiver, sender], begin) = (way.pair(), Instant::now());
-        (beside_a_fixed_step(receiver, || end(sender)), begin.elapsed())
+/// Returns the receiver of a sender that has sent, and was then dropped or stopped.
+fn after_an_end(way: Way, is_dropped: bool, send: impl Fn(&mut End)) -> End {
+    until_met(|| {
+        // With the longest time caps, the number of steps does not depend on the speed of the machine.
+        let (receiver, at) = way.end(transport::engine(seeded())).listening();
+        let [receiver, mut sender] = ready([receiver, way.sender(&[at])]);
+        send(&mut sender);
+        if is_dropped {
+            let engine = std::mem::replace(&mut sender.engine, transport::engine(seeded()));
+            return beside_a_fixed_step(receiver, || drop(engine));
+        }
+        beside_a_fixed_step(receiver, || sender.engine.stop(&mut sender.host))
     })
 }
 
@@ -37,12 +45,7 @@ fn after_an_end(way: Way, end: impl Fn(End)) -> End {
 fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
     for way in ALL {
         for (total, bytes, is_dropped) in [(127, 10_000, false), (200, 16, false), (127, 10_000, true)] {
-            let End { host, .. } = &after_an_end(way, |mut sender| {
-                sender.fill(total, bytes);
-                if !is_dropped {
-                    sender.engine.stop(&mut sender.host);
-                }
-            });
+            let End { host, .. } = &after_an_end(way, is_dropped, |sender| sender.fill(total, bytes));
             assert_eq!((host.messages, host.lost[0].0), (total, LostReason::Orderly), "{way:?}");
         }
     }
@@ -250,7 +253,7 @@ fn a_drain_waits_for_the_earlier_messages_of_a_sender_that_stands_still() {
 #[test]
 fn a_record_of_many_windows_arrives_although_its_sender_stops_at_once() {
     for way in ALL {
-        let End { host, .. } = &after_an_end(way, |mut sender| sender.send(2 << 20).unwrap());
+        let End { host, .. } = &after_an_end(way, true, |sender| sender.send(2 << 20).unwrap());
         assert_eq!((host.bytes, host.lost[0].0), (2 << 20, LostReason::Orderly), "{way:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::{Node, arrive, ms, pass_all, rid, s, until, until_ready};
+use wakeful_testkit::{Node, Unmet, arrive, ms, pass_all, require, rid, s, until, until_met, until_ready};
 
 #[test]
 fn a_message_event_names_the_channel_only_if_the_message_was_sent_to_one() {
@@ -159,29 +159,34 @@ fn a_host_that_pauses_in_each_turn_gets_the_messages_of_other_nodes_too() {
 /// The time of a node's records to itself does not count against the shares of its peers.
 #[test]
 fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
-    // A busy machine can take the processor away for a whole share, but it cannot hide a share that was cut short.
-    assert!((0..20).any(|_| shares_ended_by_time_beside_slow_records() == 0));
+    assert_eq!(until_met(shares_ended_by_time_beside_slow_records), 0);
 }
 
-fn shares_ended_by_time_beside_slow_records() -> u64 {
+fn shares_ended_by_time_beside_slow_records() -> Result<u64, Unmet> {
     let (mut b, at) = Node::listens(listening("b"));
     let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..Config::default() };
     let (mut a, _) = Node::join_with(config, plain("a").peer(at));
     until_ready(&mut [&mut a, &mut b], 1);
+    let by_time = |a: &Node| a.engine.snapshot().connections[0].capped.by_time;
+    require(by_time(&a) == 0, "no time cap ends a share of the handshake")?;
     (0..20).for_each(|_| b.outbox().send((&mesh(), &rid("a")), &[&[0; 5_000]]).unwrap());
     // A record of 5,000 bytes is never packed, so the records arrive one by one.
     for _ in 0..5 {
         a.outbox().send((&mesh(), &rid("a")), &[b"slow"]).unwrap();
         arrive();
+        let (begin, mut slept) = (Instant::now(), Duration::ZERO);
         let _ = a.engine.turn_at(a.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
             if let Event::Message { parts, .. } = event {
                 if parts.iter().map(<[u8]>::len).sum::<usize>() == 4 {
+                    let asleep = Instant::now();
                     std::thread::sleep(ms(12));
+                    slept += asleep.elapsed();
                 }
             }
         });
+        require(begin.elapsed() - slept < ms(10), "only the slow record takes the time of a share")?;
     }
-    a.engine.snapshot().connections[0].capped.by_time
+    Ok(by_time(&a))
 }
 
 /// If the turn's time for receiving is shorter than the time of one share, it also limits the records that a

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use wakeful::{Event, OwnedEvent, RegisterError, SendError, host_fn};
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, arrive, channel, ms, until, wait_until, zmtp};
+use wakeful_testkit::{Node, arrive, channel, ms, require, until, until_met, wait_until, zmtp};
 
 use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
 
@@ -155,8 +155,11 @@ fn a_numbered_record_allocates_nothing_at_either_end() {
                 got == 1_000
             });
         };
-        // The first rounds let the buffers grow.
-        assert_eq!((0..8).map(|_| allocation_counter::measure(&mut round).count_total).min(), Some(0));
+        let count = until_met(|| {
+            let used = allocation_counter::measure(&mut round);
+            require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)
+        });
+        assert_eq!(count, 0);
     }
 }
 

@@ -7,8 +7,7 @@ use wakeful_testkit::raw::{
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, token_in, until,
-    with_a_whole_share,
+    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, token_in, until, until_met,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -93,7 +92,7 @@ fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
 /// The record cap of contract §4 counts each record in a pack.
 #[test]
 fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, at) = Node::server("server");
         let raw = Raw::join("raw", &at, &mut node);
         node.events();
@@ -107,7 +106,7 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
         let mut shares = Vec::new();
         let mut all = Vec::new();
         while all.len() < 151 {
-            let report = node.turn();
+            let report = node.whole_turn()?;
             let came = heard(&node.events());
             if !came.is_empty() {
                 shares.push((came.len(), report.work_left));
@@ -119,13 +118,14 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
         let peer = &node.engine.snapshot().connections[0];
         assert!(peer.received.records >= 151 && peer.capped.by_records == 2, "{peer:?}");
         drop(raw);
+        Ok(())
     });
 }
 
 /// A dialled lane has only one connection. Its hold contains nothing but the rest of a pack.
 #[test]
 fn a_dialled_peers_share_can_end_within_a_pack_too() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let mut raw = RawNode::listening("raw");
         let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
         raw.admit(&mut node);
@@ -141,7 +141,7 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
         let mut shares = Vec::new();
         let mut all = Vec::new();
         while all.len() < 101 {
-            let report = node.turn();
+            let report = node.whole_turn()?;
             let came = heard(&node.events());
             if !came.is_empty() {
                 shares.push(came.len());
@@ -154,6 +154,7 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
         }
         assert_eq!((all, shares[0]), (numbers(0..101), 64));
         raw.sync(&mut node);
+        Ok(())
     });
 }
 
@@ -161,7 +162,7 @@ fn a_dialled_peers_share_can_end_within_a_pack_too() {
 /// turn.
 #[test]
 fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, at) = Node::server("server");
         let loud = Raw::join("loud", &at, &mut node);
         let quiet = Raw::join("quiet", &at, &mut node);
@@ -175,7 +176,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
         arrive();
         let (mut of_loud, mut of_quiet, mut turns) = (Vec::new(), 0, 0);
         while of_loud.len() < 2_048 {
-            let _ = node.turn();
+            let _ = if of_quiet < 10 { node.whole_turn()? } else { node.turn() };
             let came = heard(&node.events());
             let quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
             assert!(came.len() - quiet <= 64);
@@ -192,6 +193,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
             assert!(turns < 200);
         }
         assert_eq!((of_loud, of_quiet), (numbers(0..2_048), 10));
+        Ok(())
     });
 }
 
@@ -199,7 +201,7 @@ fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
 /// the same socket has sent.
 #[test]
 fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, at) = Node::server("server");
         let loud = Raw::join("loud", &at, &mut node);
         let quiet = Raw::join("quiet", &at, &mut node);
@@ -210,12 +212,13 @@ fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
             quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
         }
         arrive();
-        let report = node.turn();
+        let report = node.whole_turn()?;
         let came = heard(&node.events());
         let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
         // The direct transport need not read past the loud peer to reach the quiet one.
         let held = if node.is_direct() { 0 } else { 10 };
         assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, held));
+        Ok(())
     });
 }
 

@@ -13,7 +13,7 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::{
     CHANNEL, Node, WATCHDOG, Watchdog, any_path, arrive, channel, fill_by, ms, processor_time, rid, s,
-    seeded, settle, transport, until, until_lost, until_ready, with_a_whole_share,
+    seeded, settle, transport, until, until_lost, until_met, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -186,7 +186,7 @@ fn a_large_record_leaves_unpacked_and_in_order() {
 
 #[test]
 fn replies_of_one_share_leave_together() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, at) = Node::server("server");
         node.inbox.echo = true;
         let mut raw = join("raw", &at, &mut node);
@@ -194,10 +194,13 @@ fn replies_of_one_share_leave_together() {
             (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
         let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
         raw.send(&pack(&records), &[]);
+        arrive();
+        let _ = node.whole_turn()?;
         let replies = raw.wait(&mut node, PACK);
         let numbers: Vec<usize> =
             unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
         assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
+        Ok(())
     });
 }
 
@@ -205,23 +208,26 @@ fn replies_of_one_share_leave_together() {
 /// refusals would fill the queue.
 #[test]
 fn refusals_of_one_share_leave_together() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, at) = Node::server("server");
         let mut raw = join("raw", &at, &mut node);
         node.engine.drain(None).unwrap();
         let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
         raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
+        arrive();
+        let _ = node.whole_turn()?;
         let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
         let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
         assert_eq!(refusals.command(), PACK);
         let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
         assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
+        Ok(())
     });
 }
 
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
-    with_a_whole_share(|| {
+    until_met(|| {
         let (mut node, bound) = Node::join(listening("node"));
         let at = application(&bound.unwrap());
         node.inbox.echo = true;
@@ -230,6 +236,8 @@ fn replies_of_a_node_leave_together_on_its_completion_lane() {
         raw.open(&mut node);
         node.events();
         raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
+        arrive();
+        let _ = node.whole_turn()?;
         let replies = raw.wait(&mut node, COMPLETION, PACK);
         let texts: Vec<Vec<Vec<u8>>> =
             unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
@@ -239,6 +247,7 @@ fn replies_of_a_node_leave_together_on_its_completion_lane() {
         }
         let first = raw.wait(&mut node, APPLICATION, PACK);
         assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
+        Ok(())
     });
 }
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use allocation_counter::measure;
 use wakeful::{Event, Packet, SessionDialler, SessionEnd, SessionEvent, host_fn};
-use wakeful_testkit::{channel, ms, s, wait_until};
+use wakeful_testkit::{channel, ms, require, s, until_met, wait_until};
 
 use super::client::*;
 use super::kit::*;
@@ -54,9 +54,14 @@ fn exchange_frames(wire: Wire) {
         server.node.now += ms(100);
         client.node.now += ms(100);
     };
-    // A buffer can still grow late, if a busy machine cuts a share short. A cost for a frame shows in every run.
-    let counts = [(); 6].map(|()| measure(|| (0..50).for_each(|_| round())).count_total);
-    assert!(counts[0] > 0 && counts.contains(&0), "{counts:?}");
+    let mut rounds = || measure(|| (0..50).for_each(|_| round()));
+    assert!(rounds().count_total > 0);
+    // A buffer can still grow late, if a busy machine cuts a share short.
+    let count = until_met(|| {
+        let used = rounds();
+        require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)
+    });
+    assert_eq!(count, 0);
 }
 
 #[test]

@@ -110,14 +110,10 @@ pub fn turn_until(node: &mut Node, mut done: impl FnMut(&Node) -> bool) {
     }
 }
 
-/// Plays a scene that needs a time in milliseconds, with longer times until it shows what it should. So only a slow
-/// machine waits long.
+/// Plays a scene that needs a time in milliseconds. Only a machine that starves it waits for the longer ones.
 #[track_caller]
-pub fn patiently(mut scene: impl FnMut(u64) -> Result<(), String>) {
-    [200, 1_000, 5_000]
-        .into_iter()
-        .find_map(|millis| scene(millis).ok())
-        .unwrap_or_else(|| scene(25_000).unwrap());
+pub fn patiently(scene: impl FnMut(u64) -> Result<(), String>) {
+    wakeful_testkit::patiently([300, 1_500, 6_000, 25_000], scene);
 }
 
 /// Checks why a command fails when its `--timeout` is over.

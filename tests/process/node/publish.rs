@@ -125,7 +125,10 @@ fn publish_counts_only_subscribers_of_its_topic() {
     let why = format!(
         "nothing was published: 0 of 1 subscribers came to {at}; subscribers that want other topics: 1"
     );
-    times_out(&format!("{publish} --topic USD x"), &why);
+    // The subscriber may be in a wait between two dials.
+    patiently(|millis| {
+        Call::start(&format!("{publish} --topic USD x --timeout {}", millis + 1_000), b"").says(&why)
+    });
 }
 
 #[test]
@@ -212,7 +215,7 @@ fn a_numbered_subscriber_does_not_count_for_a_classic_publish() {
             let at = vacant();
             let flags = format!(
                 "--bind {at} --topic t --transport {transport} --settle 60000 --timeout {}",
-                2 * millis
+                millis + 1_000
             );
             let call = Call::start(&format!("publish --channel ticks {flags} x"), b"");
             let _numbered = Node::subscriber(&[&at], "--subscribe t --numbered");

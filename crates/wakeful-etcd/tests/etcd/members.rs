@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 use wakeful_etcd::Options;
-use wakeful_testkit::s;
+use wakeful_testkit::{arrive, patiently, s};
 
 use crate::server::Etcd;
 use crate::{Host, LEASE_S, options, pass, patient, until};
@@ -203,6 +203,8 @@ fn a_host_leaves_through_an_address_that_it_did_not_know_when_it_registered() {
 #[ignore = "needs etcd"]
 fn only_a_change_in_etcd_ends_the_wait() {
     let etcd = Etcd::new();
+    // From here on, the test kit knows the threads that this test starts.
+    arrive();
     let mut hosts = [Host::client(&etcd.url())];
     until(&mut hosts, |hosts| hosts[0].told("is available") == 1);
     let [host] = &mut hosts;
@@ -212,8 +214,11 @@ fn only_a_change_in_etcd_ends_the_wait() {
         host.turn();
         begun.elapsed() >= time
     };
-    // The wake-ups for what was seen above may still be on their way. A periodic check falls into each wait.
-    assert!((0..3).any(|_| lasts(host, s(LEASE_S / 4))));
+    // This takes the wake-ups for what was seen above.
+    arrive();
+    lasts(host, s(0));
+    // A periodic check falls into the wait. Its answer ends the wait only if it comes too late.
+    patiently([1_000; 5], |_| lasts(host, s(LEASE_S / 4)).then_some(()).ok_or("the wait has ended".into()));
     let value = format!(r#"{{"generation": 1, "endpoint": "tcp://{}"}}"#, Etcd::stopped().address);
     etcd.ask(&["put", "/wakeful/servers/orders/a", &value]);
     // An answer that comes too late ends a wait, too.

@@ -153,9 +153,12 @@ fn a_round_trip_allocates_only_its_two_payloads() {
                 client.request(&work, &[b"one", b"two"], LONG).await.unwrap();
             }
         };
-        allocation_counter::measure(|| runtime.block_on(ask)).count_total
+        allocation_counter::measure(|| runtime.block_on(ask))
     };
     // Buffers grow in the first rounds, and perhaps for a probe.
-    let fewest = |trips| (0..5).map(|_| allocations(trips)).min().unwrap();
-    assert_eq!(fewest(100) - fewest(0), 2 * 100);
+    let steady = |trips| {
+        let mut rounds = (0..100).map(|_| allocations(trips));
+        rounds.find(|used| used.bytes_current == 0).expect("the heap grows without end").count_total
+    };
+    assert_eq!(steady(100) - steady(0), 2 * 100);
 }
