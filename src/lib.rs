@@ -172,6 +172,8 @@ mod keys;
 mod liveness;
 mod logs;
 mod metrics;
+#[cfg(test)]
+mod model;
 mod name;
 mod protocol;
 mod registration;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::clock::{ClockTime, Watch};
-use crate::rng::Draws;
+use crate::model::with_seeds;
 use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
-use crate::wire::pack;
+use crate::wire::{Correlation, pack};
 
 const HEAD: [u8; 5] = [0x5A, 0x4D, 1, 16, 0];
 const BUDGET: u64 = 256 << 20;
@@ -54,7 +54,8 @@ struct Link {
     watch: Watch,
     assembly: Option<Assembly>,
     /// What was accepted and has not arrived.
-    expected: VecDeque<Parts>,
+    expected: VecDeque<(Vec<u8>, Parts)>,
+    accepted: u64,
     wire: VecDeque<Frame>,
     slots: usize,
     round_trip: Duration,
@@ -78,6 +79,7 @@ impl Link {
             watch: Watch::start(ClockTime::START),
             assembly: None,
             expected: VecDeque::new(),
+            accepted: 0,
             wire: VecDeque::new(),
             slots: usize::MAX,
             round_trip: Duration::ZERO,
@@ -86,22 +88,38 @@ impl Link {
         }
     }
 
-    fn send(&mut self, parts: Parts) -> bool {
+    fn send(&mut self, parts: Parts) {
+        self.call(&HEAD, parts);
+    }
+
+    fn call(&mut self, head: &[u8], parts: Parts) {
         let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
-        let packed = pack::packed_bytes(HEAD.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
+        let packed = pack::packed_bytes(head.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
         if !self.queue.has_room(packed) {
-            return false;
+            return;
         }
+        self.accepted += 1;
         let transmit = || {
             self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
-            self.wire.push_back(decode(&HEAD, &slices));
+            self.wire.push_back(decode(head, &slices));
             Ok(())
         };
         if self.queue.packs(packed) || !self.queue.pass(packed, transmit).unwrap() {
-            self.queue.push(0, &HEAD, &slices, packed, &mut self.buffers);
+            self.queue.push(self.accepted, head, &slices, packed, &mut self.buffers);
         }
-        self.expected.push_back(parts);
-        true
+        self.expected.push_back((head.to_vec(), parts));
+    }
+
+    /// Withdraws one of the expected records, if it is a request that has not begun to leave. Its correlation is its serial.
+    fn withdraw(&mut self, at: usize) {
+        let Some(serial) = self.expected.get(at).and_then(|(head, _)| head[HEAD.len()..].first_chunk())
+        else {
+            return;
+        };
+        let serial = u64::from_be_bytes(*serial);
+        if self.queue.withdraw(serial, Correlation::new(serial).unwrap(), &mut self.buffers) {
+            self.expected.remove(at);
+        }
     }
 
     fn flush(&mut self) {
@@ -110,7 +128,10 @@ impl Link {
             .flush(Controls::default(), &mut self.buffers, |outgoing| {
                 self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
                 match outgoing {
-                    Outgoing::Control(kind) => waiting.remove(kind),
+                    Outgoing::Control(kind) => {
+                        waiting.remove(kind);
+                        self.window.is_closing |= kind == Control::Closing;
+                    }
                     Outgoing::Release(cost) => {
                         waiting.remove(Control::Release);
                         self.released = Some((cost, self.wire.len()));
@@ -134,7 +155,7 @@ impl Link {
         } else {
             assert!(frame.len() <= pack::SENT_RECORDS_MAX as usize);
         }
-        for (head, mut parts) in frame {
+        for (mut head, mut parts) in frame {
             if head == PIECE_HEAD {
                 match &mut self.assembly {
                     Some(assembly) => assert!(assembly.add(&parts[0])),
@@ -148,9 +169,14 @@ impl Link {
                     }
                 }
                 let Some(whole) = self.assembly.take_if(|it| it.is_complete()) else { continue };
-                parts = pack::cut(&whole.into_bytes(), 0).unwrap().each_part().map(<[u8]>::to_vec).collect();
+                let bytes = whole.into_bytes();
+                let record = pack::cut(&bytes, 0).unwrap();
+                (head, parts) = (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect());
             }
-            assert!(self.assembly.is_none() && self.expected.pop_front() == Some(parts), "out of order");
+            assert!(
+                self.assembly.is_none() && self.expected.pop_front() == Some((head, parts)),
+                "out of order"
+            );
         }
     }
 
@@ -219,21 +245,27 @@ impl Link {
 
 #[test]
 fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
-    for seed in 0..200 {
-        let (mut link, mut draws) = (Link::new(seed % 4 != 0), Draws::new(seed));
-        let mut below = |bound: usize| draws.next() as usize % bound;
+    // The largest small record, pack without credit, packed record, window and pack, and the size of a piece.
+    const SIZES: [usize; 12] =
+        [0, 20, 20, 20, 300, 4 << 10, 8 << 10, 16 << 10, 24 << 10, 64 << 10, 120 << 10, 150_000];
+    with_seeds(120, |dice, seed| {
+        let mut link = Link::new(seed % 4 != 0);
         link.slots = 0;
-        for step in 0..400_u32 {
-            match below(12) {
-                0..=3 => {
-                    let most = [20, 20, 300, 5_000, 30_000, 150_000][below(6)];
-                    link.send((0..=below(3)).map(|_| vec![step as u8; below(most)]).collect());
+        for _ in 0..400 {
+            match dice.below(13) {
+                kind @ 0..=3 => {
+                    let sizes = &SIZES[..dice.pick(&[4, 12])];
+                    let parts = dice.parts(sizes).into_iter().take(40).map(<[u8]>::to_vec).collect();
+                    let request = [&[0x5A, 0x4D, 1, 17, 0][..], &(link.accepted + 1).to_be_bytes()].concat();
+                    link.call(if kind < 2 { &HEAD } else { &request }, parts);
                 }
-                4 => link.queue.controls.insert([Control::Ack, Control::Probe, Control::Grant][below(3)]),
-                5 => link.slots += below(8),
+                4 => link.queue.controls.insert(dice.pick(&[Control::Ack, Control::Probe, Control::Grant])),
+                5 => link.slots += dice.below(8),
                 6 => link.flush(),
-                7 => link.pass(MILLI * below(900) as u32),
+                7 => link.pass(MILLI * dice.below(900) as u32),
                 8 => link.reclaim(),
+                9 if dice.below(60) == 0 => link.queue.hurry(),
+                9 => link.withdraw(dice.below(link.expected.len().max(1))),
                 _ => link.carry_one(),
             }
         }
@@ -247,7 +279,7 @@ fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
         assert!(link.queue.is_writable());
         link.window.release(&mut link.budget);
         assert_eq!(link.budget.free(), BUDGET);
-    }
+    });
 }
 
 #[test]

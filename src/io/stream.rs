@@ -53,6 +53,9 @@ struct Socket {
     family: Family,
     is_reset: bool,
     has_written: bool,
+    /// Takes the place of the socket in reads and writes.
+    #[cfg(test)]
+    memory: Option<crate::model::Memory>,
 }
 
 #[derive(Debug)]
@@ -63,7 +66,14 @@ pub(crate) struct Stream {
 
 impl From<Family> for Stream {
     fn from(family: Family) -> Self {
-        Self { socket: Socket { family, is_reset: false, has_written: false }, tls: None }
+        let socket = Socket {
+            family,
+            is_reset: false,
+            has_written: false,
+            #[cfg(test)]
+            memory: None,
+        };
+        Self { socket, tls: None }
     }
 }
 
@@ -206,6 +216,8 @@ impl Stream {
     #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         match &mut self.tls {
+            #[cfg(test)]
+            None if self.socket.memory.is_some() => self.socket.write_slices(&[IoSlice::new(bytes)]),
             None => self.socket.transfer(|socket| socket.as_ref().send_with_flags(bytes, NO_SIGNAL)),
             Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
         }
@@ -346,6 +358,10 @@ impl Socket {
 impl Wire for Socket {
     #[inline]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
+        #[cfg(test)]
+        if let Some(memory) = &mut self.memory {
+            return memory.read(into);
+        }
         self.transfer(|socket| match &mut socket.family {
             Family::Tcp(stream) => stream.read(into),
             Family::Unix(stream) => stream.read(into),
@@ -353,12 +369,20 @@ impl Wire for Socket {
     }
 
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
+        #[cfg(test)]
+        if let Some(memory) = &mut self.memory {
+            return memory.write_slices(slices);
+        }
         let written = self.transfer(|socket| socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL));
         self.has_written |= written > Some(0);
         written
     }
 
     fn peek(&self) -> Option<usize> {
+        #[cfg(test)]
+        if let Some(memory) = &self.memory {
+            return memory.peek();
+        }
         transfer(|| match &self.family {
             Family::Tcp(stream) => stream.peek(&mut [0]),
             Family::Unix(_) => self.as_ref().peek(&mut [MaybeUninit::uninit()]),
@@ -428,6 +452,15 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
+
+    impl Stream {
+        /// Its socket serves only the poller.
+        pub(in crate::io) fn in_memory(memory: crate::model::Memory) -> Self {
+            let mut stream = Self::from(Family::Unix(UnixStream::pair().unwrap().0));
+            stream.socket.memory = Some(memory);
+            stream
+        }
+    }
 
     fn after(errors: impl IntoIterator<Item = Errno>) -> Accept<()> {
         let mut errors = errors.into_iter();

@@ -1,48 +1,14 @@
 //! Tests of the layer over a wire in memory, which takes and gives bytes in pieces of any size.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
-use std::io::{IoSlice, Read};
-use std::rc::Rc;
+use std::io::IoSlice;
 
 use proptest::prelude::*;
 
 use super::{Layer, Side, Tls, TlsFailure, Wire, pem};
+use crate::model::{self, Dice, Memory, with_seeds};
 
-type Pipe = Rc<RefCell<VecDeque<u8>>>;
-
-struct Memory {
-    input: Pipe,
-    output: Pipe,
-    room: usize,
-    is_ended: Cell<bool>,
-}
-
-impl Wire for Memory {
-    fn read(&mut self, into: &mut [u8]) -> Option<usize> {
-        let mut input = self.input.borrow_mut();
-        input.make_contiguous();
-        input.read(into).ok()
-    }
-
-    fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
-        let mut output = self.output.borrow_mut();
-        let before = output.len();
-        for slice in slices {
-            let bytes = slice.len().min(self.room.saturating_sub(output.len()));
-            output.extend(&slice[..bytes]);
-        }
-        Some(output.len() - before)
-    }
-
-    fn peek(&self) -> Option<usize> {
-        Some(self.input.borrow().len().min(1))
-    }
-
-    fn end_reading(&self) {
-        self.is_ended.set(true);
-    }
-}
+/// The sizes of a header, a record, a batch with and without its margin, and the largest read.
+const SIZES: [usize; 8] = [1, 5, 22, 16 << 10, (16 << 10) + 22, 32 << 10, 34 << 10, (64 << 10) + 88];
 
 struct End(Layer, Memory);
 
@@ -59,45 +25,69 @@ impl End {
     }
 }
 
-/// Returns a dialler and a listener after their handshake, on a wire that holds `room` bytes in each direction.
-fn pair(room: usize) -> [End; 2] {
-    let own = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
-    let (chain, key) = (own.cert.pem(), own.signing_key.serialize_pem());
-    let tls = Tls::new().certificate(&chain, key).unwrap().authorities(chain).unwrap();
-    let (up, down) = (Pipe::default(), Pipe::default());
-    let mut ends = [(Side::Dialler { host: None, address: None }, &down, &up), (Side::Listener, &up, &down)]
-        .map(|(side, input, output)| {
-            let wire =
-                Memory { input: input.clone(), output: output.clone(), room, is_ended: Cell::new(false) };
-            End(tls.layer(side, 32 << 10).unwrap(), wire)
-        });
-    while ends.each_mut().map(|End(layer, wire)| layer.shake(wire).unwrap()) != [true; 2] {}
+/// Returns a dialler and a listener after their handshake. In each step, each may write as many bytes as `room` says.
+fn pair_with(mut room: impl FnMut() -> usize) -> [End; 2] {
+    let (tls, [up, down]) = (model::tls(), Memory::pair());
+    let mut ends = [(Side::Dialler { host: None, address: None }, up), (Side::Listener, down)]
+        .map(|(side, wire)| End(tls.layer(side, 32 << 10).unwrap(), wire));
+    let mut shake = |End(layer, wire): &mut End| {
+        wire.output().room = room();
+        layer.shake(wire).unwrap()
+    };
+    while ends.each_mut().map(&mut shake) != [true; 2] {}
     ends
+}
+
+fn pair() -> [End; 2] {
+    pair_with(|| usize::MAX)
+}
+
+/// Offers the next bytes of `rest` in slices of any size. Returns how many count as written.
+fn offer(dice: &mut Dice, End(layer, wire): &mut End, mut rest: &[u8]) -> usize {
+    let count = dice.pick(&[1, 1, 3, 70]);
+    let mut take = |bytes: usize| {
+        let taken;
+        (taken, rest) = rest.split_at(bytes.min(rest.len()));
+        taken
+    };
+    let slice = |_| IoSlice::new(take(dice.size(&SIZES)));
+    let slices = Vec::from_iter((0..count).map(slice));
+    let offered: usize = slices.iter().map(|slice| slice.len()).sum();
+    let written = layer.write(wire, &slices).unwrap();
+    assert!(written == offered || written < offered && wire.output().room == 0, "only a full socket refuses");
+    assert!(offered == 0 || written < offered || !layer.has_output(), "nothing would write the rest");
+    written
+}
+
+#[test]
+fn what_counts_as_written_arrives_and_a_short_read_leaves_nothing() {
+    with_seeds(30, |dice, _| {
+        let mut ends = pair_with(|| dice.size(&[9, 2000]));
+        // For each direction: its bytes, and how many of them were written and read.
+        let mut streams = [(); 2].map(|()| (dice.text(300_000), 0, 0));
+        for step in 0.. {
+            let way = dice.below(2);
+            let (text, written, read) = &mut streams[way];
+            if dice.below(2) == 0 {
+                ends[way].1.output().room = dice.size(&SIZES);
+                *written += offer(dice, &mut ends[way], &text[*written..]);
+            } else {
+                let (to, asked) = (&mut ends[1 - way], dice.size(&SIZES).max(1));
+                let bytes = to.read(asked).unwrap();
+                assert!(text[*read..].starts_with(&bytes));
+                assert!(bytes.len() == asked || to.0.holds_input() || to.read(1) == Some(vec![]));
+                *read += bytes.len();
+            }
+            assert!(step < 10_000, "the stream is stuck");
+            if streams.iter().all(|(text, written, read)| [*written, *read] == [text.len(); 2]) {
+                break;
+            }
+        }
+    });
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
-
-    #[test]
-    fn what_counts_as_written_arrives_and_a_short_read_leaves_nothing(
-        room in prop_oneof![100..2000_usize, 10_000..200_000_usize],
-        steps in prop::collection::vec((1..70_000_usize, 1..40_000_usize), 1..12),
-    ) {
-        let [mut from, mut to] = pair(room);
-        let text: Vec<u8> = (0..150_000_u32).map(|at| (at % 251) as u8).collect();
-        let (mut written, mut received) = (0, Vec::new());
-        for &(offered, asked) in steps.iter().cycle() {
-            written += from.write(&text[written..text.len().min(written + offered)]);
-            prop_assert!(written < text.len() || !from.0.has_output());
-            let read = to.read(asked).unwrap();
-            prop_assert!(read.len() == asked || to.0.holds_input() || to.read(1) == Some(vec![]));
-            received.extend(read);
-            if received.len() == text.len() {
-                break;
-            }
-        }
-        prop_assert!(received == text);
-    }
 
     #[test]
     fn no_content_of_a_block_panics(label in "(CERTIFICATE|EC PRIVATE KEY)", body in "M[A-Za-z0-9+/=\\\\\n -]{0,200}") {
@@ -109,7 +99,7 @@ proptest! {
 
 #[test]
 fn plain_text_that_a_read_had_no_room_for_counts_as_input() {
-    let [mut from, mut to] = pair(1 << 20);
+    let [mut from, mut to] = pair();
     from.write(b"two words");
     assert_eq!((to.read(4), to.1.peek(), to.0.holds_input()), (Some(b"two ".to_vec()), Some(0), true));
     assert_eq!((to.read(9), to.0.holds_input()), (Some(b"words".to_vec()), false));
@@ -117,7 +107,7 @@ fn plain_text_that_a_read_had_no_room_for_counts_as_input() {
 
 #[test]
 fn a_read_of_tiny_records_stops_early_and_says_so() {
-    let [mut from, mut to] = pair(1 << 20);
+    let [mut from, mut to] = pair();
     for _ in 0..10_000 {
         from.write(b"x");
     }
@@ -132,15 +122,15 @@ fn a_read_of_tiny_records_stops_early_and_says_so() {
 #[test]
 fn the_text_before_an_end_or_a_changed_record_is_read_and_the_poller_hears_of_the_end() {
     for failure in [None, Some(TlsFailure::Protocol)] {
-        let [mut from, mut to] = pair(1 << 20);
+        let [mut from, mut to] = pair();
         from.write(b"last");
         if failure.is_some() {
             from.write(b"changed");
-            *to.1.input.borrow_mut().back_mut().unwrap() ^= 1;
+            *to.1.input().bytes.back_mut().unwrap() ^= 1;
         } else {
             from.0.end_writing(&mut from.1);
         }
-        assert_eq!((to.read(99), to.1.is_ended.get()), (Some(b"last".to_vec()), true));
+        assert_eq!((to.read(99), to.1.input().is_ended), (Some(b"last".to_vec()), true));
         assert_eq!((to.read(99), to.0.failure()), (None, failure));
     }
 }

@@ -16,6 +16,8 @@ mod pool;
 mod publisher;
 mod securing;
 mod store;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 use std::cmp::Reverse;

@@ -13,4 +13,5 @@ mod listener;
 mod observability;
 mod open_port;
 mod slow_links;
+mod streams;
 mod websocket;

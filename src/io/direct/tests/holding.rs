@@ -1,0 +1,85 @@
+//! Packs and plain records that are handled in part, held, or copied together.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::frames;
+use crate::io::direct::pool::Pool;
+use crate::io::{Inbound, Records};
+use crate::model::{Dice, with_seeds};
+use crate::wire::pack;
+use crate::wire::zmtp::{Decoded, Decoder};
+
+const HEAD: &[u8] = &[0x5A, 0x4D, 1, 16, 0];
+const SIZES: [usize; 6] = [0, 20, 20, 255, 4 << 10, 8 << 10];
+
+type Parts = Vec<&'static [u8]>;
+
+/// Puts a plain record or a pack into a read buffer, and returns its records.
+fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
+    let packed = dice.pick(&[0, 0, 1, 2, 9]);
+    let records = Vec::from_iter((0..packed.max(1)).map(|_| dice.parts(&SIZES)));
+    let mut frame = Vec::new();
+    records.iter().for_each(|parts| pack::put(&mut frame, HEAD, parts));
+    let bytes = if packed == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
+    let at = dice.size(&SIZES);
+    let mut buffer = pool.take(at + bytes.len()).unwrap();
+    Arc::get_mut(&mut buffer).unwrap()[at..][..bytes.len()].copy_from_slice(&bytes);
+    let Ok(Decoded::Message(message)) = Decoder::default().next(&bytes, u32::MAX) else { panic!() };
+    into.begin_framed().share(&buffer, at, message);
+    pool.give_back(buffer);
+    assert_eq!(into.is_pack() && into.open_pack(usize::MAX, u32::MAX), packed > 0);
+    records
+}
+
+/// Handles at most this many records, and keeps the rest. Returns whether there is one.
+fn handle(inbound: &mut Inbound, most: usize, expected: &mut VecDeque<Parts>) -> bool {
+    let left = inbound.left();
+    let size = |parts: &Parts| {
+        pack::packed_bytes(HEAD.len() + parts.iter().map(|it| it.len()).sum::<usize>(), parts.len())
+    };
+    assert_eq!(left.bytes as usize, expected.iter().take(left.records as usize).map(size).sum::<usize>());
+    let mut walk = inbound.walk();
+    for handled in 1..=most {
+        let (record, parts) = (walk.record(), expected.pop_front().unwrap());
+        assert!(
+            record.head == HEAD
+                && *record.parts.slices() == parts
+                && record.parts.get(0) == parts.first().copied()
+        );
+        if !walk.go_on() {
+            assert_eq!(handled, left.records as usize);
+            return false;
+        }
+    }
+    if most > 0 {
+        inbound.keep(walk.rest());
+    }
+    true
+}
+
+#[test]
+fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
+    with_seeds(20, |dice, _| {
+        let (mut pool, mut records) = (Pool::default(), Records::default());
+        let (mut held, mut expected) = (VecDeque::<Inbound>::new(), VecDeque::new());
+        for step in 0..200 {
+            if step < 100 && dice.below(2) == 0 {
+                expected.extend(receive(dice, &mut pool, &mut records.inbound));
+                if held.is_empty() && !handle(&mut records.inbound, dice.below(3), &mut expected) {
+                    continue;
+                }
+                if dice.below(4) == 0 || !records.inbound.is_worth_copying() {
+                    held.push_back(records.take());
+                } else if !held.back_mut().is_some_and(|last| last.append(&records.inbound)) {
+                    held.push_back(records.copy());
+                }
+            } else if let Some(first) = held.front_mut() {
+                if !handle(first, if step < 100 { dice.below(12) } else { usize::MAX }, &mut expected) {
+                    records.give_back(held.pop_front().unwrap());
+                }
+            }
+        }
+        assert!(held.is_empty() && expected.is_empty());
+    });
+}

@@ -1,0 +1,162 @@
+//! The rest of a write, and the queues of a publisher.
+
+use std::collections::VecDeque;
+
+use mio::{Poll, Registry};
+
+use super::{connection, frame, frames};
+use crate::clock::WatchTime;
+use crate::io::direct::link::{Link, Links, Stage};
+use crate::io::direct::publisher::Publisher;
+use crate::io::error::SendRefused;
+use crate::io::stream::Stream;
+use crate::model::{Memory, with_seeds};
+
+const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
+const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
+
+/// The other end of a link, and all that it has read.
+struct Peer {
+    link: u32,
+    stream: Stream,
+    wire: Memory,
+    bytes: Vec<u8>,
+}
+
+impl Peer {
+    fn new(registry: &Registry, links: &mut Links, seed: u64) -> Self {
+        let [(own, _), (stream, wire)] = connection(seed);
+        let link = links.insert(registry, Link::new(Stage::Subscribed, 0), own).unwrap().index();
+        links.want_room(registry, link, false);
+        wire.input().room = 0;
+        Self { link, stream, wire, bytes: Vec::new() }
+    }
+
+    /// Reads all that was written, and lets the socket take so many bytes. Returns whether the poller reports that.
+    fn make_room(&mut self, links: &Links, room: usize) -> bool {
+        let mut buffer = vec![0; 64 << 10];
+        while let Some(bytes @ 1..) = self.stream.read(&mut buffer) {
+            self.bytes.extend_from_slice(&buffer[..bytes]);
+        }
+        self.wire.input().room = room;
+        links.all[self.link].wants_room()
+    }
+}
+
+#[test]
+fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
+    with_seeds(40, |dice, seed| {
+        let (poll, mut links) = (Poll::new().unwrap(), Links::new());
+        let registry = poll.registry();
+        // The links share their spare buffers.
+        let mut peers = [(); 2].map(|()| (Peer::new(registry, &mut links, seed), Vec::new()));
+        for step in 0..102 {
+            let (peer, expected) = &mut peers[if step < 100 { dice.below(2) } else { step % 2 }];
+            let link = peer.link;
+            match if step < 100 { dice.below(12) } else { 12 } {
+                0..=4 => {
+                    let (head, parts) = (dice.size(&SIZES[..4]), dice.parts(&SIZES));
+                    let head = dice.text(head);
+                    match links.send(registry, link, head, &parts) {
+                        Ok(()) => expected.extend(frames(head, &parts).concat()),
+                        Err(refused) => {
+                            assert!(refused == SendRefused::WouldBlock && peer.wire.input().room == 0)
+                        }
+                    }
+                }
+                kind @ 5..=7 => {
+                    for _ in 0..=dice.below(3) {
+                        let bytes = dice.size(&SIZES[..6]);
+                        links.out.extend_from_slice(dice.text(bytes));
+                        expected.extend_from_slice(&links.out);
+                        if kind == 7 { links.keep(link) } else { links.put(registry, link) }
+                    }
+                    if kind == 7 {
+                        links.flush(registry, link);
+                    }
+                }
+                8 => links.all[link].allow_last(dice.below(3) as u16),
+                kind => {
+                    if peer.make_room(&links, if kind == 12 { usize::MAX } else { dice.size(&ROOMS) }) {
+                        let is_flushed = links.flush(registry, link);
+                        links.want_room(registry, link, !is_flushed);
+                    }
+                }
+            }
+            assert!(links.out.is_empty() && expected.starts_with(&peer.bytes));
+            assert!(
+                !links.all[link].has_rest() || links.all[link].wants_room(),
+                "nothing would write the rest"
+            );
+        }
+        for (mut peer, expected) in peers {
+            assert!(!peer.make_room(&links, 0) && peer.bytes == expected);
+        }
+    });
+}
+
+/// Returns how many of the `wanted` messages are not in `bytes`, which have nothing else but whole pongs.
+fn missing(mut bytes: &[u8], wanted: &VecDeque<Vec<u8>>, pong: &[u8]) -> u64 {
+    let mut missing = 0;
+    for message in wanted {
+        while let Some(rest) = bytes.strip_prefix(pong) {
+            bytes = rest;
+        }
+        bytes.strip_prefix(&message[..]).map_or_else(|| missing += 1, |rest| bytes = rest);
+    }
+    assert!(bytes.chunks(pong.len()).all(|rest| rest == pong), "a message is damaged or out of order");
+    missing
+}
+
+#[test]
+fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_socket_cuts_it() {
+    with_seeds(24, |dice, seed| {
+        let (poll, mut links, pong) = (Poll::new().unwrap(), Links::new(), frame(4, b"\x04PONG"));
+        let (registry, queue_max) = (poll.registry(), dice.pick(&[2, 5, 1000]));
+        let mut publisher = Publisher::new(queue_max, 9, None);
+        let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
+            let peer = Peer::new(registry, &mut links, seed);
+            let number = publisher.add(peer.link, WatchTime::START);
+            publisher.filter(number, prefix, true, WatchTime::START);
+            (peer, number, prefix, VecDeque::new())
+        });
+        let mut published = 0_u32;
+        for step in 0..63 {
+            let (peer, number, ..) = &mut subscribers[if step < 60 { dice.below(3) } else { step % 3 }];
+            match if step < 60 { dice.below(10) } else { 10 } {
+                0..=2 => {
+                    // Over 64 runs of a batch, or messages of a queue, take several writes.
+                    let (count, sizes) = dice.pick(&[(1, 8), (1, 8), (2, 8), (4, 5), (4, 5), (150, 0)]);
+                    for _ in 0..count {
+                        published += 1;
+                        let topic = [&[b't', dice.pick(b"011")][..], &published.to_be_bytes()].concat();
+                        let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
+                        publisher.publish(registry, &mut links, &topic, &parts, 1);
+                        for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
+                            wanted.push_back(frames(&topic, &parts).concat());
+                        }
+                    }
+                }
+                3 | 4 => publisher.flush(registry, &mut links),
+                5 if !publisher.has_queue(*number) && !links.all[peer.link].has_rest() => {
+                    links.out.extend_from_slice(&pong);
+                    links.put(registry, peer.link);
+                }
+                kind => {
+                    if kind == 10 {
+                        publisher.flush(registry, &mut links);
+                    }
+                    if peer.make_room(&links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) }) {
+                        let is_drained = publisher.drain(registry, &mut links, *number);
+                        links.want_room(registry, peer.link, !is_drained);
+                    }
+                }
+            }
+        }
+        for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(publisher.counts(&links)) {
+            assert!(!peer.make_room(&links, 0) && counts.queued == 0);
+            assert_eq!(missing(&peer.bytes, &wanted, &pong), counts.dropped);
+            assert!(counts.dropped == 0 || wanted.len() > queue_max as usize);
+        }
+    });
+}
