@@ -6,6 +6,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+/// How many messages a group has.
+const GROUP: u64 = u64::BITS as u64;
+/// Room for so many groups stays when no message is deferred.
+const GROUPS_KEPT: usize = 256;
+
 /// The fates of the messages on one lane. They are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Fates {
@@ -16,16 +21,29 @@ pub(crate) struct Fates {
     discarded: u64,
     /// No message up to this number can be deferred any more.
     fixed: u64,
-    /// By ascending number. A backlog that is settled in order takes one entry, however long it is.
-    deferred: VecDeque<Run>,
+    /// The last deferred messages, which follow each other. A backlog that is settled in order needs no more, however
+    /// long it is.
+    newest: Range<u64>,
+    /// The earlier ones, by ascending number. The first group has an open message.
+    groups: VecDeque<Group>,
+    /// How often a later group has lost its last open message since such groups were removed.
+    emptied: usize,
 }
 
-/// Deferred messages that follow each other.
-#[derive(Debug)]
-struct Run {
-    numbers: Range<u64>,
-    /// The discards between these messages and the next deferred one.
+/// The messages with the numbers from `index * GROUP` on, as one bit each.
+#[derive(Debug, Default)]
+struct Group {
+    index: u64,
+    open: u64,
+    discarded: u64,
+    /// The discards between this group and the next one.
     discarded_behind: u64,
+}
+
+impl Group {
+    fn discards(&self) -> u64 {
+        u64::from(self.discarded.count_ones()) + self.discarded_behind
+    }
 }
 
 impl Fates {
@@ -35,8 +53,8 @@ impl Fates {
         self.count += 1;
         if !is_handled {
             self.refused += 1;
-            self.fix();
-            self.add_discards(self.deferred.len(), 1);
+            self.defer();
+            self.settle(self.count, false);
         }
     }
 
@@ -51,10 +69,11 @@ impl Fates {
     pub(crate) fn defer(&mut self) -> Option<u64> {
         let number = self.count;
         (std::mem::replace(&mut self.fixed, number) < number).then(|| {
-            match self.deferred.back_mut().filter(|last| last.numbers.end == number) {
-                Some(last) => last.numbers.end += 1,
-                None => self.deferred.push_back(Run { numbers: number..number + 1, discarded_behind: 0 }),
+            if self.newest.end != number {
+                self.group_until(self.newest.end);
+                self.newest.start = number;
             }
+            self.newest.end = number + 1;
             number
         })
     }
@@ -62,46 +81,84 @@ impl Fates {
     /// Decides the fate of a deferred message. Returns whether there is more to tell now.
     #[inline]
     pub(crate) fn settle(&mut self, number: u64, is_handled: bool) -> bool {
-        let at = self.deferred.partition_point(|run| run.numbers.end <= number);
-        let Some(run) = self.deferred.get_mut(at).filter(|run| run.numbers.contains(&number)) else {
+        if self.newest.contains(&number) {
+            if self.groups.is_empty() && number == self.newest.start {
+                self.newest.start += 1;
+                self.discarded += u64::from(!is_handled);
+                return true;
+            }
+            self.group_until(number + 1);
+        }
+        let Ok(at) = self.groups.binary_search_by_key(&(number / GROUP), |group| group.index) else {
             return false;
         };
-        let (later, mut discards) = (number + 1..run.numbers.end, u64::from(!is_handled));
-        if later.is_empty() {
-            discards += std::mem::take(&mut run.discarded_behind);
-        }
-        if number > run.numbers.start {
-            run.numbers.end = number;
-            let discarded_behind = std::mem::replace(&mut run.discarded_behind, discards);
-            if !later.is_empty() {
-                self.deferred.insert(at + 1, Run { numbers: later, discarded_behind });
-            }
+        let (group, bit) = (&mut self.groups[at], 1 << (number % GROUP));
+        if group.open & bit == 0 {
             return false;
         }
-        if later.is_empty() {
-            self.deferred.remove(at);
-        } else {
-            run.numbers = later;
+        let is_first = at == 0 && group.open & (bit - 1) == 0;
+        group.open ^= bit;
+        group.discarded |= if is_handled { 0 } else { bit };
+        if group.open == 0 {
+            self.emptied += usize::from(at > 0);
+            self.remove_settled();
         }
-        self.add_discards(at, discards);
-        at == 0
+        is_first
     }
 
-    /// Counts discards that lie behind so many runs.
-    fn add_discards(&mut self, behind: usize, discards: u64) {
-        let holder = behind.checked_sub(1).and_then(|at| self.deferred.get_mut(at));
-        *holder.map_or(&mut self.discarded, |it| &mut it.discarded_behind) += discards;
+    /// Moves the newest messages below this number into groups.
+    fn group_until(&mut self, end: u64) {
+        while self.newest.start < end {
+            let (index, from) = (self.newest.start / GROUP, self.newest.start % GROUP);
+            let count = (end - self.newest.start).min(GROUP - from);
+            let open = u64::MAX >> (GROUP - count) << from;
+            match self.groups.back_mut().filter(|last| last.index == index) {
+                Some(last) => last.open |= open,
+                None => self.groups.push_back(Group { index, open, ..Group::default() }),
+            }
+            self.newest.start += count;
+        }
+    }
+
+    /// Removes groups without an open message. Those in the middle go when they may be half of all, so that each costs
+    /// the same in a backlog of any length.
+    fn remove_settled(&mut self) {
+        while let Some(first) = self.groups.front().filter(|first| first.open == 0) {
+            self.discarded += first.discards();
+            self.groups.pop_front();
+        }
+        if self.emptied > self.groups.len() / 2 {
+            // From the back, each group passes its discards on to the one before it.
+            let mut passed = 0;
+            for group in self.groups.iter_mut().rev() {
+                group.discarded_behind += passed;
+                passed = if group.open == 0 { group.discards() } else { 0 };
+            }
+            self.groups.retain(|group| group.open != 0);
+            self.emptied = 0;
+        }
+        if self.groups.is_empty() {
+            self.groups.shrink_to(GROUPS_KEPT);
+        }
     }
 
     /// Returns how many of the messages before the first deferred one were handled, and how many were discarded.
     pub(crate) fn known(&self) -> (u64, u64) {
-        let count = self.deferred.front().map_or(self.count, |first| first.numbers.start - 1);
-        (count - self.discarded, self.discarded)
+        let (count, discarded) = match self.groups.front() {
+            Some(first) => {
+                let before = first.open.trailing_zeros();
+                let discards = (first.discarded & ((1 << before) - 1)).count_ones();
+                (first.index * GROUP + u64::from(before) - 1, self.discarded + u64::from(discards))
+            }
+            None if self.newest.is_empty() => (self.count, self.discarded),
+            None => (self.newest.start - 1, self.discarded),
+        };
+        (count - discarded, discarded)
     }
 
     /// Returns the same for a grant, which cannot be taken back.
     pub(crate) fn tell(&mut self) -> (u64, u64) {
-        if self.deferred.is_empty() {
+        if !self.has_deferred() {
             self.fix();
         }
         self.known()
@@ -113,65 +170,98 @@ impl Fates {
     }
 
     pub(crate) fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+        !(self.groups.is_empty() && self.newest.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    use wakeful_testkit::processor_time;
 
     use super::*;
+    use crate::model::with_seeds;
 
-    #[test]
-    fn a_backlog_leaves_no_memory_behind() {
+    fn backlog(count: u64) -> Fates {
         let mut fates = Fates::default();
-        for number in 1..=10_000 {
+        for number in 1..=count {
             fates.add(true);
             assert_eq!(fates.defer(), Some(number));
         }
-        assert!((1..=10_000).all(|number| fates.settle(number, true)));
-        assert_eq!(fates.known(), (10_000, 0));
-        assert!(fates.deferred.capacity() <= 4);
+        fates
     }
 
-    proptest! {
-        /// The model has a fate for each message: handled, discarded, or none yet.
-        #[test]
-        fn a_grant_tells_exactly_the_fates_before_the_first_open_one(
-            steps in prop::collection::vec((0..5_u8, any::<bool>(), any::<prop::sample::Index>()), 0..60),
-        ) {
-            let (mut fates, mut model, mut told) = (Fates::default(), Vec::<Option<bool>>::new(), (0, 0));
-            for (step, is_handled, pick) in steps {
-                let open: Vec<usize> = (0..model.len()).filter(|at| model[*at].is_none()).collect();
-                match step {
-                    0 => {
-                        fates.add(is_handled);
-                        model.push(Some(is_handled));
-                    }
-                    1 => {
-                        fates.add(true);
-                        model.push(None);
-                        prop_assert_eq!(fates.defer(), Some(model.len() as u64));
-                    }
-                    2 => {
-                        if let Some(number) = fates.defer() {
-                            prop_assert_eq!(model[number as usize - 1].take(), Some(true));
-                        }
-                    }
-                    3 if !open.is_empty() => {
-                        let at = *pick.get(&open);
-                        model[at] = Some(is_handled);
-                        prop_assert_eq!(fates.settle(at as u64 + 1, is_handled), at == open[0]);
-                        prop_assert!(!fates.settle(at as u64 + 1, false));
-                    }
-                    _ => told = fates.tell(),
-                }
-                let known = |fate| model.iter().map_while(|it| *it).filter(|it| *it == fate).count() as u64;
-                prop_assert_eq!(fates.known(), (known(true), known(false)));
-                prop_assert!(known(true) >= told.0 && known(false) >= told.1);
-                prop_assert_eq!(fates.has_deferred(), model.contains(&None));
-            }
+    #[test]
+    fn a_backlog_leaves_no_memory_behind() {
+        let mut fates = backlog(10_000);
+        assert!((1..=10_000).all(|number| fates.settle(number, true)));
+        assert_eq!(fates.known(), (10_000, 0));
+        assert_eq!(fates.groups.capacity(), 0);
+    }
+
+    #[test]
+    fn one_open_message_keeps_no_memory_for_the_settled_ones_behind_it() {
+        let mut fates = backlog(1);
+        for _ in 0..10_000 {
+            fates.add(false);
         }
+        assert!(fates.groups.capacity() <= 4 && fates.settle(1, true));
+        assert_eq!(fates.known(), (1, 10_000));
+    }
+
+    #[test]
+    fn a_confirmation_out_of_order_costs_about_the_same_among_500_000_as_among_50_000() {
+        let [few, many] = [50_000, 500_000].map(|count| {
+            let mut fates = backlog(count);
+            // Steps by a prime near the golden section reach each number once, and scatter them evenly.
+            let scattered = (0..count).map(|step| 1 + step * 309_011 % count);
+            let time = processor_time(|| scattered.for_each(|number| _ = fates.settle(number, true)));
+            assert!(fates.known() == (count, 0) && fates.groups.capacity() <= GROUPS_KEPT);
+            time / count as u32
+        });
+        assert!(many < 3 * few, "{many:?} and {few:?}");
+    }
+
+    /// The model has a fate for each message, and the numbers of those that are open.
+    #[test]
+    fn a_grant_tells_exactly_the_fates_before_the_first_open_one() {
+        with_seeds(100, |dice, _| {
+            let (mut fates, mut told) = (Fates::default(), (0, 0));
+            let (mut handled, mut open) = (Vec::new(), BTreeSet::new());
+            for _ in 0..60 {
+                let (step, is_handled) = (dice.below(7), dice.below(2) == 0);
+                for _ in 0..dice.pick(&[1, 1, 1, 2, 30, 64, 150]) {
+                    if step < 3 {
+                        fates.add(is_handled || step > 0);
+                        handled.push(is_handled || step > 0);
+                    }
+                    match step {
+                        1 | 2 => {
+                            assert_eq!(fates.defer(), Some(handled.len() as u64));
+                            open.insert(handled.len() as u64);
+                        }
+                        3 => fates
+                            .defer()
+                            .into_iter()
+                            .for_each(|it| assert!(handled[it as usize - 1] && open.insert(it))),
+                        4 | 5 => {
+                            let from = if step == 4 { 0 } else { dice.below(handled.len() + 1) as u64 };
+                            let Some(&number) = open.range(from..).next() else { break };
+                            assert_eq!(fates.settle(number, is_handled), open.first() == Some(&number));
+                            assert!(!fates.settle(number, false) && open.remove(&number));
+                            handled[number as usize - 1] = is_handled;
+                        }
+                        6 => told = fates.tell(),
+                        _ => {}
+                    }
+                }
+                let known = &handled[..open.first().map_or(handled.len(), |first| *first as usize - 1)];
+                let count = |fate| known.iter().filter(|it| **it == fate).count() as u64;
+                assert_eq!(fates.known(), (count(true), count(false)));
+                assert!(count(true) >= told.0 && count(false) >= told.1);
+                assert_eq!(fates.has_deferred(), !open.is_empty());
+            }
+        });
     }
 }
