@@ -1,0 +1,284 @@
+//! Coverage-guided fuzzing of the whole read path of the direct transport. `.ci/fuzz` builds and runs this program.
+//!
+//! Two engines talk through a relay: a server and its client, or a publisher and its subscriber. The input chooses their
+//! settings, the size of each record, where the stream is cut, and the gaps between turns. Each record must arrive once,
+//! whole and in order, and the publisher must end with the subscriber's filters. The input may also put any bytes into
+//! the stream. From then on, only a panic is a failure.
+#![no_main]
+
+mod relay;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use wakeful::{
+    ChannelName, Client, Completion, Engine, EngineBuilder, Event, Host, Outbox, Pressure, Publisher, Rid,
+    SendError, Server, Subscriber, Transport,
+};
+
+use self::relay::Relay;
+
+/// Sizes at which the code changes its way.
+const THRESHOLDS: [usize; 16] = [
+    0,
+    255,
+    1040,
+    2 << 10,
+    4 << 10,
+    8 << 10,
+    16 << 10,
+    24 << 10,
+    32 << 10,
+    64 << 10,
+    120 << 10,
+    256 << 10,
+    260 << 10,
+    512 << 10,
+    1 << 20,
+    1040 << 10,
+];
+const GAPS: [u64; 8] = [0, 0, 1, 17, 199, 250, 250, 1100];
+/// The bounds of a run. They keep it quick, and below a verdict and a publisher's drops.
+const TIME_MAX: Duration = Duration::from_secs(8);
+const BYTES_MAX: usize = 12 << 20;
+const RECORDS_MAX: usize = 800;
+
+static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| noise(0, 2 << 20));
+static CHANNEL: LazyLock<ChannelName> = LazyLock::new(|| ChannelName::new("fuzz").unwrap());
+
+type Record = Vec<&'static [u8]>;
+
+fn noise(mut state: u64, bytes: usize) -> Vec<u8> {
+    let next = move || {
+        state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        (state >> 56) as u8
+    };
+    std::iter::repeat_with(next).take(bytes).collect()
+}
+
+fn size(high: u8, low: u8) -> usize {
+    match high {
+        ..64 => low.into(),
+        64..160 => THRESHOLDS[usize::from(high) % 16].saturating_add_signed((low as i8).into()),
+        160.. => (usize::from(high - 160) << 8 | usize::from(low)) * 37,
+    }
+}
+
+/// Both hosts.
+#[derive(Default)]
+struct Oracle {
+    /// The calls or published records that have not arrived. The server answers each request with its own parts.
+    records: VecDeque<Record>,
+    replies: VecDeque<Record>,
+    is_damaged: bool,
+}
+
+impl Host for Oracle {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        let is_right = match event {
+            Event::Message { parts, .. } | Event::Published { parts, .. } => {
+                self.records.pop_front() == Some(parts.iter().collect())
+            }
+            Event::Request { parts, token, .. } => {
+                let record = self.records.pop_front();
+                let is_right = record == Some(parts.iter().collect());
+                // The engine declines a request whose reply has found no room.
+                let is_answered = outbox.reply(token, &parts.slices()).is_ok();
+                self.replies.extend(record.filter(|_| is_answered));
+                is_right
+            }
+            Event::Completed { outcome: Completion::Reply(parts), .. } => {
+                self.replies.pop_front() == Some(parts.iter().collect())
+            }
+            Event::Lost { .. } | Event::PublisherLost { .. } | Event::Failed { .. } | Event::Gap { .. } => {
+                return assert!(self.is_damaged, "{event:?}");
+            }
+            _ => true,
+        };
+        assert!(is_right || self.is_damaged, "a record is damaged, repeated or out of order");
+    }
+}
+
+struct Run {
+    /// The listening engine, and the dialling one.
+    engines: [Engine; 2],
+    relay: Option<Relay>,
+    oracle: Oracle,
+    /// The filters of the subscriber, if there is one.
+    filters: Option<BTreeSet<Vec<u8>>>,
+    /// Whether most records are large and in one frame.
+    is_bulk: bool,
+    now: Instant,
+    time: Duration,
+    bytes: usize,
+    records: usize,
+}
+
+impl Run {
+    /// Connects two engines. Their handshakes are cut into pieces of this size.
+    fn begin(settings: u8, piece: usize) -> Self {
+        let has = |bit: u8| settings >> bit & 1 == 1;
+        let mut engines = [(); 2].map(|()| {
+            let builder = EngineBuilder::new().transport(Transport::Direct).seed(1);
+            let builder = builder.share_time_max(Duration::from_millis(10));
+            let builder = builder.receiving_time_max(Duration::from_millis(100));
+            let builder = builder
+                .share_bytes_max([4 << 10, 256 << 10, 256 << 10, 16 << 20][usize::from(settings >> 6)]);
+            builder.flow_control(has(1)).deferred_flush(has(2)).build().unwrap()
+        });
+        let (listener, channel) = (relay::listen(), || CHANNEL.clone());
+        let bind = format!("ipc://@{}", relay::name("engine")).parse().unwrap();
+        let dial = format!("ipc://@{}", relay::name("relay")).parse().unwrap();
+        if has(0) {
+            let publisher = Publisher::new(channel(), bind);
+            let subscriber = Subscriber::new(channel()).publisher(dial).filter(b"t");
+            engines[0].bind_publisher(if has(3) { publisher.numbered() } else { publisher }).unwrap();
+            engines[1].subscribe(if has(3) { subscriber.numbered() } else { subscriber }).unwrap();
+        } else {
+            engines[0].serve(Server::new(channel(), Rid::new("server").unwrap(), bind)).unwrap();
+            engines[1].connect(Client::new(channel(), Rid::new("client").unwrap()).server(dial)).unwrap();
+        }
+        let mut run = Self {
+            engines,
+            relay: None,
+            oracle: Oracle::default(),
+            filters: has(0).then(BTreeSet::new),
+            is_bulk: has(4),
+            now: Instant::now() + Duration::from_secs(3600),
+            time: Duration::ZERO,
+            bytes: 0,
+            records: 0,
+        };
+        for _ in 0..10 {
+            run.relay = run.relay.take().or_else(|| Relay::accept(&listener));
+            run.settle(piece);
+            if run.engines.iter().all(|engine| engine.snapshot().topologies[0].ready == 1) {
+                return run;
+            }
+            let _ = run.engines[0].send_beacon(&CHANNEL);
+        }
+        panic!("the engines have not met: {:#?}", run.engines.each_ref().map(Engine::snapshot));
+    }
+
+    fn step(&mut self, [kind, a, b, c]: [u8; 4]) {
+        let end = usize::from(kind & 1);
+        match kind >> 1 & 15 {
+            0..=3 if self.is_bulk => self.send(size(160 + a % 96, b), c & 0x83),
+            0..=3 => self.send(size(a, b), c),
+            4 => (0..a % 64).for_each(|number| self.send(usize::from(b) << (c % 6), number % 2 * (c & 128))),
+            5..=7 => drop(self.carry(end, size(a, b))),
+            8 | 9 => drop(self.carry(end, usize::MAX)),
+            10..=13 => {
+                let gap = Duration::from_millis(GAPS[usize::from(a % 8)]).min(TIME_MAX - self.time);
+                (self.now, self.time) = (self.now + gap, self.time + gap);
+                self.carry(end, if b < 128 { 0 } else { usize::MAX });
+                self.turn(end);
+            }
+            14 => (0..=c % 4 * 60).for_each(|number| self.toggle_filter(a.wrapping_add(number), b)),
+            _ => {
+                self.engines[end].set_pressure(if a % 4 == 0 { Pressure::Paused } else { Pressure::Running })
+            }
+        }
+    }
+
+    /// Sends a record of this size. `shape` chooses the number of its parts, and whether it is a request.
+    fn send(&mut self, bytes: usize, shape: u8) {
+        if self.bytes + bytes > BYTES_MAX || self.records == RECORDS_MAX {
+            return;
+        }
+        (self.bytes, self.records) = (self.bytes + bytes, self.records + 1);
+        let (text, count) =
+            (&TEXT[self.records..][..bytes], [1, 1, 1, 1, 2, 3, 9, 254][usize::from(shape % 8)]);
+        let record = Vec::from_iter((0..count).map(|at| &text[at * bytes / count..(at + 1) * bytes / count]));
+        let sent = match (&self.filters, shape) {
+            (Some(_), _) => self.engines[0].publish(&CHANNEL, b"t", &record),
+            (None, ..128) => self.engines[1].send(&*CHANNEL, &record),
+            (None, _) => self.engines[1].request(&*CHANNEL, &record, 100 * TIME_MAX).map(drop),
+        };
+        match sent {
+            Ok(()) => self.oracle.records.push_back(record),
+            Err(error) => assert!(error == SendError::WouldBlock || self.oracle.is_damaged, "{error}"),
+        }
+    }
+
+    fn toggle_filter(&mut self, name: u8, length: u8) {
+        let Some(filters) = &mut self.filters else { return };
+        let prefix = [&[b'f', name], &TEXT[..usize::from(length % 127)]].concat();
+        if filters.remove(&prefix) {
+            self.engines[1].remove_filter(&CHANNEL, &prefix).unwrap();
+        } else {
+            self.engines[1].add_filter(&CHANNEL, &prefix).unwrap();
+            filters.insert(prefix);
+        }
+    }
+
+    fn carry(&mut self, to: usize, most: usize) -> bool {
+        self.relay.as_mut().is_some_and(|relay| relay.carry(to, most))
+    }
+
+    /// Returns whether the engine was busy.
+    fn turn(&mut self, end: usize) -> bool {
+        let report = self.engines[end].turn_at(self.now, &mut self.oracle);
+        report.records > 0 || report.work_left
+    }
+
+    /// Carries and turns until nothing is left to do. No time passes, so no timer can hide a lost wake-up.
+    fn settle(&mut self, piece: usize) {
+        let mut idle = 0;
+        while idle < 3 {
+            let is_busy = [0, 1].map(|end| self.carry(end, piece) | self.turn(end));
+            idle = if is_busy == [false; 2] { idle + 1 } else { 0 };
+        }
+    }
+
+    fn finish(mut self) {
+        self.engines.iter_mut().for_each(|engine| engine.set_pressure(Pressure::Running));
+        self.settle(usize::MAX);
+        if !self.oracle.is_damaged {
+            assert_eq!((self.oracle.records.len(), self.oracle.replies.len()), (0, 0), "records are missing");
+            for prefix in self.filters.iter().flatten() {
+                assert_eq!(
+                    self.engines[0].reach(&CHANNEL, prefix).unwrap().subscribers,
+                    1,
+                    "a filter is missing"
+                );
+            }
+            if let Some(filters) = &self.filters {
+                assert_eq!(self.engines[0].snapshot().subscribers[0].filters, 1 + filters.len());
+            }
+        }
+        (self.relay, self.oracle.is_damaged) = (None, true);
+        self.settle(0);
+    }
+}
+
+fn check(input: &[u8]) {
+    let Some((&[settings, piece], mut rest)) = input.split_first_chunk() else { return };
+    let mut run = Run::begin(settings, 1 + usize::from(piece));
+    while let Some((&step, others)) = rest.split_first_chunk() {
+        rest = others;
+        if let ([255, to @ (0 | 1), length, _], Some(relay)) = (step, &mut run.relay) {
+            let foreign;
+            (foreign, rest) = rest.split_at(rest.len().min(length.into()));
+            relay.insert(to.into(), foreign);
+            run.oracle.is_damaged = true;
+        } else {
+            run.step(step);
+        }
+    }
+    run.finish();
+}
+
+/// Gives the folder in `CORPUS` random inputs to start from, with all settings. Some begin with a damaged stream.
+fn seed() {
+    let corpus = std::path::PathBuf::from(std::env::var_os("CORPUS").expect("CORPUS must name a folder"));
+    std::fs::create_dir_all(&corpus).unwrap();
+    for number in 0..36 {
+        let damage: &[u8] = if number < 32 { &[] } else { &[255, number / 2 % 2, 4, 0, 0, 2, 1, 1] };
+        let input = [&[number | number % 3 << 6, 200], damage, &noise(number.into(), 400)].concat();
+        std::fs::write(corpus.join(format!("seed-{number}")), input).unwrap();
+    }
+}
+
+libfuzzer_sys::fuzz_target!(init: seed(), |input: &[u8]| check(input));
