@@ -116,6 +116,8 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     socket.refresh_next();
     if let Some(numbers) = numbers {
         socket.send_counts(numbers);
+        // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
+        numbers.batch.shrink_to(2 * BATCH_BYTES_MAX);
     }
     if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0) {
         core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));

@@ -185,3 +185,16 @@ fn a_subscriber_that_takes_the_place_of_another_is_reported() {
     let _ = source.pass(STEP);
     assert_eq!(counts(&mut source), [0, 1]);
 }
+
+#[test]
+fn a_publisher_frees_the_buffer_of_a_large_record() {
+    let ((mut source, _), large) = (broadcast(publisher(true)), "x".repeat(8 << 20));
+    let _ = source.turn();
+    let counted = allocation_counter::measure(|| {
+        publish(&mut source, "t", &large);
+        for _ in 0..6 {
+            let _ = source.pass(ms(1_000));
+        }
+    });
+    assert!(counted.bytes_max > 8 << 20 && counted.bytes_current < 256 << 10, "{counted:?}");
+}
