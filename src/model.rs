@@ -40,7 +40,7 @@ impl Dice {
         static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
             let mut draws = Draws::new(0);
             // A prime period shows a shift by any power of two.
-            Vec::from_iter((0..65_521).map(|_| draws.next() as u8)).repeat(50)
+            (0..65_521).map(|_| draws.next() as u8).collect::<Vec<_>>().repeat(50)
         });
         &TEXT[self.below(65_521)..][..bytes]
     }

@@ -51,7 +51,7 @@ fn offer(dice: &mut Dice, End(layer, wire): &mut End, mut rest: &[u8]) -> usize 
         taken
     };
     let slice = |_| IoSlice::new(take(dice.size(&SIZES)));
-    let slices = Vec::from_iter((0..count).map(slice));
+    let slices = (0..count).map(slice).collect::<Vec<_>>();
     let offered: usize = slices.iter().map(|slice| slice.len()).sum();
     let written = layer.write(wire, &slices).unwrap();
     assert!(written == offered || written < offered && wire.output().room == 0, "only a full socket refuses");

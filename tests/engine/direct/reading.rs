@@ -30,9 +30,9 @@ fn served() -> Scene {
 
 /// Writes records of these sizes as fast as the socket takes them, and checks that all arrive. Turns are `gap` apart.
 fn play((mut node, mut wire, head): Scene, sizes: &[usize], gap: Duration) {
-    let pattern = Vec::from_iter(0..=250).repeat(3000);
-    let sent = Vec::from_iter(sizes.iter().enumerate().map(|(number, size)| &pattern[number..][..*size]));
-    let bytes = Vec::from_iter(sent.iter().map(|payload| record(&[&head, payload]))).concat();
+    let pattern = (0..=250).collect::<Vec<_>>().repeat(3000);
+    let sent = sizes.iter().enumerate().map(|(number, size)| &pattern[number..][..*size]).collect::<Vec<_>>();
+    let bytes = sent.iter().map(|payload| record(&[&head, payload])).collect::<Vec<_>>().concat();
     let (mut written, mut came) = (0, Vec::new());
     while came.len() < sent.len() {
         written += wire.offer(&bytes[written..]).unwrap();
@@ -60,6 +60,6 @@ fn records_of_600_and_700_kb_arrive_with_turns_250_ms_apart() {
 fn records_of_20_to_400_kb_arrive_behind_slow_handlers() {
     for scene in [served, subscriber] {
         let mut dice = Dice(1);
-        play(scene(), &Vec::from_iter((0..60).map(|_| 20_000 + dice.index(380_000))), ms(250));
+        play(scene(), &(0..60).map(|_| 20_000 + dice.index(380_000)).collect::<Vec<_>>(), ms(250));
     }
 }

@@ -33,14 +33,15 @@ fn in_messages(dice: &mut Dice, mut rest: &[u8]) -> Vec<u8> {
 #[test]
 fn payloads_arrive_whole_and_in_order_in_both_directions_under_any_cuts_sizes_and_shares() {
     let mut dice = Dice(1);
-    let text = Vec::from_iter((0..70_000).map(|_| dice.roll(256) as u8));
+    let text = (0..70_000).map(|_| dice.roll(256) as u8).collect::<Vec<_>>();
     let payload = |dice: &mut Dice| &text[dice.index(4000)..][..size(dice).min(LARGEST.len())];
     for (wire, share) in WIRES.into_iter().flat_map(|wire| [(wire, 4 << 10), (wire, 256 << 10)]) {
         let node = Node::of(transport::builder(seeded()).share_bytes_max(share).build().unwrap());
         let mut rig = Rig::on(node, wire.listener());
         let (mut client, id) = rig.join_slowly(wire);
-        let (mut up, mut down) = (VecDeque::from_iter((0..80).map(|_| payload(&mut dice))), VecDeque::new());
-        let frames = Vec::from_iter(up.iter().map(|payload| message(payload))).concat();
+        let (mut up, mut down) =
+            ((0..80).map(|_| payload(&mut dice)).collect::<VecDeque<_>>(), VecDeque::new());
+        let frames = up.iter().map(|payload| message(payload)).collect::<Vec<_>>().concat();
         let bytes = if wire == Wire::Tcp { frames } else { in_messages(&mut dice, &frames) };
         let (mut rest, mut pushes) = (&bytes[..], 80);
         rig.until("all payloads", |rig| {
@@ -69,7 +70,7 @@ fn payloads_arrive_whole_and_in_order_in_both_directions_under_any_cuts_sizes_an
             while let Some(told) = rig.told() {
                 match told {
                     Told::Message { packet, .. } => {
-                        assert!(Some(packet.as_packet().payload()) == up.pop_front())
+                        assert!(Some(packet.as_packet().payload()) == up.pop_front());
                     }
                     other => assert!(matches!(other, Told::Writable { .. }), "{wire:?}, {share}: {other:?}"),
                 }

@@ -117,6 +117,7 @@ struct Run {
 
 impl Run {
     /// Connects two engines. Their handshakes are cut into pieces of this size.
+    #[expect(clippy::disallowed_methods, reason = "virtual time needs a start")]
     fn begin(settings: u8, piece: usize) -> Self {
         let has = |bit: u8| settings >> bit & 1 == 1;
         let mut engines = [(); 2].map(|()| {
@@ -276,7 +277,7 @@ fn seed() {
     std::fs::create_dir_all(&corpus).unwrap();
     for number in 0..36 {
         let damage: &[u8] = if number < 32 { &[] } else { &[255, number / 2 % 2, 4, 0, 0, 2, 1, 1] };
-        let input = [&[number | number % 3 << 6, 200], damage, &noise(number.into(), 400)].concat();
+        let input = [&[number | (number % 3) << 6, 200], damage, &noise(number.into(), 400)].concat();
         std::fs::write(corpus.join(format!("seed-{number}")), input).unwrap();
     }
 }

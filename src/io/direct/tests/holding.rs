@@ -18,9 +18,11 @@ type Parts = Vec<&'static [u8]>;
 /// Puts a plain record or a pack into a read buffer, and returns its records.
 fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     let packed = dice.pick(&[0, 0, 1, 2, 9]);
-    let records = Vec::from_iter((0..packed.max(1)).map(|_| dice.parts(&SIZES)));
+    let records = (0..packed.max(1)).map(|_| dice.parts(&SIZES)).collect::<Vec<_>>();
     let mut frame = Vec::new();
-    records.iter().for_each(|parts| pack::put(&mut frame, HEAD, parts));
+    for parts in &records {
+        pack::put(&mut frame, HEAD, parts);
+    }
     let bytes = if packed == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
     let at = dice.size(&SIZES);
     let mut buffer = pool.take(at + bytes.len()).unwrap();

@@ -60,7 +60,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                     match links.send(registry, link, head, &parts) {
                         Ok(()) => expected.extend(frames(head, &parts).concat()),
                         Err(refused) => {
-                            assert!(refused == SendRefused::WouldBlock && peer.wire.input().room == 0)
+                            assert!(refused == SendRefused::WouldBlock && peer.wire.input().room == 0);
                         }
                     }
                 }
@@ -120,7 +120,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
             publisher.filter(number, prefix, true, WatchTime::START);
             (peer, number, prefix, VecDeque::new())
         });
-        let mut published = 0_u32;
+        let mut serial = 0_u32;
         for step in 0..63 {
             let (peer, number, ..) = &mut subscribers[if step < 60 { dice.below(3) } else { step % 3 }];
             match if step < 60 { dice.below(10) } else { 10 } {
@@ -128,8 +128,8 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                     // Over 64 runs of a batch, or messages of a queue, take several writes.
                     let (count, sizes) = dice.pick(&[(1, 8), (1, 8), (2, 8), (4, 5), (4, 5), (150, 0)]);
                     for _ in 0..count {
-                        published += 1;
-                        let topic = [&[b't', dice.pick(b"011")][..], &published.to_be_bytes()].concat();
+                        serial += 1;
+                        let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
                         publisher.publish(registry, &mut links, &topic, &parts, 1);
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
