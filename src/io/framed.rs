@@ -64,6 +64,11 @@ impl Framed {
     }
 
     #[inline]
+    pub(super) fn own_bytes(&self) -> usize {
+        self.own.capacity()
+    }
+
+    #[inline]
     pub(super) fn clear(&mut self) {
         (self.buffer, self.at, self.message) = (None, 0, Message::default());
         if self.own.capacity() > 2 * OWN_BYTES_MAX {

@@ -258,6 +258,12 @@ impl Inbound {
         self.release();
     }
 
+    /// Returns the memory that it keeps for the copy of a record of the direct transport.
+    #[inline]
+    pub(super) fn own_bytes(&self) -> usize {
+        self.framed.as_ref().map_or(0, |framed| framed.own_bytes())
+    }
+
     /// Lets go of the read buffer of the direct transport.
     #[inline]
     pub(super) fn release(&mut self) {

@@ -26,6 +26,7 @@ pub(crate) fn run(core: &mut Core, now: ClockTime) {
         core.sending.trimmed_at = now;
         core.sending.buffers.trim();
         core.sessions.buffers.trim();
+        core.receiving.records.trim();
         core.io.trim();
     }
 }
@@ -60,7 +61,9 @@ fn credit_due_at(receiving: &Receiving, sending: &Sending) -> Option<ClockTime> 
 
 #[inline]
 fn buffers_due_at(core: &Core) -> Option<ClockTime> {
-    let has_excess =
-        core.sending.buffers.has_excess() || core.sessions.buffers.has_excess() || core.io.has_excess();
+    let has_excess = core.sending.buffers.has_excess()
+        || core.sessions.buffers.has_excess()
+        || core.receiving.records.has_excess()
+        || core.io.has_excess();
     has_excess.then(|| core.sending.trimmed_at.plus(INTERVAL))
 }

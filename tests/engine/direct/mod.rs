@@ -3,6 +3,7 @@
 mod closing;
 mod handshakes;
 mod meeting;
+mod memory;
 mod publisher;
 mod publisher_ends;
 mod reading;
