@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
-use wakeful::{Engine, IoError, Pressure, RegisterError, Waker};
+use wakeful::{Engine, HostState, IoError, Pressure, RegisterError, Waker};
 use wakeful_benchkit::system::monotonic;
 
 use crate::host::Host;
@@ -193,14 +193,16 @@ impl Player {
     fn obey(&mut self, command: String) {
         let words: Vec<&str> = command.split(' ').collect();
         let (number, engine) = (words.last().unwrap().parse().unwrap_or(0), &mut self.engine);
-        if words[0] == "register" && !self.is_registered {
+        if words[0].ends_with("register") && engine.snapshot().host == HostState::Stopped {
+            return;
+        } else if words[0] == "register" && !self.is_registered {
             match settings::register(engine) {
                 // The last registration or process may still be closing.
                 Err(RegisterError::Io { error: IoError::AddressInUse, .. }) => {
                     self.turns = 5;
                     return self.commands.push_front(command);
                 }
-                Err(RegisterError::ShuttingDown) => return,
+
                 result => result.unwrap(),
             }
             (self.is_registered, self.host.last_id) = (true, number as u32 * IDS);
@@ -261,7 +263,9 @@ impl Player {
     }
 
     fn report(&mut self) {
-        if self.report.0 > 0 && self.commands.is_empty() {
+        // A publisher that has stopped may still wait for its subscribers. It is about to end, and so not settled.
+        if self.report.0 > 0 && self.commands.is_empty() && self.engine.snapshot().host != HostState::Stopped
+        {
             let busy = self.host.unfinished() + self.engine.delivery().pending;
             let (ready, sockets, heap) =
                 (self.host.serving(), self.engine.sockets().open, self.heap >> 18 << 8);
