@@ -438,10 +438,10 @@ impl Decoder {
 
 /// Writes an ERROR in the form that libzmq reads under this mechanism.
 pub(crate) fn put_error(out: &mut Vec<u8>, mechanism: Mechanism, reason: &[u8]) {
+    const NAME: &[u8] = b"ERROR";
     if mechanism == Mechanism::Plain {
         return Command::Error { reason }.emit(out);
     }
-    const NAME: &[u8] = b"ERROR";
     put_header(out, COMMAND, 2 + NAME.len() + reason.len());
     for text in [NAME, reason] {
         put_short(text, &mut |bytes| out.extend_from_slice(bytes));

@@ -113,7 +113,7 @@ fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
             });
             match what {
                 "publisher" => {
-                    (0..100).for_each(|_| node.engine.publish(&ticks, b"", &[&[0; 200_000]]).unwrap())
+                    (0..100).for_each(|_| node.engine.publish(&ticks, b"", &[&vec![0; 200_000]]).unwrap());
                 }
                 "client" => node.send("unconfirmed"),
                 _ => peer.engine.stop(&mut peer.inbox),

@@ -140,9 +140,9 @@ impl Handshake {
     /// Tells the dialler the engine's decision about its password.
     pub(super) fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
         if is_let_in {
-            Command::Welcome.emit(out)
+            Command::Welcome.emit(out);
         } else {
-            self.refuse(REFUSED_STATUS, out)
+            self.refuse(REFUSED_STATUS, out);
         }
         self.awaited = Awaited::Initiate;
     }

@@ -39,10 +39,10 @@ pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, c
     let told = Composed(|put| text.write(put));
     match (event, whom(event)) {
         (HostEvent::Session(SessionNews::Opened(session)), _) => {
-            logs.detail(now, about, format_args!("{session}: open"))
+            logs.detail(now, about, format_args!("{session}: open"));
         }
         (HostEvent::Session(SessionNews::Closed(session, end, _)), _) => {
-            logs.detail(now, about, format_args!("{session}: {end}"))
+            logs.detail(now, about, format_args!("{session}: {end}"));
         }
         (_, Some(whom)) => logs.change(now, about, level, anonymous!("{}", told), &whom),
         (_, None) => logs.line(now, about, level, anonymous!("{}", told)),
