@@ -188,7 +188,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
     let application = core.table.get(core.table.application_lane_of(index));
     let round_trip = application.and_then(|it| it.round_trips.shortest).unwrap_or_default();
     let Some(connection) = core.table.get_mut(index) else { return };
-    if connection.window.is_reclaimable() && !std::mem::replace(&mut connection.listed.grown, true) {
+    if connection.may_have_unused_credit() && !std::mem::replace(&mut connection.listed.grown, true) {
         if core.sending.grown.is_empty() {
             core.sending.reclaimed_at = now;
         }

@@ -41,7 +41,7 @@ fn ask_idle_senders(core: &mut Core, now: ClockTime) {
             egress::flush_soon(&mut core.sending, connection);
         }
         // The next grant lists it again.
-        connection.listed.grown = connection.window.is_reclaimable();
+        connection.listed.grown = connection.may_have_unused_credit();
         connection.listed.grown
     });
     (core.sending.grown, core.sending.reclaimed_at) = (grown, now);

@@ -434,6 +434,12 @@ impl Connection {
             || matches!(self.phase, Phase::Admitted | Phase::AwaitingCompletion | Phase::CompletionAdmitted)
     }
 
+    /// Returns whether the engine must go on looking for unused credit. Otherwise the next grant starts that again. No
+    /// probe causes a grant on a completion lane, so its last records may be handled without one.
+    pub(crate) fn may_have_unused_credit(&self) -> bool {
+        self.window.is_reclaimable() || self.pair_lane == PairLane::Completion && self.window.is_grown()
+    }
+
     /// Returns whether the connection has ended. Its last records may still be delivered.
     pub(crate) fn has_ended(&self) -> bool {
         matches!(self.phase, Phase::HalfClosed(_) | Phase::Closing(_) | Phase::Fenced)

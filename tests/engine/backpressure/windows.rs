@@ -4,7 +4,7 @@ use wakeful::{Config, Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{
     ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside,
 };
-use wakeful_testkit::{any, channel, ms, rid, transport, until_met};
+use wakeful_testkit::{any, arrive, channel, ms, rid, s, transport, until_met};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -88,6 +88,30 @@ fn credit_comes_back_after_five_seconds_of_little_use_and_grows_again() {
         }
         assert_no_loss(&ends);
     }
+}
+
+/// The engine looks for unused credit while a part of the last replies is held, and these are too few for a grant.
+#[test]
+fn the_credit_of_a_completion_lane_comes_back_without_a_further_grant() {
+    let (callee, at) = TCP[1].receiver();
+    let engine = transport::builder(Config::default()).window_bytes_max(66_000).build().unwrap();
+    let mut ends = ready([callee, TCP[1].end(engine).dialling(&[at])]);
+    let whole = free(&ends[1]);
+    ends[0].host.reply_bytes = Some(17_000);
+    ends[1].ask(20);
+    run(&mut ends, |[_, caller]| caller.host.replies == 20);
+    assert!(free(&ends[1]) < whole);
+    ends[0].host.reply_bytes = None;
+    ends[1].ask(100);
+    run(&mut ends, |[callee, _]| callee.host.tokens.len() == 100);
+    let End { engine, host, .. } = &mut ends[0];
+    let mut outbox = engine.outbox();
+    host.tokens.drain(..).for_each(|token| outbox.reply(token, &[b"!"]).unwrap());
+    drop(outbox);
+    arrive();
+    pass(&mut ends, s(1));
+    pass_seconds(&mut ends, 12);
+    assert_eq!((ends[1].host.replies, free(&ends[1])), (120, whole));
 }
 
 /// Plays 3 s in which both hosts turn at 60 Hz, and the sender offers 30 records of 2.8 MB a second. Returns how many
