@@ -6,9 +6,8 @@ mod listener;
 
 use std::simulated;
 
-use zmq::{DEALER, DONTWAIT, Message, Socket};
-
-use crate::guest::{Frames, head, send, text8};
+use crate::foreign::{Frames, Socket};
+use crate::guest::{head, text8};
 use crate::host::Role;
 use crate::node::SECOND;
 use listener::Listener;
@@ -73,23 +72,19 @@ impl Dialler {
     fn look(&mut self) {
         zmq::world::with(|world| world.enter(FUZZER));
         if self.socket.is_none() || below(8) == 0 {
-            self.socket = zmq::Context::new().socket(DEALER).ok();
+            let socket = self.socket.insert(Socket::dial(&self.endpoint).hostile());
             self.revision += 1;
-            let Some(socket) = &self.socket else { return };
-            let _ = socket.set_linger(0);
-            let _ = socket.connect(&self.endpoint);
             if below(2) == 0 {
-                send(socket, &corpus(self.revision)[below(3)]);
+                socket.send(&corpus(self.revision)[below(3)]);
             }
         }
-        let Some(socket) = &self.socket else { return };
-        let mut frame = Message::new();
-        while socket.recv(&mut frame, DONTWAIT).is_ok() {}
+        let Some(socket) = &mut self.socket else { return };
+        while socket.receive().is_some() {}
         for _ in 0..=simulated::draw() % RECORDS_MAX {
             let mut records = corpus(self.revision);
             let mut record = records.swap_remove(below(records.len()));
             damage(&mut record, &records);
-            send(socket, &record);
+            socket.send(&record);
         }
     }
 }

@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 
 use wakeful::Endpoint;
-use zmq::{DEALER, DONTWAIT, Message, SNDMORE, Socket};
 
+use crate::foreign::Socket;
 use crate::node::SECOND;
+use crate::payload;
 
 /// The number of the honest guest. No node has the number of a guest.
 pub const HONEST: usize = 98;
@@ -28,9 +29,6 @@ const CLIENT: u8 = 1;
 pub const EVERY: u64 = SECOND / 10;
 /// The time after which a guest replaces its connection.
 const STAY: u64 = 30 * SECOND;
-
-/// The frames of a record.
-pub type Frames = Vec<Vec<u8>>;
 
 pub struct Guest {
     pub number: usize,
@@ -71,21 +69,20 @@ impl Guest {
             self.connects_at = now + STAY;
             self.connect();
         }
-        let Some(socket) = &self.socket else { return };
-        let mut frame = Message::new();
-        while socket.recv(&mut frame, DONTWAIT).is_ok() {
+        let Some(socket) = &mut self.socket else { return };
+        while let Some(frames) = socket.receive() {
+            let (frame, parts) = (&frames[0], frames[1..].iter().map(Vec::as_slice));
             let Some(command) = frame.get(3) else { continue };
             let answer = match *command {
                 ADMIT => {
                     self.is_admitted = true;
                     head(PROBE, &7_u64.to_be_bytes())
                 }
-                PROBE if self.number == HONEST => head(ACK, &id(&frame).to_be_bytes()),
-                PROBE => head(ACK, &(id(&frame) ^ 1).to_be_bytes()),
+                PROBE if self.number == HONEST => head(ACK, &id(frame).to_be_bytes()),
+                PROBE => head(ACK, &(id(frame) ^ 1).to_be_bytes()),
                 REPLY => {
-                    let (request, is_answered) = (id(&frame), frame.get(13) == Some(&0));
-                    let is_right = !is_answered
-                        || (socket.recv(&mut frame, DONTWAIT).is_ok() && *frame == request.to_be_bytes());
+                    let (request, is_answered) = (id(frame), frame.get(13) == Some(&0));
+                    let is_right = !is_answered || payload::check(self.number, parts) == Ok(request);
                     if !self.asked.remove(&request) || !is_right {
                         self.failure = Some(format!("a guest got a wrong reply to request {request}"));
                     }
@@ -93,7 +90,7 @@ impl Guest {
                 }
                 _ => continue,
             };
-            let _ = socket.send(answer, DONTWAIT);
+            socket.send(&[answer]);
         }
         if self.is_admitted && self.number == HONEST {
             self.sent += 1;
@@ -102,8 +99,7 @@ impl Guest {
                 true => head(CHANNEL_REQUEST, &[&number[..], &text8("orders")].concat()),
                 false => head(CHANNEL_SEND, &text8("orders")),
             };
-            if socket.send(call, DONTWAIT | SNDMORE).is_ok() {
-                let _ = socket.send(number, DONTWAIT);
+            if socket.send(&[call, number.to_vec()]) {
                 self.asked.extend(asks.then_some(self.sent));
             }
         }
@@ -112,12 +108,10 @@ impl Guest {
     fn connect(&mut self) {
         (self.socket, self.is_admitted) = (None, false);
         self.asked.clear();
-        let Ok(socket) = zmq::Context::new().socket(DEALER) else { return };
+        let mut socket = Socket::dial(self.server.as_str());
         self.revision += 1;
         let hello = admission(CLIENT, self.number, self.revision);
-        let _ = socket.set_linger(0);
-        let _ = socket.connect(self.server.as_str());
-        let _ = socket.send(head(HELLO, &hello), DONTWAIT);
+        socket.send(&[head(HELLO, &hello)]);
         self.socket = Some(socket);
     }
 }
@@ -147,26 +141,4 @@ pub fn head(command: u8, body: &[u8]) -> Vec<u8> {
 /// Returns the number that follows the head of a record.
 pub fn id(frame: &[u8]) -> u64 {
     frame.get(5..13).map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap_or_default()))
-}
-
-/// Returns the next record, if one waits.
-pub fn receive(socket: &Socket) -> Option<Frames> {
-    let (mut frames, mut frame) = (Vec::new(), Message::new());
-    while socket.recv(&mut frame, DONTWAIT).is_ok() {
-        frames.push(frame.to_vec());
-        if !frame.get_more() {
-            return Some(frames);
-        }
-    }
-    None
-}
-
-/// Sends a record, if the socket accepts it.
-pub fn send(socket: &Socket, frames: &Frames) {
-    for (at, frame) in frames.iter().enumerate() {
-        let more = if at + 1 < frames.len() { SNDMORE } else { 0 };
-        if socket.send(frame.clone(), DONTWAIT | more).is_err() {
-            return;
-        }
-    }
 }

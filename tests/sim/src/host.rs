@@ -2,6 +2,7 @@
 
 mod answers;
 mod calls;
+mod deferring;
 mod ends;
 mod gateway;
 mod style;
@@ -11,15 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::simulated;
 
-use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Peer, RequestId};
+use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Parts, Peer, RequestId};
 
 use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
-use crate::ledger::{self, Ledger, Source, Way};
-use crate::names::{node_at, number_in, number_of};
+use crate::ledger::{self, Ledger, Source, TOPICS, Way};
+use crate::names::{node_at, number_of};
 use crate::node::{MILLI, SECOND};
+use crate::payload;
 use answers::Owed;
 use calls::{Asked, Call, Keyed, To};
+use deferring::Deferred;
 pub use ends::Drain;
 use gateway::Gateway;
 pub use style::{Role, Style};
@@ -57,8 +60,10 @@ pub struct Seen {
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
     pub is_numbered: bool,
-    /// Whether the engine has the direct transport. The driver does not see its frames then.
-    pub is_direct: bool,
+    /// How many subscribers want each topic, if the engine tells.
+    pub reach: [u64; TOPICS as usize],
+    /// The published records, each counted once for each of those subscribers.
+    pub copies: u64,
     /// The last time at which the host made a call or answered one, on the world's clock.
     pub called_at: u64,
     /// The topics whose filters are removed.
@@ -71,6 +76,7 @@ pub struct Seen {
     pub requests: BTreeMap<RequestId, Asked>,
     /// The requests to answer.
     pub owed: Vec<Owed>,
+    pub deferred: Vec<Deferred>,
     /// The first call to each target that met `WouldBlock` and waits for `Writable`, and its time.
     pub refused: BTreeMap<To, (u64, Call)>,
     pub gateway: Gateway,
@@ -83,6 +89,8 @@ pub struct Seen {
     pub drain: Option<Drain>,
     /// The number of the last record. The upper half is the number of the process.
     pub sent: u64,
+    /// The size of its largest record or reply.
+    pub largest: usize,
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
     /// The engine's time in the last turn: the latest time that the host's clock has shown.
@@ -150,7 +158,7 @@ impl Seen {
         // A share ends with the record that reaches the cap.
         let is_over = *records >= self.share.0 || *bytes >= self.share.1;
         *records += 1;
-        *bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        *bytes += size_of(*parts) as u64;
         if is_over {
             self.fail(format!("node {} brought more than its share in one turn: {:?}", from.0, self.brought));
         }
@@ -202,23 +210,25 @@ impl Seen {
         }
     }
 
-    /// Checks a message or a request that arrived.
-    pub fn record(&mut self, peer: &Peer, payload: Option<&[u8]>) {
-        let from = number_of(peer.rid());
-        if from == FUZZER {
-            return;
-        }
-        let Some(number) = payload.and_then(number_in) else {
-            return self.fail(format!("a record of {peer} has no number"));
-        };
+    /// Returns the number of a record, and fails if it is damaged.
+    fn number_in(&mut self, from: usize, parts: Parts<'_>) -> Option<u64> {
+        payload::check(from, parts.iter()).map_err(|wrong| self.fail(wrong)).ok()
+    }
+
+    /// Checks a message or a request that arrived. Returns its number, unless a fuzzer has sent it.
+    fn record(&mut self, peer: &Peer, parts: Parts<'_>) -> Option<u64> {
+        simulated::set_now(simulated::now() + self.style.cost);
+        let from = Some(number_of(peer.rid())).filter(|from| *from != FUZZER)?;
+        let number = self.number_in(from, parts)?;
         // A node has no connection to itself.
         if from != self.number {
-            let Some(known) = self.connections.get_mut(&peer.connection()) else {
-                return self.fail(format!("a record came from {peer}, which is not admitted"));
-            };
-            let last = std::mem::replace(&mut known.last_number, number);
-            if number <= last {
-                return self.fail(format!("record {number} of {peer} came after record {last}"));
+            let known = self.connections.get_mut(&peer.connection());
+            match known.map(|known| std::mem::replace(&mut known.last_number, number)) {
+                None => self.fail(format!("a record came from {peer}, which is not admitted")),
+                Some(last) if number <= last => {
+                    self.fail(format!("record {number} of {peer} came after record {last}"))
+                }
+                Some(_) => {}
             }
         }
         if from != HONEST {
@@ -228,7 +238,12 @@ impl Seen {
                 self.fail(format!("record {number} of {peer} came after the drain was complete"));
             }
         }
+        Some(number)
     }
+}
+
+fn size_of(parts: Parts<'_>) -> usize {
+    parts.iter().map(<[u8]>::len).sum()
 }
 
 impl Host for Seen {
@@ -273,6 +288,7 @@ impl Host for Seen {
                     None => self.fail(format!("{peer} was lost twice, or without an admission")),
                 }
                 self.ended.insert(peer.connection());
+                tap::with(|tap| tap.ended(self.number, number_of(peer.rid())));
                 self.check_delivery(peer);
                 self.release_answers(peer.connection());
             }
@@ -294,23 +310,23 @@ impl Host for Seen {
                 self.note(format_args!("failed {endpoint}: {failure}"))
             }
             Event::Message { peer, parts, .. } => {
-                simulated::set_now(simulated::now() + self.style.cost);
-                self.record(peer, parts.get(0));
+                let from = number_of(peer.rid());
+                if let Some(number) = self.record(peer, parts) {
+                    self.defer(peer.connection(), from, number, outbox);
+                }
                 if self.role.is_gateway() {
-                    self.gateway.waiting.push_back((parts.get(0).map_or(0, <[u8]>::len), None));
+                    self.gateway.waiting.push_back((size_of(parts), None));
                     self.forward(outbox);
                 }
             }
             Event::Request { peer, parts, token, .. } => {
-                simulated::set_now(simulated::now() + self.style.cost);
-                self.record(peer, parts.get(0));
-                let payload = parts.get(0).unwrap_or_default();
+                let number = self.record(peer, parts);
                 if self.role.is_gateway() {
-                    let owed = self.claim(peer, payload, token);
-                    self.gateway.waiting.push_back((payload.len(), Some(owed)));
+                    let owed = self.claim(peer, number, token);
+                    self.gateway.waiting.push_back((size_of(parts), Some(owed)));
                     self.forward(outbox);
                 } else {
-                    self.answer(peer, payload, token, outbox);
+                    self.answer(peer, number, token, outbox);
                 }
             }
             Event::Completed { request, outcome } => {
@@ -346,8 +362,8 @@ impl Host for Seen {
                 if self.unfiltered.contains(&topic[0]) {
                     self.fail(format!("a record came on topic {}, whose filter is removed", topic[0]));
                 }
-                let number = parts.get(0).and_then(number_in);
                 let from = node_at(publisher.endpoint());
+                let number = self.number_in(from, parts);
                 self.book(|ledger, own| ledger.handle(from, number.unwrap_or_default(), own));
                 match (self.publishers.get_mut(&from), number) {
                     (Some(known), Some(number)) if number > known.last_number => {

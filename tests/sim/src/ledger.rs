@@ -46,15 +46,26 @@ pub enum End {
     Lost,
 }
 
+/// What a host has done with a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It has queued the message, and deferred its confirmation.
+    Deferred,
+    Handled,
+    /// It has confirmed the message as discarded.
+    Discarded,
+}
+
 #[derive(Debug)]
 struct Record {
     number: u64,
     /// The time of the call.
     at: u64,
-    /// The tick of the [departures](zmq::departures::Departures) at the call.
+    /// The tick of the [departures](tap::Departures) at the call.
     tick: u64,
     is_request: bool,
-    is_handled: bool,
+    /// `None` until a host gets it.
+    fate: Option<Fate>,
     /// How the request ended, at which time, and at which tick.
     end: Option<(End, u64, u64)>,
 }
@@ -82,6 +93,8 @@ pub struct Ledger {
     streams: BTreeMap<Source, Stream>,
     /// The stream of each record and its place there, by the sender and the record's number.
     places: BTreeMap<(usize, u64), (Source, usize)>,
+    /// The numbers of the records that are too small to carry them, by sender and size.
+    tiny: BTreeMap<(usize, usize), u64>,
     /// The stream that a gap belongs to, by subscriber, publisher and topic.
     followed: BTreeMap<(usize, usize, u8), Source>,
     /// How often a subscriber has removed the filter of a topic.
@@ -106,7 +119,7 @@ pub fn with<T>(run: impl FnOnce(&mut Ledger) -> T) -> T {
 
 /// Returns the world's time and the tick of its departures.
 fn moment() -> (u64, u64) {
-    world::with(|world| (world.now(), world.departures.tick))
+    (world::with(|world| world.now()), tap::with(|tap| tap.departures.tick))
 }
 
 impl Source {
@@ -126,8 +139,8 @@ impl Record {
     /// Returns whether the caller gave up before the request began to leave, and no `lastCall` has counted it.
     fn has_left_in_vain(&self, from: usize, to: usize) -> bool {
         let Some((End::Cancelled | End::TimedOut, _, ended)) = self.end else { return false };
-        world::with(|world| {
-            let left = &world.departures;
+        tap::with(|tap| {
+            let left = &tap.departures;
             left.requests.get(&(from, self.number)).is_some_and(|began| *began > ended)
                 && left.last_calls.get(&(from, to)).is_none_or(|counted| *counted <= self.tick)
         })
@@ -143,9 +156,27 @@ impl Ledger {
             stream.readers.entry(to).or_default();
         }
         self.places.insert((from, number), (source, stream.records.len()));
-        stream.records.push(Record { number, at, tick, is_request, is_handled: false, end: None });
+        stream.records.push(Record { number, at, tick, is_request, fate: None, end: None });
         stream.messages += u64::from(!is_request);
         stream.messages
+    }
+
+    /// Returns the number of the one accepted record of a node that has this size, and is too small for its number.
+    pub fn tiny(&self, from: usize, bytes: usize) -> Option<u64> {
+        self.tiny.get(&(from, bytes)).copied().filter(|number| self.places.contains_key(&(from, *number)))
+    }
+
+    /// Lets a record be that one, unless another is. Returns whether it may.
+    pub fn claim_tiny(&mut self, from: usize, bytes: usize, number: u64) -> bool {
+        let is_free = self.tiny(from, bytes).is_none();
+        self.tiny.extend(is_free.then_some(((from, bytes), number)));
+        is_free
+    }
+
+    /// Notes what a host does with a message that it has got.
+    pub fn set_fate(&mut self, from: usize, number: u64, fate: Fate) {
+        let (source, place) = self.places[&(from, number)];
+        self.streams.get_mut(&source).expect("a place has its stream").records[place].fate = Some(fate);
     }
 
     /// Notes that a node may refuse the calls that are on their way to it. Its host takes no new work (contract §5),
@@ -198,7 +229,7 @@ impl Ledger {
             ));
         }
         let record = &mut records[place];
-        (reader.next, record.is_handled) = (place + 1, true);
+        (reader.next, record.fate) = (place + 1, Some(Fate::Handled));
         match record.end {
             Some((End::Refused, ..)) => wrong("was handled after it was declined"),
             _ if record.has_left_in_vain(from, to) => {
@@ -240,8 +271,8 @@ impl Ledger {
         let record = &mut self.streams.get_mut(&source).expect("a place has its stream").records[place];
         let Way::Call { to, .. } = source.way else { unreachable!("a request is a call") };
         let wrong = match end {
-            End::Answered if !record.is_handled => Some("was answered, though no host has got it"),
-            End::Refused if record.is_handled => Some("was declined after a host had got it"),
+            End::Answered if record.fate.is_none() => Some("was answered, though no host has got it"),
+            End::Refused if record.fate.is_some() => Some("was declined after a host had got it"),
             End::Refused if !record.is_excused(self.refused_at.get(&to)) => {
                 Some("was declined by a node that serves")
             }
@@ -272,11 +303,11 @@ impl Ledger {
         let (record, Way::Call { to, .. }) = (&self.streams[&source].records[place], source.way) else {
             return false;
         };
-        record.is_handled || record.is_excused(self.refused_at.get(&to))
+        record.fate.map_or(record.is_excused(self.refused_at.get(&to)), |fate| fate != Fate::Deferred)
     }
 
     /// Checks the engine's account of a connection. The pending messages are the last ones. Of those before them,
-    /// exactly the discarded ones have reached no host, and none of these counts as handled.
+    /// none is deferred, and exactly the discarded ones were not handled. None of these counts as handled.
     pub fn check_delivery(
         &self,
         source: Source,
@@ -286,14 +317,17 @@ impl Ledger {
         let records = self.streams.get(&source).map_or(&[][..], |stream| &stream.records);
         let messages = (1..).zip(records.iter().filter(|record| !record.is_request));
         let earlier = || messages.clone().take(confirmed.count() as usize);
-        let unhandled = earlier().filter(|(_, it)| !it.is_handled).count() as u64;
+        if let Some((number, _)) = earlier().find(|(_, it)| it.fate == Some(Fate::Deferred)) {
+            return Err(format!("{confirmed:?}, but message {number} is still deferred: {source:?}"));
+        }
+        let unhandled = earlier().filter(|(_, it)| it.fate != Some(Fate::Handled)).count() as u64;
         let is_wrong = |(number, it): (u64, &Record)| match confirmed.is_handled(number) {
-            true => !it.is_handled,
+            true => it.fate != Some(Fate::Handled),
             false => number <= confirmed.count() && delivery.discarded == 0,
         };
         if unhandled != delivery.discarded || messages.clone().any(is_wrong) {
             return Err(format!(
-                "{delivery:?} and {confirmed:?}, but {unhandled} of these reached no host: {source:?}"
+                "{delivery:?} and {confirmed:?}, but {unhandled} of these were not handled: {source:?}"
             ));
         }
         if confirmed.count() + delivery.pending != messages.count() as u64 {

@@ -3,6 +3,7 @@
 //!
 //! README.md lists the commands and their exit codes.
 
+mod foreign;
 mod fuzz;
 mod guest;
 mod host;
@@ -11,6 +12,7 @@ mod logger;
 mod names;
 mod network;
 mod node;
+mod payload;
 mod plain_server;
 mod plants;
 mod run;
@@ -23,6 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use clap::Parser;
+use wakeful::Transport;
 
 use run::Mode;
 
@@ -53,7 +56,7 @@ struct Flags {
     #[arg(long, conflicts_with = "fuzz")]
     sessions: bool,
     /// Play engines on the direct transport.
-    #[arg(long, conflicts_with_all = ["fuzz", "sessions"])]
+    #[arg(long, conflicts_with = "sessions")]
     direct: bool,
     /// Stop after the first failure.
     #[arg(long)]
@@ -68,17 +71,14 @@ fn main() -> ExitCode {
     let threads = flags.threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
     run::catch_panics();
     logger::install();
+    let transport = if flags.direct { Transport::Direct } else { Transport::Libzmq };
     if let Some(name) = &flags.plant {
-        return plants::play(name, flags.seed, flags.seeds).unwrap_or_else(|error| {
+        return plants::play(name, transport, flags.seed, flags.seeds).unwrap_or_else(|error| {
             eprintln!("{name}: {error}");
             ExitCode::from(2)
         });
     }
-    let mode = match (flags.fuzz, flags.direct) {
-        (true, _) => Mode::Fuzz,
-        (_, true) => Mode::Direct,
-        _ => Mode::Libzmq,
-    };
+    let mode = Mode { transport, is_fuzzing: flags.fuzz };
     let play = |seed, is_traced| {
         if flags.sessions { sessions::run(seed, is_traced) } else { run::run(seed, is_traced, mode) }
     };

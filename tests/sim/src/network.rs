@@ -1,19 +1,24 @@
-//! The network of a run. Engines on libzmq meet in the stand-in's world. Engines on the direct transport meet on
-//! the simulated TCP, and take only the time and their file descriptors from that world.
+//! The network of a run. On libzmq, processes meet in the stand-in's world. On the direct transport they meet on the
+//! simulated TCP, and take only the time and their file descriptors from that world. One of the two is empty, so each
+//! fault and each question goes to both.
 
 use mio::tcp;
+use tap::Evidence;
 use wakeful::Transport;
 use zmq::world::{self, Habits};
 
-/// Makes the network of a run.
-pub fn begin(habits: Habits) {
+/// Makes the network of a run. `tcp_buffer` is the size of each buffer of TCP.
+pub fn begin(transport: Transport, habits: Habits, tcp_buffer: usize) {
     world::begin(habits);
     tcp::with(|network| {
-        // A connection carries one buffer in each latency, and in each turn of its hosts.
-        network.latency_max = habits.latency.1 / 2;
-        network.buffer_bytes =
-            if habits.latency.0 > 100_000 { 64 << 10 } else { (2 * habits.buffer).max(16 << 10) };
+        (network.latency_max, network.buffer_bytes) = (habits.latency.1 / 2, tcp_buffer);
+        network.is_tapped = transport == Transport::Direct;
     });
+}
+
+/// Returns the transport of all engines of the run.
+pub fn transport() -> Transport {
+    if tcp::with(|network| network.is_tapped) { Transport::Direct } else { Transport::Libzmq }
 }
 
 /// Returns when something moves next.
@@ -31,26 +36,44 @@ pub fn advance(now: u64) {
 /// Blocks or reopens the path from one node to another.
 pub fn wall(from: usize, to: usize, is_up: bool) {
     world::with(|world| world.wall(from, to, is_up));
-    tcp::with(|network| {
-        network.cuts.retain(|cut| *cut != (from, to));
-        network.cuts.extend(is_up.then_some((from, to)));
-    });
+    tcp::with(|network| network.wall(from, to, is_up));
 }
 
-/// Resets the connections between two nodes. On the direct transport, it resets all connections of the first.
-pub fn reset(one: usize, other: usize, transport: Transport) {
-    match transport {
-        Transport::Direct => tcp::with(|network| network.reset(one)),
-        _ => world::with(|world| world.reset(one, other)),
-    }
+/// Resets the connections between two nodes.
+pub fn reset(one: usize, other: usize) {
+    world::with(|world| world.reset(one, other));
+    tcp::with(|network| network.reset(one, Some(other)));
 }
 
-/// Kills a process. `drop_engine` can send no last record.
-pub fn kill(node: usize, drop_engine: impl FnOnce()) {
-    world::with(|world| world.kill(node));
-    tcp::with(|network| network.reset(node));
-    drop_engine();
-    world::with(|world| world.bury(node));
+/// Delays the input and output of a node until a time, or with `None` no longer. libzmq's I/O thread stands still,
+/// and TCP moves small pieces with long gaps.
+pub fn lag(node: usize, until: Option<u64>) {
+    world::with(|world| world.hold_io(node, until.is_some()));
+    tcp::with(|network| network.slow = until.map(|until| (node, until)).or(network.slow));
+}
+
+/// Kills a process. The drop of its engine can then send no last record.
+pub fn kill(process: usize) {
+    world::with(|world| world.kill(process));
+    tcp::with(|network| network.kill(process));
+}
+
+/// Returns whether a connection that was up before `until` can bring evidence from one node to another.
+pub fn is_linked(from: usize, to: usize, has_probes: bool, until: u64) -> bool {
+    world::with(|world| world.is_linked(from, to, has_probes, until))
+        || tcp::with(|network| network.is_linked(from, to, has_probes, until))
+}
+
+/// Returns whether a connection between two nodes is half-open.
+pub fn has_half_open(one: usize, other: usize) -> bool {
+    world::with(|world| world.has_half_open(one, other))
+        || tcp::with(|network| network.has_half_open(one, other))
+}
+
+/// Returns whether newer evidence has arrived, and is not read.
+pub fn has_unread(evidence: &Evidence) -> bool {
+    let arrived = tcp::with(|network| network.ends.get(evidence.end).map_or(0, |end| end.arrived));
+    world::with(|world| world.has_unread(evidence)) || tap::with(|tap| tap.has_unread(evidence, arrived))
 }
 
 /// Describes the sockets of a node.

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::simulated;
 use std::time::Instant;
 
-use wakeful::{Config, Engine, LostReason, Silence, Transport};
+use wakeful::{Config, Engine, LostReason, Silence};
 
 use crate::host::{Drain, Role, Seen, Style};
+use crate::names::channel;
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -45,12 +46,12 @@ pub struct Node {
     pub is_described: bool,
     /// Whether the engine of a mesh node also has a server. Only guests dial that server.
     pub also_serves: bool,
-    /// The length of the node's queues, if its channel is numbered.
-    pub numbered_queue: Option<u32>,
+    pub is_numbered: bool,
+    /// The length of the node's queues for published records.
+    pub fanout_queue: u32,
     /// The nodes that the host has taken off its list.
     pub unlisted: BTreeSet<usize>,
     pub sizes: Sizes,
-    pub transport: Transport,
     pub defers_flush: bool,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
@@ -86,7 +87,9 @@ pub struct Node {
     pauses_registration: bool,
     /// The last time at which a gateway had paused its front.
     pub held_front_at: u64,
+    /// Whether the host takes no work: it drains, relocates, has failed or prepares.
     pub is_drained: bool,
+    pub is_preparing: bool,
     /// The deadline by which the engine must stop, on the host's clock.
     pub leaves_by: Option<u64>,
     pub is_registered: bool,
@@ -107,10 +110,10 @@ impl Node {
             keeps_generation: false,
             is_described: false,
             also_serves: false,
-            numbered_queue: None,
+            is_numbered: false,
+            fanout_queue: 1_000,
             unlisted: BTreeSet::new(),
             sizes: Sizes::default(),
-            transport: Transport::Libzmq,
             defers_flush: false,
             behind: 0,
             clock: HostClock::default(),
@@ -132,6 +135,7 @@ impl Node {
             pauses_registration: false,
             held_front_at: 0,
             is_drained: false,
+            is_preparing: false,
             leaves_by: None,
             is_registered: false,
         }
@@ -144,7 +148,7 @@ impl Node {
 
     /// Returns when the deadline of a peer passes, if this node gets no further evidence and does not sleep.
     pub fn deadline_of(&self, peer: usize) -> u64 {
-        let evidence = zmq::world::with(|world| world.evidence(self.number, peer));
+        let evidence = tap::with(|tap| tap.evidence(self.number, peer));
         self.turned_at + PEER_DEADLINE - self.seen.watched.saturating_sub(evidence.watched).min(PEER_DEADLINE)
     }
 
@@ -152,10 +156,8 @@ impl Node {
     /// to it.
     fn enter(&self, now: u64) {
         logger::enter(self.number);
-        zmq::world::with(|world| {
-            world.enter(self.number);
-            world.watched = self.seen.watched;
-        });
+        zmq::world::with(|world| world.enter(self.number));
+        tap::with(|tap| tap.watched = self.seen.watched);
         simulated::set_now(self.own(now.max(self.busy_until)));
     }
 
@@ -177,19 +179,18 @@ impl Node {
             is_traced,
             role: self.role.clone(),
             style: self.style,
-            is_direct: self.transport == Transport::Direct,
             sent: self.life << 32,
             share: self.share(),
-            is_numbered: self.numbered_queue.is_some(),
+            is_numbered: self.is_numbered,
             ..Seen::default()
         };
         logger::restart(self.number);
-        zmq::world::with(|world| world.departures.calls_read.remove(&self.number));
+        tap::with(|tap| tap.restart(self.number));
         self.engine = Some(
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
                 .window_budget_bytes(self.sizes.window_budget)
-                .transport(self.transport)
+                .transport(network::transport())
                 .deferred_flush(self.defers_flush)
                 .build()
                 .expect("the config is within its bounds"),
@@ -197,7 +198,7 @@ impl Node {
         self.poller = mio::last_made();
         // This host watches the descriptor, so it must ask for it.
         self.engine.as_ref().map(std::os::fd::AsRawFd::as_raw_fd);
-        (self.is_stopped, self.is_paused, self.is_drained) = (false, false, false);
+        (self.is_stopped, self.is_paused, self.is_drained, self.is_preparing) = (false, false, false, false);
         (self.silent_since, self.leaves_by) = (None, None);
         self.register(now);
         if self.also_serves {
@@ -218,7 +219,9 @@ impl Node {
     /// Kills the process. Its engine cannot send a last record.
     pub fn kill(&mut self, now: u64) {
         self.enter(now);
-        network::kill(self.number, || self.engine = None);
+        network::kill(self.number);
+        self.engine = None;
+        zmq::world::with(|world| world.bury(self.number));
         self.wakes_at = u64::MAX;
         self.says_at = u64::MAX;
         self.scarce_since = None;
@@ -251,6 +254,9 @@ impl Node {
         (self.said_at, self.says_at) = (now, now + self.style.every.max(calm));
         self.enter(now);
         if let Some(engine) = self.engine.as_mut().filter(|_| !self.seen.has_stopped) {
+            let reach =
+                |topic| engine.reach(&channel(), &[topic as u8]).map_or(0, |it| it.subscribers as u64);
+            self.seen.reach = std::array::from_fn(reach);
             self.seen.say(&mut engine.outbox(), other);
         }
     }
@@ -283,7 +289,7 @@ impl Node {
         }
         seen.watched += gap.min(SECOND);
         seen.has_slept = gap > SECOND;
-        zmq::world::with(|world| world.watched = seen.watched);
+        tap::with(|tap| tap.watched = seen.watched);
         seen.last_turn = Some(shown.max(last));
         seen.brought.clear();
         if self.is_drained || !self.is_registered {
@@ -293,6 +299,11 @@ impl Node {
         let report = engine.turn_at(Instant::at(shown), seen);
         if seen.has_stopped && !had_stopped {
             seen.check_counters(&engine.snapshot().counters);
+        }
+        // A publisher that leaves stops before its deadline only if nothing waits for a subscriber.
+        let has_left = seen.has_stopped && !had_stopped && self.leaves_by.is_some_and(|by| shown < by);
+        if seen.copies > 0 && (has_left || engine.sockets().open == 0) {
+            seen.check_copies(engine.snapshot().counters.published_dropped, true);
         }
         let is_cut_short = seen.drain.as_mut().is_some_and(|drain| std::mem::take(&mut drain.is_cut_short));
         if is_cut_short && engine.snapshot().counters.work_refused == 0 {
@@ -325,6 +336,7 @@ impl Node {
             ));
         }
         if !report.work_left {
+            tap::with(|tap| tap.settle(self.number, self.is_paused));
             if seen.early_gaps.values().any(|is_lost| !is_lost) {
                 seen.fail("a gap came before the first record of its topic, and no end has followed".into());
             }
@@ -394,5 +406,5 @@ pub fn is_own_doing(name: &str) -> bool {
 
 /// Returns whether the connections between two nodes have credit.
 pub fn has_credit(one: usize, other: usize) -> bool {
-    zmq::world::with(|world| world.has_credit(one, other))
+    tap::with(|tap| tap.has_credit(one, other))
 }

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use zmq::{ROUTER, Socket};
+use zmq::ROUTER;
 
-use crate::guest::{
-    self, ACK, ADMIT, CHANNEL_REQUEST, CHANNEL_SEND, EVERY, Frames, HELLO, PROBE, REPLY, head, id, receive,
-    send,
-};
-use crate::ledger;
-use crate::names::{endpoint, number_in};
+use crate::foreign::{Frames, Socket};
+use crate::guest::{self, ACK, ADMIT, CHANNEL_REQUEST, CHANNEL_SEND, EVERY, HELLO, PROBE, REPLY, head, id};
+use crate::names::endpoint;
+use crate::{ledger, payload};
 
 /// The number of this server. No node has it.
 pub const PLAIN_SERVER: usize = 94;
@@ -28,9 +26,7 @@ pub struct PlainServer {
 impl PlainServer {
     pub fn new(now: u64) -> Self {
         zmq::world::with(|world| world.enter(PLAIN_SERVER));
-        let socket = zmq::Context::new().socket(ROUTER).expect("this process has file descriptors");
-        let bound = socket.set_linger(0).and_then(|()| socket.bind(endpoint(PLAIN_SERVER).as_str()));
-        bound.expect("the endpoint is free");
+        let socket = Socket::bind(ROUTER, b"", endpoint(PLAIN_SERVER).as_str());
         Self { socket, looks_at: now, clients: BTreeMap::new(), failure: None }
     }
 
@@ -38,11 +34,11 @@ impl PlainServer {
     pub fn look(&mut self, now: u64) {
         self.looks_at = now + EVERY;
         zmq::world::with(|world| world.enter(PLAIN_SERVER));
-        while let Some(frames) = receive(&self.socket) {
+        while let Some(frames) = self.socket.receive() {
             let [route, record, parts @ ..] = frames.as_slice() else { continue };
             let Some(mut answer) = self.answer(route, record, parts) else { continue };
             answer.insert(0, route.clone());
-            send(&self.socket, &answer);
+            self.socket.send(&answer);
         }
     }
 
@@ -57,21 +53,18 @@ impl PlainServer {
             }
             PROBE => Some(vec![head(ACK, &id(record).to_be_bytes())]),
             command @ (CHANNEL_SEND | CHANNEL_REQUEST) => {
-                let number = parts.first()?;
-                if let Err(wrong) = self.check(route, number) {
-                    self.failure.get_or_insert(wrong);
-                }
+                let number = self.check(route, parts).map_err(|wrong| self.failure = Some(wrong)).ok()?;
                 let reply = [&id(record).to_be_bytes()[..], &[0]].concat();
-                (command == CHANNEL_REQUEST).then(|| vec![head(REPLY, &reply), number.clone()])
+                (command == CHANNEL_REQUEST).then(|| vec![head(REPLY, &reply), number.to_be_bytes().to_vec()])
             }
             _ => None,
         }
     }
 
-    /// Checks a message or a request that arrived.
-    fn check(&self, route: &[u8], number: &[u8]) -> Result<(), String> {
-        let from = self.clients.get(route).ok_or("a record came to the plain server before the hello")?;
-        let number = number_in(number).ok_or_else(|| format!("a record of node {from} has no number"))?;
-        ledger::with(|ledger| ledger.handle(*from, number, PLAIN_SERVER))
+    /// Checks a message or a request that arrived, and returns its number.
+    fn check(&self, route: &[u8], parts: &[Vec<u8>]) -> Result<u64, String> {
+        let from = *self.clients.get(route).ok_or("a record came to the plain server before the hello")?;
+        let number = payload::check(from, parts.iter().map(Vec::as_slice))?;
+        ledger::with(|ledger| ledger.handle(from, number, PLAIN_SERVER)).map(|()| number)
     }
 }

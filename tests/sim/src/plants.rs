@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs, io, simulated};
 
+use wakeful::Transport;
+
 use crate::run::{self, Mode};
 use crate::sessions;
 use list::{PLANTS, Plant};
@@ -26,8 +28,8 @@ fn switch(name: &str) -> usize {
     PLANTS.iter().take_while(|plant| plant.name != name).count()
 }
 
-/// Looks for the named faults, and succeeds if it finds each.
-pub fn play(name: &str, first: u64, seeds: u64) -> io::Result<ExitCode> {
+/// Looks for the named faults, and succeeds if it finds each. `transport` is for those whose names do not say one.
+pub fn play(name: &str, transport: Transport, first: u64, seeds: u64) -> io::Result<ExitCode> {
     if option_env!("SIM_IS_COPY").is_none() {
         return run_copy();
     }
@@ -38,8 +40,8 @@ pub fn play(name: &str, first: u64, seeds: u64) -> io::Result<ExitCode> {
             if plant.name.starts_with("session-") {
                 sessions::run(seed, false).failure
             } else {
-                let mode = if plant.name.starts_with("direct-") { Mode::Direct } else { Mode::Libzmq };
-                run::run(seed, false, mode).failure
+                let transport = if plant.name.starts_with("direct-") { Transport::Direct } else { transport };
+                run::run(seed, false, Mode { transport, is_fuzzing: false }).failure
             }
         };
         // A seed that also fails without the fault proves nothing.
@@ -62,7 +64,7 @@ fn run_copy() -> io::Result<ExitCode> {
     let copy = sim.join("target/plants/copy");
     let mut files = BTreeMap::new();
     read_tree(root, Path::new("src"), &mut files)?;
-    for part in ["engine", "mio", "socket2", "std", "zmq", "src", "Cargo.toml", "Cargo.lock"] {
+    for part in ["engine", "mio", "socket2", "std", "tap", "zmq", "src", "Cargo.toml", "Cargo.lock"] {
         read_tree(root, &Path::new("tests/sim").join(part), &mut files)?;
     }
     for Plant { name, file, text, by } in PLANTS {

@@ -4,6 +4,7 @@ mod accounts;
 mod checks;
 pub mod draws;
 mod faults;
+mod handshakes;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +18,12 @@ use crate::fuzz::Fuzzer;
 use crate::guest::{Guest, HONEST, LIAR};
 use crate::host::Role;
 use crate::names::{Entry, endpoint, guests_endpoint};
-use crate::node::{MILLI, Node, SECOND};
+use crate::node::{Node, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
 use crate::{ledger, logger, network};
-use draws::{MICRO, Theme, below, between, draw_faults, draw_fuzzers, draw_nodes, one_in};
+use draws::{Theme, below, between, draw_faults, draw_fuzzers, draw_naps, draw_network, draw_nodes, one_in};
 use faults::{Fault, Step};
+use handshakes::{Act, draw_acts};
 
 /// The time without faults at the end of a run, in which all nodes must reconnect. It covers the longest wait
 /// between two attempts, a handshake, and the end of old connections.
@@ -35,13 +37,11 @@ const BEACONS: u64 = 12 * SECOND;
 pub const STEPS_MAX: u64 = 3_000_000;
 
 /// What the engines of a run meet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    Libzmq,
-    /// On libzmq, with damaged records in every run.
-    Fuzz,
-    /// Only engines, all on the direct transport.
-    Direct,
+#[derive(Debug, Clone, Copy)]
+pub struct Mode {
+    pub transport: Transport,
+    /// Whether every run has damaged records.
+    pub is_fuzzing: bool,
 }
 
 /// The result of a run.
@@ -66,6 +66,7 @@ struct Run {
     is_store_down: bool,
     /// The planned steps, by time and by order of planning.
     steps: BTreeMap<(u64, u64), Step>,
+    acts: Vec<Act>,
     /// The number of steps planned so far.
     planned: u64,
     is_traced: bool,
@@ -82,6 +83,8 @@ struct Run {
     /// the queue to the peer was full.
     late: BTreeSet<(usize, usize)>,
     has_faults: bool,
+    /// Whether a nap has begun. The first renews what each host may spend on large records.
+    has_napped: bool,
     failure: Option<String>,
     verdicts: u64,
     /// When the last I/O thread that stood still went on, or will go on.
@@ -89,8 +92,8 @@ struct Run {
     ends_at: u64,
     /// For how long the hosts send nothing at the end.
     quiet: u64,
-    /// The time when the fuzzers stop, before the nodes must reconnect.
-    fuzz_until: u64,
+    /// The time when the last fault ends and the fuzzers stop, before the nodes must reconnect.
+    faults_until: u64,
 }
 
 std::thread_local! {
@@ -118,18 +121,13 @@ pub fn begin(seed: u64) {
 }
 
 /// Plays the run of one seed.
-pub fn run(seed: u64, is_traced: bool, mode: Mode) -> Outcome {
-    let is_fuzzing = mode == Mode::Fuzz;
+pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> Outcome {
     begin(seed);
-    let latency = if one_in(3) { (MILLI, 40 * MILLI) } else { (20 * MICRO, 200 * MICRO) };
-    let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
-    let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
     let theme = Theme::draw(is_fuzzing);
-    let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
-    network::begin(Habits { latency, io_lag, monitor_lag, buffer });
-    let has_strangers = theme.has_strangers() && mode != Mode::Direct;
-    let transport = if mode == Mode::Direct { Transport::Direct } else { Transport::Libzmq };
-    let mut nodes = draw_nodes(theme, transport);
+    let mut nodes = draw_nodes(theme);
+    let (habits, tcp_buffer) = draw_network(theme, &nodes);
+    network::begin(transport, habits, tcp_buffer);
+    let (has_strangers, acts) = (theme.has_strangers(), draw_acts(theme, nodes.len()));
     nodes[0].also_serves = matches!(nodes[0].role, Role::Mesh { .. }) && one_in(3);
     let served_at = match nodes[0].role {
         Role::Server => Some(endpoint(0)),
@@ -151,12 +149,12 @@ pub fn run(seed: u64, is_traced: bool, mode: Mode) -> Outcome {
     let fuzzers = if has_fuzzers { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
     for node in 0..nodes.len() {
         match (theme, below(3)) {
-            (Theme::Mixed, 0) => world::with(|world| world.make_plain(node)),
+            (Theme::Mixed, 0) => tap::with(|tap| tap.make_plain(node)),
             (Theme::Mixed, 1) => {}
-            _ => world::with(|world| world.offer_credit(node)),
+            _ => tap::with(|tap| tap.offer_credit(node)),
         }
     }
-    let quiet = if nodes[0].numbered_queue.is_some() || one_in(2) { QUIET } else { 0 };
+    let quiet = if nodes[0].is_numbered || one_in(2) { QUIET } else { 0 };
     ledger::begin();
     let mut run = Run {
         theme,
@@ -170,6 +168,7 @@ pub fn run(seed: u64, is_traced: bool, mode: Mode) -> Outcome {
         last_entries: Vec::new(),
         is_store_down: false,
         steps: BTreeMap::new(),
+        acts,
         planned: 0,
         is_traced,
         trace: Vec::new(),
@@ -178,12 +177,13 @@ pub fn run(seed: u64, is_traced: bool, mode: Mode) -> Outcome {
         apart: BTreeMap::new(),
         late: BTreeSet::new(),
         has_faults: false,
+        has_napped: false,
         failure: None,
         verdicts: 0,
         lagged_until: 0,
         ends_at: 0,
         quiet,
-        fuzz_until: 0,
+        faults_until: 0,
     };
     if panic::catch_unwind(AssertUnwindSafe(|| run.play())).is_err() {
         run.fail(last_panic());
@@ -241,7 +241,9 @@ impl Run {
         };
         self.has_faults = faults > 0;
         let mut last = self.now + span;
-        let faults: Vec<_> = (0..faults).flat_map(|_| draw_faults(self.theme, &self.nodes, span)).collect();
+        let mut faults: Vec<_> =
+            (0..faults).flat_map(|_| draw_faults(self.theme, &self.nodes, span)).collect();
+        faults.extend(draw_naps(self.theme, &self.nodes, span));
         for (after, fault) in faults {
             let at = self.now + after;
             let lasts = fault.lasts();
@@ -250,7 +252,7 @@ impl Run {
             last = last.max(at + lasts);
         }
         self.ends_at = last + HEALING;
-        self.fuzz_until = last;
+        self.faults_until = last;
         for at in 0..self.nodes.len() {
             let later = if one_in(2) { 0 } else { between(0, 2 * SECOND) };
             self.nodes[at].wakes_at = u64::MAX;
@@ -287,7 +289,7 @@ impl Run {
                 self.fail(wrong);
             }
             self.fuzzers.iter_mut().filter(|each| each.looks_at <= now).for_each(|each| each.look(now));
-            if now > self.fuzz_until {
+            if now > self.faults_until {
                 self.fuzzers.clear();
             }
             self.wake_hosts();
@@ -300,6 +302,7 @@ impl Run {
                 self.check_kills();
                 self.check_ledger();
                 self.check_ceilings();
+                self.check_publishers();
             }
         }
         if self.failure.is_none() && self.next() <= self.ends_at {
@@ -315,10 +318,11 @@ impl Run {
         }
     }
 
-    /// Plans a step. Steps of the same time happen in the order in which they were planned.
-    fn plan(&mut self, at: u64, step: Step) {
+    /// Plans a step. Steps of the same time happen in the order in which they were planned. Returns its key.
+    fn plan(&mut self, at: u64, step: Step) -> (u64, u64) {
         self.planned += 1;
         self.steps.insert((at, self.planned), step);
+        (at, self.planned)
     }
 
     /// Returns the time when something happens next.
@@ -365,6 +369,7 @@ impl Run {
             if node.wakes_at <= now {
                 node.turn(now);
                 self.judge(at);
+                self.act(at);
             }
         }
     }
@@ -382,7 +387,7 @@ impl Run {
         }
         self.pass_a_second();
         // The direct transport closes its sockets in turns: each end waits for the other.
-        for _ in 0..if self.nodes[0].seen.is_direct { 3 } else { 1 } {
+        for _ in 0..if network::transport() == Transport::Direct { 3 } else { 1 } {
             for at in 0..self.nodes.len() {
                 self.nodes[at].turn(self.now);
                 self.judge(at);

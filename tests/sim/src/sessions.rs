@@ -179,7 +179,7 @@ fn apply_faults(now: u64, nodes: &mut [Node], ledger: &mut Ledger) {
                 network.cuts.retain(|cut| *cut != (from, to));
                 network.cuts.extend(holds.then_some((from, to)));
             }),
-            Fault::Reset(node) if begins => tcp::with(|network| network.reset(node)),
+            Fault::Reset(node) if begins => tcp::with(|network| network.reset(node, None)),
             Fault::Close(node) => nodes[node].host.wants_close |= begins,
             Fault::Scarce(node) => world::with(|world| world.exhaust(node, holds)),
             Fault::Drain => nodes[0].host.drain.is_wanted_of_host = holds,

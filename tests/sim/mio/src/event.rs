@@ -52,7 +52,7 @@ impl Watch {
             Self::Stream(end) => tcp::with(|network| {
                 let end = &mut network.ends[end];
                 let is_writable = end.reports_room && end.output.len() < network.buffer_bytes;
-                let is_error = end.stage == Stage::Broken;
+                let is_error = end.stage == Stage::Broken || end.is_closed;
                 let is_read_closed = is_error || end.has_input_ended;
                 let is_readable = is_read_closed || !end.input.is_empty();
                 std::mem::take(&mut end.has_edge).then_some(Event {

@@ -119,10 +119,11 @@ pub fn was_busy() -> bool {
     BUSY.get()
 }
 
-/// Forgets all pollers and TCP sockets, before a new run.
+/// Forgets all pollers and TCP sockets, and all that the tap has seen, before a new run.
 pub fn begin() {
     POLLERS.with_borrow_mut(BTreeMap::clear);
     tcp::with(std::mem::take);
+    tap::with(std::mem::take);
     NEXT.set(1);
     POLLS.take();
     BUSY.take();

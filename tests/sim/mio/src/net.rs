@@ -1,6 +1,6 @@
 //! The calls of a program on simulated TCP sockets. None of them waits.
 
-use std::io::{ErrorKind, Read, Result, Write};
+use std::io::{ErrorKind, IoSlice, Read, Result, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::simulated;
 
@@ -85,6 +85,11 @@ impl TcpStream {
         (new.process, new.dials, new.is_held) = (owner()?, Some(to), true);
         tcp::with(|network| {
             let end = network.ends.len();
+            network
+                .ports
+                .get(&to)
+                .into_iter()
+                .for_each(|port| tap::with(|tap| tap.dialled(new.process, port.process)));
             network.ends.extend([new, End::default()]);
             network.schedule(end, 0);
             Ok(Self(end))
@@ -117,8 +122,13 @@ impl TcpStream {
 
     /// Copies input and leaves it in the socket. As in Linux, input that came before a reset stays readable.
     pub fn peek(&self, into: &mut [u8]) -> Result<usize> {
-        tcp::with(|network| match &mut network.ends[self.0] {
-            end if !end.input.is_empty() || end.has_input_ended => (&*end.input.make_contiguous()).read(into),
+        tcp::with(|network| match &network.ends[self.0] {
+            end if end.is_closed => Err(ErrorKind::ConnectionReset.into()),
+            end if !end.input.is_empty() || end.has_input_ended => {
+                let (mut front, mut back) = end.input.as_slices();
+                let bytes = front.read(into)?;
+                Ok(bytes + back.read(&mut into[bytes..])?)
+            }
             end if end.stage == Stage::Broken => Err(ErrorKind::ConnectionReset.into()),
             _ => Err(ErrorKind::WouldBlock.into()),
         })
@@ -139,7 +149,10 @@ impl Read for TcpStream {
     fn read(&mut self, into: &mut [u8]) -> Result<usize> {
         let bytes = self.peek(into)?;
         tcp::with(|network| {
-            network.ends[self.0].input.drain(..bytes);
+            let End { input, arrived, .. } = &mut network.ends[self.0];
+            input.drain(..bytes);
+            let offset = *arrived - input.len();
+            network.tapped(self.0).into_iter().for_each(|end| tap::with(|tap| tap.read_until(end, offset)));
             network.schedule(self.0 ^ 1, 0);
         });
         Ok(bytes)
@@ -148,16 +161,16 @@ impl Read for TcpStream {
 
 impl Write for &TcpStream {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> Result<usize> {
         tcp::with(|network| {
-            let end = &mut network.ends[self.0];
+            let end = &network.ends[self.0];
             if end.stage != Stage::Up || end.is_shut {
                 return Err(ErrorKind::BrokenPipe.into());
             }
-            let taken = bytes.len().min(network.buffer_bytes - end.output.len());
-            end.output.extend(&bytes[..taken]);
-            end.wants_room |= taken < bytes.len();
-            network.schedule(self.0, 0);
-            if taken == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(taken) }
+            Some(network.write(self.0, slices)).filter(|taken| *taken > 0).ok_or(ErrorKind::WouldBlock.into())
         })
     }
 

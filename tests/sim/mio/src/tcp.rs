@@ -1,8 +1,9 @@
 //! Simulates the TCP of the kernel. Bytes move from a send buffer to a receive buffer in pieces of random size,
-//! so reads and writes end anywhere in a frame. The driver cuts paths and resets connections.
+//! so reads and writes end anywhere in a frame. The driver cuts and slows paths, resets connections and kills processes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::simulated::draw;
 
@@ -10,6 +11,8 @@ use zmq::world::Process;
 
 /// The time after which TCP tries a cut path again, in nanoseconds.
 const RETRY: u64 = 200_000_000;
+/// The longest time between two pieces on a slow path.
+const GAP_MAX: u64 = 2_000_000_000;
 
 std::thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
@@ -47,6 +50,10 @@ pub struct End {
     pub output: VecDeque<u8>,
     pub(crate) stage: Stage,
     pub(crate) dials: Option<SocketAddr>,
+    /// When the connection came up.
+    up_at: u64,
+    /// Whether the path from this end is cut for ever. The connection is then half-open.
+    is_lost: bool,
     pub(crate) is_closed: bool,
     pub(crate) has_input_ended: bool,
     pub(crate) has_edge: bool,
@@ -73,6 +80,10 @@ pub struct Network {
     pub latency_max: u64,
     /// The paths from one process to another on which nothing moves.
     pub cuts: Vec<(Process, Process)>,
+    /// A process whose bytes come and go in small pieces with long gaps, and until when.
+    pub slow: Option<(Process, u64)>,
+    /// Whether the connections carry ZMTP, and the tap sees them.
+    pub is_tapped: bool,
     /// An end with an even number has dialled, and `number ^ 1` is the other end. The number is its port, too.
     pub ends: Vec<End>,
     pub(crate) ports: BTreeMap<SocketAddr, Port>,
@@ -101,16 +112,88 @@ impl Network {
         self.now = self.now.max(now);
     }
 
-    /// Breaks both ends of each connection of a process.
-    pub fn reset(&mut self, process: Process) {
-        for end in 0..self.ends.len() {
-            if self.ends[end].process == process && self.ends[end].stage == Stage::Up {
-                for end in [end, end ^ 1] {
-                    self.ends[end].was_reset = true;
-                    self.fail(end);
-                }
+    /// Returns the ends of one process whose connections to another are up. `None` stands for all others.
+    fn ends_of(&self, one: Process, other: Option<Process>) -> impl Iterator<Item = usize> {
+        let is_meant = move |end: &usize| {
+            let (own, peer) = (&self.ends[*end], &self.ends[end ^ 1]);
+            own.stage == Stage::Up && own.process == one && other.is_none_or(|other| peer.process == other)
+        };
+        (0..self.ends.len()).filter(is_meant)
+    }
+
+    /// Breaks both ends of each connection between two processes, or of all connections of the first.
+    pub fn reset(&mut self, one: Process, other: Option<Process>) {
+        for end in self.ends_of(one, other).collect::<Vec<_>>() {
+            for end in [end, end ^ 1] {
+                self.ends[end].was_reset = true;
+                self.fail(end);
             }
         }
+    }
+
+    /// Blocks or reopens the path from one process to another. After that, some connections recover, and others stay
+    /// half-open.
+    pub fn wall(&mut self, from: Process, to: Process, is_up: bool) {
+        self.cuts.retain(|cut| *cut != (from, to));
+        if is_up {
+            self.cuts.push((from, to));
+            for end in self.ends_of(from, Some(to)).collect::<Vec<_>>() {
+                self.ends[end].is_lost |= draw().is_multiple_of(2);
+            }
+        }
+    }
+
+    /// Closes the sockets of a process as the kernel does when it dies. Its further calls on them fail.
+    pub fn kill(&mut self, process: Process) {
+        for end in 0..self.ends.len() {
+            if self.ends[end].is_held && self.ends[end].process == process {
+                self.close(end);
+                self.ends[end].has_edge = true;
+            }
+        }
+    }
+
+    /// Returns whether evidence can pass between two processes, on a connection to port 5000 that was up before
+    /// `until`. Evidence goes from `from` to `to`. If `has_probes` is true, it needs the other direction, too.
+    pub fn is_linked(&self, from: Process, to: Process, has_probes: bool, until: u64) -> bool {
+        self.ends_of(from, Some(to)).any(|end| {
+            let (own, peer) = (&self.ends[end], &self.ends[end ^ 1]);
+            self.ends[end & !1].dials.is_some_and(|to| to.port() == 5000)
+                && own.up_at <= until
+                && !(own.is_closed || peer.is_closed || own.is_lost || has_probes && peer.is_lost)
+        })
+    }
+
+    /// Returns whether a connection between two processes has lost a path, and neither end has closed it.
+    pub fn has_half_open(&self, one: Process, other: Process) -> bool {
+        self.ends_of(one, Some(other)).any(|end| {
+            let (own, peer) = (&self.ends[end], &self.ends[end ^ 1]);
+            !own.is_closed && !peer.is_closed && (own.is_lost || peer.is_lost)
+        })
+    }
+
+    pub(crate) fn tapped(&self, number: usize) -> Option<tap::End> {
+        let (own, peer) = (self.ends[number].process, self.ends[number ^ 1].process);
+        self.is_tapped.then_some(tap::End { number, own, peer })
+    }
+
+    /// Takes what fits into the send buffer of an end, and returns how much that is.
+    pub(crate) fn write(&mut self, end: usize, slices: &[IoSlice<'_>]) -> usize {
+        let (tapped, this) = (self.tapped(end), &mut self.ends[end]);
+        let before = this.output.len();
+        for slice in slices {
+            let taken = slice.len().min(self.buffer_bytes - this.output.len());
+            this.output.extend(&slice[..taken]);
+            this.wants_room |= taken < slice.len();
+        }
+        let taken = this.output.len() - before;
+        for at in
+            tapped.map(|end| tap::with(|tap| tap.wrote(end, slices, taken, self.now))).unwrap_or_default()
+        {
+            this.output[before + at] = tap::Tap::HIDDEN;
+        }
+        self.schedule(end, 0);
+        taken
     }
 
     /// Returns whether a process has a socket.
@@ -158,12 +241,17 @@ impl Network {
         }
         port.backlog.push_back(end ^ 1);
         port.has_edge = true;
-        self.ends[end ^ 1] = End { process: port.process, stage: Stage::Up, ..End::default() };
-        (self.ends[end].stage, self.ends[end].has_edge) = (Stage::Up, true);
+        self.ends[end ^ 1] =
+            End { process: port.process, stage: Stage::Up, up_at: self.now, ..End::default() };
+        let this = &mut self.ends[end];
+        (this.stage, this.up_at, this.has_edge) = (Stage::Up, self.now, true);
     }
 
     fn carry(&mut self, end: usize) {
         let [from, to] = self.ends.get_disjoint_mut([end, end ^ 1]).expect("ends come in pairs");
+        if from.is_lost {
+            return;
+        }
         if self.cuts.contains(&(from.process, to.process)) {
             return self.schedule(end, RETRY);
         }
@@ -173,8 +261,14 @@ impl Network {
             return self.fail(end ^ 1);
         }
         let most = from.output.len().min(self.buffer_bytes - to.input.len());
-        let bytes = if draw().is_multiple_of(3) { most.min(1 + draw() as usize % (most + 1)) } else { most };
-        to.input.extend(from.output.drain(..bytes));
+        let slow =
+            self.slow.filter(|(slow, until)| [from.process, to.process].contains(slow) && *until > self.now);
+        let is_part = slow.is_some() || draw().is_multiple_of(3);
+        let bytes = if is_part { most.min(1 + draw() as usize % (most + 1)) } else { most };
+        let (front, back) = from.output.as_slices();
+        to.input.extend(&front[..bytes.min(front.len())]);
+        to.input.extend(&back[..bytes.saturating_sub(front.len())]);
+        from.output.drain(..bytes);
         to.arrived += bytes;
         let ends = from.is_shut && from.output.is_empty() && !to.has_input_ended;
         to.has_input_ended |= ends;
@@ -184,7 +278,7 @@ impl Network {
             self.schedule(end ^ 1, 0);
         }
         if bytes < most {
-            self.schedule(end, 0);
+            self.schedule(end, slow.map_or(0, |(_, until)| (draw() % GAP_MAX).min(until - self.now)));
         }
     }
 }

@@ -86,7 +86,7 @@ impl SockRef<'_> {
 
     /// Writes what the socket takes of these slices.
     pub fn send_vectored_with_flags(&self, slices: &[IoSlice<'_>], _: i32) -> Result<usize> {
-        self.stream().write(&slices.iter().map(|slice| &**slice).collect::<Vec<_>>().concat())
+        self.stream().write_vectored(slices)
     }
 
     /// Ends the output behind the bytes that wait.

@@ -10,14 +10,15 @@ use wakeful::{
     ChannelName, Client, Config, Engine, Event, Host, Lanes, MeshNode, Outbox, Publisher, RequestId, Rid,
     Server, Subscriber, Target, Weight,
 };
-use zmq::{PUB, ROUTER, Socket};
+use zmq::{PUB, ROUTER};
 
 use super::{FUZZER, admission, below, corpus, damage};
-use crate::guest::{Frames, head, receive, send};
+use crate::foreign::{Frames, Socket};
+use crate::guest::head;
 use crate::host::Role;
-use crate::logger;
 use crate::names::{endpoint, mesh};
 use crate::node::SECOND;
+use crate::{logger, network};
 
 /// The numbers of the honest listener and of the engine that dials. No node has them.
 const FRIEND: usize = 95;
@@ -86,15 +87,15 @@ impl Listener {
         let engine = |process| {
             enter(process, now);
             let retry_wait_max = Duration::from_millis(100);
-            Engine::new(Config { seed: Some(simulated::draw()), retry_wait_max, ..Config::default() })
-                .unwrap()
+            let config = Config { seed: Some(simulated::draw()), retry_wait_max, ..Config::default() };
+            Engine::builder(config).transport(network::transport()).build().unwrap()
         };
         let (mut honest, mut dialling) = (engine(FRIEND), engine(DIALLING));
         let rid = |name: &str| Rid::new(name).unwrap();
         let bind = |port: u16| format!("tcp://10.0.0.{FRIEND}:{port}").parse().unwrap();
         let (orders, work) = (channel("orders"), channel("work"));
         let [friend, enemy] = [FRIEND, FUZZER].map(endpoint);
-        let lanes: &[(_, &[u8])] = match role {
+        let lanes: &[(_, &'static [u8])] = match role {
             Role::Mesh { .. } => {
                 let node = MeshNode::new(mesh(), rid("honest")).serve(work, Weight::new(100).unwrap());
                 let at = Lanes { application: bind(5000), completion: bind(5001) };
@@ -121,14 +122,11 @@ impl Listener {
             }
         };
         enter(FUZZER, now);
-        let listen = |(port, (kind, id)): (usize, &(_, &[u8]))| {
-            let socket = zmq::Context::new().socket(*kind).unwrap();
-            socket.set_identity(id).unwrap();
-            socket.bind(&format!("tcp://10.0.0.{FUZZER}:{}", 5000 + port)).unwrap();
-            (socket, Vec::new())
+        let listen = |(port, &(kind, id))| {
+            (Socket::bind(kind, id, &format!("tcp://10.0.0.{FUZZER}:{port}")).hostile(), Vec::new())
         };
         let is_publisher = lanes[0].0 == PUB;
-        let lanes = lanes.iter().enumerate().map(listen).collect();
+        let lanes = (5000..).zip(lanes).map(listen).collect();
         let witness = Witness::default();
         Self { began: now, honest, dialling, witness, lanes, is_publisher, generation: 0 }
     }
@@ -153,7 +151,7 @@ impl Listener {
 
         enter(FUZZER, now);
         for lane in 0..self.lanes.len() {
-            while let Some(record) = receive(&self.lanes[lane].0) {
+            while let Some(record) = self.lanes[lane].0.receive() {
                 self.lanes[lane].1.clone_from(&record[0]);
                 if let Some(answer) = record.get(1).and_then(|head| self.answer(head)) {
                     // In a mesh, replies go over the completion lane.
@@ -206,24 +204,22 @@ impl Listener {
     }
 
     /// Sends a record. One record in four is damaged.
-    fn send(&self, lane: usize, mut record: Frames) {
+    fn send(&mut self, lane: usize, mut record: Frames) {
         if below(4) == 0 {
             damage(&mut record, &self.corpus());
         }
-        let (socket, route) = &self.lanes[lane];
+        let (socket, route) = &mut self.lanes[lane];
         if !self.is_publisher {
             record.insert(0, route.clone());
         }
-        send(socket, &record);
+        socket.send(&record);
     }
 }
 
 /// Both processes are killed, so that the drop of their engines waits for no last record.
 impl Drop for Listener {
     fn drop(&mut self) {
-        for process in [FRIEND, DIALLING] {
-            zmq::world::with(|world| world.kill(process));
-        }
+        [FRIEND, DIALLING].into_iter().for_each(network::kill);
         // Without this, the last log lines of both engines would count as those of a node.
         logger::enter(DIALLING);
     }

@@ -5,10 +5,10 @@ use std::simulated;
 use wakeful::{ConnectionId, DeclineReason, Outbox, Peer, ReplyToken, RequestStatus, SendError, Unclaimed};
 
 use super::Seen;
-use crate::fuzz::FUZZER;
 use crate::ledger;
-use crate::names::{number_in, number_of};
+use crate::names::number_of;
 use crate::node::has_credit;
+use crate::payload::{self, NUMBER_BYTES};
 
 /// A claimed request.
 #[derive(Debug)]
@@ -16,8 +16,10 @@ pub struct Owed {
     token: ReplyToken,
     from: usize,
     pub connection: ConnectionId,
-    /// The reply. `None` declines the request.
-    pub reply: Option<Vec<u8>>,
+    /// The number of the request. That of a fuzzer has none.
+    number: Option<u64>,
+    /// The size of the reply. `None` declines the request.
+    pub reply: Option<usize>,
     /// When to answer, on the node's own clock.
     pub at: u64,
     /// Whether the answer has met `WouldBlock`, and waits for `Writable`.
@@ -29,24 +31,27 @@ impl Seen {
     pub(super) fn answer(
         &mut self,
         peer: &Peer,
-        payload: &[u8],
+        number: Option<u64>,
         token: Unclaimed<'_>,
         outbox: &mut Outbox<'_>,
     ) {
         let from = number_of(peer.rid());
-        self.check_status(from, payload, token.status());
+        self.check_status(from, number, token.status());
         if self.connections.get(&peer.connection()).is_some_and(|it| it.is_gone)
             && !token.status().is_expired()
         {
             self.fail(format!("{peer} is gone, but its request does not show as expired"));
         }
         if self.style.answers_after > 0 {
-            let owed = self.claim(peer, payload, token);
+            let owed = self.claim(peer, number, token);
             return self.owed.push(owed);
         }
         self.called_at = zmq::world::with(|world| world.now());
-        let Err(refused) = outbox.reply(token, &[&self.reply_to(payload)]) else { return };
-        let (error, owed) = (refused.error, self.claim(peer, payload, refused.token));
+        let (of, bytes) = (number.unwrap_or_default(), self.draw_reply());
+        let Err(refused) = outbox.reply(token, &payload::parts(of, &payload::make(of, bytes))) else {
+            return;
+        };
+        let (error, owed) = (refused.error, self.claim(peer, number, refused.token));
         if error == SendError::WouldBlock && has_credit(self.number, from) {
             self.fail(format!("a reply from within the handler to {peer} met WouldBlock"));
         }
@@ -54,30 +59,33 @@ impl Seen {
     }
 
     /// Claims a request, to answer it after the host's usual time.
-    pub(super) fn claim(&self, peer: &Peer, payload: &[u8], token: Unclaimed<'_>) -> Owed {
+    pub(super) fn claim(&mut self, peer: &Peer, number: Option<u64>, token: Unclaimed<'_>) -> Owed {
         Owed {
             token: token.claim(),
             from: number_of(peer.rid()),
             connection: peer.connection(),
-            reply: Some(self.reply_to(payload)),
+            number,
+            reply: Some(self.draw_reply()),
             at: simulated::now() + self.style.answers_after,
             is_refused: false,
         }
     }
 
-    fn reply_to(&self, payload: &[u8]) -> Vec<u8> {
-        let mut reply = vec![0; payload.len().max(self.style.reply_bytes)];
-        reply[..payload.len()].copy_from_slice(payload);
-        reply
+    fn draw_reply(&mut self) -> usize {
+        let bytes = self.style.draw_size(self.style.bytes.max(self.style.reply_bytes)).max(NUMBER_BYTES);
+        self.largest = self.largest.max(bytes);
+        bytes
     }
 
-    /// Returns when the next answer is due, on the node's own clock.
+    /// Returns when the next answer or confirmation is due, on the node's own clock.
     pub fn next_answer(&self) -> Option<u64> {
-        self.owed.iter().filter(|owed| !owed.is_refused).map(|owed| owed.at).min()
+        let answers = self.owed.iter().filter(|owed| !owed.is_refused).map(|owed| owed.at);
+        answers.chain(self.deferred.iter().map(|deferred| deferred.at)).min()
     }
 
-    /// Sends the answers that are due at `now`, and do not wait for room.
+    /// Sends the confirmations that are due at `now`, and the answers that do not wait for room.
     pub fn answer_due(&mut self, now: u64, outbox: &mut Outbox<'_>) {
+        self.confirm_due(now, outbox);
         let due: Vec<_> = self.owed.extract_if(.., |owed| owed.at <= now && !owed.is_refused).collect();
         for owed in due {
             let _ = self.pay(owed, outbox);
@@ -86,12 +94,13 @@ impl Seen {
 
     /// Sends the answer to a claimed request.
     pub(super) fn pay(&mut self, owed: Owed, outbox: &mut Outbox<'_>) -> Result<(), SendError> {
-        if let Some((status, reply)) = outbox.request_status(&owed.token).zip(owed.reply.as_ref()) {
-            self.check_status(owed.from, reply, status);
+        if let Some(status) = outbox.request_status(&owed.token) {
+            self.check_status(owed.from, owed.number, status);
         }
         self.called_at = zmq::world::with(|world| world.now());
-        let answered = match &owed.reply {
-            Some(reply) => outbox.reply(owed.token, &[reply]),
+        let of = owed.number.unwrap_or_default();
+        let answered = match owed.reply {
+            Some(bytes) => outbox.reply(owed.token, &payload::parts(of, &payload::make(of, bytes))),
             None => outbox.decline(owed.token, DeclineReason::Rejected),
         };
         let Err(refused) = answered else { return Ok(()) };
@@ -109,8 +118,8 @@ impl Seen {
     }
 
     /// Checks that a request shows as cancelled only if its caller has cancelled it.
-    fn check_status(&mut self, from: usize, payload: &[u8], status: RequestStatus) {
-        let Some(number) = number_in(payload).filter(|_| from != FUZZER) else { return };
+    fn check_status(&mut self, from: usize, number: Option<u64>, status: RequestStatus) {
+        let Some(number) = number else { return };
         match (ledger::with(|ledger| ledger.cancelled(from, number)), status.is_cancelled) {
             (None, true) => {
                 self.fail(format!("request {number} of node {from} shows as cancelled, but is not"))

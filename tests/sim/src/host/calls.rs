@@ -7,8 +7,9 @@ use wakeful::{Completion, ConnectionId, DeclineReason, Outbox, RequestId, SendEr
 
 use super::{Role, Seen};
 use crate::ledger::{self, End, Source, TOPICS, Way};
-use crate::names::{channel, mesh, number_in, rid, stock, work};
+use crate::names::{channel, mesh, rid, stock, work};
 use crate::node::SECOND;
+use crate::payload::{self, NUMBER_BYTES};
 use crate::plain_server::PLAIN_SERVER;
 use crate::run::draws::{below, one_in};
 
@@ -68,8 +69,7 @@ impl Seen {
         let surge = if has_peer { std::mem::take(&mut self.style.surge) } else { 0 };
         let mut topic = 0;
         for at in 0..burst + surge {
-            let large = if one_in(8) { below(style.large_bytes as u64 + 1) as usize } else { 0 };
-            let bytes = style.bytes.max(large);
+            let bytes = self.style.draw_size(style.bytes);
             let sent = if self.role == Role::Publisher {
                 // Records in a row share a frame if they have one topic.
                 if at < burst && one_in(2) {
@@ -113,17 +113,20 @@ impl Seen {
         ready.map(|(connection, known)| (*connection, known.node))
     }
 
-    /// Returns the payload of the next record. It begins with the record's number.
+    /// Returns the payload of the next record.
     fn next_payload(&mut self, bytes: usize) -> Vec<u8> {
         (self.sent, self.called_at) = (self.sent + 1, zmq::world::with(|world| world.now()));
-        let mut payload = vec![0; bytes.max(8)];
-        payload[..8].copy_from_slice(&self.sent.to_be_bytes());
-        payload
+        self.largest = self.largest.max(bytes);
+        let is_taken =
+            bytes < NUMBER_BYTES && !ledger::with(|it| it.claim_tiny(self.number, bytes, self.sent));
+        payload::make(self.sent, if is_taken { NUMBER_BYTES } else { bytes })
     }
 
     fn publish(&mut self, outbox: &mut Outbox<'_>, topic: u8, bytes: usize) -> Result<(), SendError> {
         let payload = self.next_payload(bytes);
-        outbox.publish(&channel(), &[topic], &[&payload]).inspect_err(|error| self.check_refusal(*error))?;
+        let parts = payload::parts(self.sent, &payload);
+        outbox.publish(&channel(), &[topic], &parts).inspect_err(|error| self.check_refusal(*error))?;
+        self.copies += self.reach[usize::from(topic)];
         let way = Way::Topic { run: self.registrations, topic, is_numbered: self.is_numbered };
         ledger::with(|ledger| ledger.accept(self.number, self.sent, way, false));
         Ok(())
@@ -136,6 +139,7 @@ impl Seen {
         call: Call,
     ) -> Result<(ConnectionId, Option<RequestId>), SendError> {
         let payload = self.next_payload(call.bytes);
+        let parts = payload::parts(self.sent, &payload);
         let (is_mesh, mesh) = (matches!(self.role, Role::Mesh { .. }), mesh());
         let channel = match self.role {
             Role::Mesh { .. } => work(),
@@ -157,15 +161,11 @@ impl Seen {
             To::Peer(connection) => Target::Peer(connection),
         };
         let sent = match call.patience {
-            Some(patience) => {
-                outbox.request(target, &[&payload], Duration::from_nanos(patience)).map(|request| {
-                    let peer = outbox.peer_of_request(request).expect("a pending request has its peer");
-                    (peer.connection(), Some(request), None)
-                })
-            }
-            None => {
-                outbox.send_with_receipt(target, &[&payload]).map(|it| (it.connection, None, Some(it.number)))
-            }
+            Some(patience) => outbox.request(target, &parts, Duration::from_nanos(patience)).map(|request| {
+                let peer = outbox.peer_of_request(request).expect("a pending request has its peer");
+                (peer.connection(), Some(request), None)
+            }),
+            None => outbox.send_with_receipt(target, &parts).map(|it| (it.connection, None, Some(it.number))),
         };
         if sent == Err(SendError::WouldBlock) {
             self.refused.entry(call.to).or_insert((simulated::now(), call));
@@ -243,8 +243,9 @@ impl Seen {
             return self.fail("a request ended twice, or was never sent".into());
         };
         let end = match outcome {
-            Completion::Reply(parts) if parts.get(0).and_then(number_in) != Some(number) => {
-                return self.fail(format!("request {number} got the reply to another request"));
+            Completion::Reply(parts) if payload::check(self.number, parts.iter()) != Ok(number) => {
+                return self
+                    .fail(format!("request {number} got a damaged reply, or that to another request"));
             }
             // A gateway rejects what its back has not answered.
             Completion::Reply(_) | Completion::Declined(DeclineReason::Rejected) => End::Answered,

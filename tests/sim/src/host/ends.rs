@@ -2,9 +2,10 @@
 
 use wakeful::{Counters, LostReason, Peer, Silence};
 
-use super::{Known, Seen};
+use super::{Deferred, Known, Seen};
 use crate::fuzz::FUZZER;
 use crate::names::number_of;
+use crate::network;
 use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
 
 /// The watched time from the last evidence to a verdict, with some tolerance.
@@ -40,11 +41,9 @@ impl Seen {
             self.ends.extend((known.is_ready && !known.is_gone).then_some((known.node, reason.name())));
             return;
         };
-        let (evidence, is_unread) = zmq::world::with(|world| {
-            let evidence = world.evidence(self.number, known.node);
-            (evidence, world.has_unread(&evidence))
-        });
-        self.verdicts.push((known.node, reason.name(), evidence.was_full || self.is_direct));
+        let evidence = tap::with(|tap| tap.evidence(self.number, known.node));
+        let is_unread = network::has_unread(&evidence);
+        self.verdicts.push((known.node, reason.name(), evidence.was_full));
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
@@ -54,7 +53,6 @@ impl Seen {
         let wrong = match silence {
             _ if known.node == FUZZER => return,
             _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
-            _ if self.is_direct => return,
             // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
             _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
             Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
@@ -101,11 +99,29 @@ impl Seen {
         drain.is_complete = Some(is_complete);
         drain.is_cut_short =
             !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until;
+        let is_awaited =
+            |it: &Deferred| self.connections.get(&it.connection).is_some_and(|known| !known.is_gone);
+        if is_complete && self.deferred.iter().any(is_awaited) {
+            self.fail("a drain is complete, but a confirmation is still deferred".into());
+        }
+    }
+
+    /// Checks that each record that a publisher has accepted for a subscriber has reached that subscriber's socket whole,
+    /// or is counted as dropped, and none is both. Unless `is_done`, some may still wait.
+    pub fn check_copies(&mut self, dropped: u64, is_done: bool) {
+        let written =
+            tap::with(|tap| tap.departures.published.get(&self.number).copied()).unwrap_or_default();
+        if written + dropped > self.copies || is_done && written + dropped < self.copies {
+            let copies = self.copies;
+            self.fail(format!(
+                "of {copies} records for subscribers, {written} were written and {dropped} count as dropped"
+            ));
+        }
     }
 
     /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.
     pub fn check_counters(&mut self, counters: &Counters) {
-        let read = zmq::world::with(|world| world.departures.calls_read.get(&self.number).copied());
+        let read = tap::with(|tap| tap.departures.calls_read.get(&self.number).copied());
         let missing = (read.unwrap_or_default() + self.calls_to_itself).saturating_sub(self.calls_got);
         if missing > counters.unhandled + counters.work_refused + counters.unadmitted {
             self.fail(format!("{missing} calls were read and not handled, but the engine has {counters:?}"));

@@ -1,5 +1,8 @@
 //! What a host is, and how it behaves.
 
+use crate::payload::{self, NUMBER_BYTES};
+use crate::run::draws::{below, one_in};
+
 /// The role of a node, with the numbers of the nodes that it must be connected to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Role {
@@ -64,10 +67,13 @@ pub struct Style {
     pub burst: u32,
     /// The number of further records in the first burst that finds a peer. A publisher sends them on one topic.
     pub surge: u32,
-    /// The size of a record.
+    /// The usual size of a record. Each is up to a quarter larger or smaller.
     pub bytes: usize,
-    /// One record in eight has up to this many bytes.
-    pub large_bytes: usize,
+    /// One record in `odd_one_in` has any size from 0 to about `odd_bytes`.
+    pub odd_one_in: u64,
+    pub odd_bytes: usize,
+    /// The bytes that are left for such records. They bound the cost of a run.
+    pub odd_total: usize,
     /// This many records at the start of each burst are requests.
     pub asks: u32,
     /// The time-out of every other request. Zero: all have the long one.
@@ -86,8 +92,24 @@ pub struct Style {
     pub calm_burst_max: u32,
     /// The time from a request to its reply. Zero: the host replies from within the handler.
     pub answers_after: u64,
-    /// The least size of a reply. It also is at least as large as its request.
+    /// The usual size of a reply, if that is more than `bytes`.
     pub reply_bytes: usize,
+    /// The longest time for which the host defers the confirmation of a message. Zero: it defers none.
+    pub defers_for: u64,
+    /// Whether it confirms some of those as discarded.
+    pub discards: bool,
     /// A gateway pauses its front while it has this many unfinished orders.
     pub orders_max: usize,
+}
+
+impl Style {
+    /// Draws the size of a record.
+    pub fn draw_size(&mut self, usual: usize) -> usize {
+        if self.odd_total == 0 || !one_in(self.odd_one_in) {
+            return (usual - usual / 4 + below(usual as u64 / 2) as usize).max(NUMBER_BYTES);
+        }
+        let bytes = payload::draw_size(self.odd_bytes);
+        self.odd_total = self.odd_total.saturating_sub(bytes);
+        bytes
+    }
 }

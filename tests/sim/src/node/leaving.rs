@@ -1,4 +1,4 @@
-//! How a host leaves: it drains its engine or one registration, relocates or fails, and may resume.
+//! How a host leaves: it drains its engine or one registration, relocates, fails or prepares, and may resume.
 
 use std::time::Instant;
 
@@ -62,8 +62,18 @@ impl Node {
         }
     }
 
-    /// Lets the host serve again. Returns false if its process is stopped.
+    /// Lets a host that serves prepare its handlers again.
+    pub fn prepare(&mut self, now: u64) {
+        if !self.is_drained && matches!(self.call(now, Engine::prepare), Some(Ok(()))) {
+            (self.is_drained, self.is_preparing) = (true, true);
+        }
+    }
+
+    /// Lets the host serve again. Returns false if its process is stopped, or its engine has begun to stop.
     pub fn resume(&mut self, now: u64) -> bool {
+        if self.engine.as_ref().is_some_and(|engine| engine.snapshot().host == HostState::Stopped) {
+            return false;
+        }
         let registration = self.seen.drain.map(|_| self.registration());
         let resume = |engine: &mut Engine| {
             if let Some(registration) = &registration {
@@ -75,6 +85,9 @@ impl Node {
         };
         let has_resumed = self.call(now, resume).is_some() || self.engine.is_none();
         if has_resumed {
+            if std::mem::take(&mut self.is_preparing) {
+                self.disturbed_at = now;
+            }
             (self.is_drained, self.leaves_by) = (false, None);
             (self.seen.drain, self.seen.gateway.is_leaving) = (None, false);
         }

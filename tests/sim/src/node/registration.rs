@@ -75,17 +75,14 @@ impl Node {
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
             }
             Role::Publisher => {
-                let mut publisher = Publisher::new(channel(), bind(5000));
-                if let Some(records) = self.numbered_queue {
-                    publisher = publisher.numbered().queue_records_max(records);
-                }
-                engine.broadcast(publisher).map(drop)
+                let publisher = Publisher::new(channel(), bind(5000)).queue_records_max(self.fanout_queue);
+                engine.broadcast(if self.is_numbered { publisher.numbered() } else { publisher }).map(drop)
             }
             Role::Subscriber { .. } => {
-                let mut subscriber = Subscriber::new(channel());
+                let mut subscriber = Subscriber::new(channel()).queue_records_max(self.fanout_queue);
                 subscriber = (0..TOPICS).fold(subscriber, |subscriber, topic| subscriber.filter(&[topic]));
-                if let Some(records) = self.numbered_queue {
-                    subscriber = subscriber.numbered().queue_records_max(records);
+                if self.is_numbered {
+                    subscriber = subscriber.numbered();
                 }
                 ledger::with(|ledger| ledger.subscribe(self.number));
                 self.seen.unfiltered.clear();

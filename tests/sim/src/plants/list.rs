@@ -243,6 +243,27 @@ pub const PLANTS: &[Plant] = &[
         text: "zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);",
         by: "if !(PLANTED && is_wanted) { zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted); }",
     },
+    // A read ends behind the last message that fits into the buffer, even if more bytes than that have come.
+    Plant {
+        name: "direct-read-ends-early",
+        file: "io/direct/input.rs",
+        text: "if behind_last_message < room {",
+        by: "if PLANTED || behind_last_message < room {",
+    },
+    // A dialler whose pause ends between its hello and the admit never grants credit.
+    Plant {
+        name: "direct-credit-lost-in-handshake",
+        file: "protocol/transfer/credit.rs",
+        text: "if connection.intent().is_some() && connection.window.promised() == 0",
+        by: "if !PLANTED && connection.intent().is_some() && connection.window.promised() == 0",
+    },
+    // The queue of a subscriber is dropped at its end, and not counted.
+    Plant {
+        name: "direct-hidden-queue",
+        file: "io/direct/publisher.rs",
+        text: "let records = u64::from(self.store.records(message));",
+        by: "let records = u64::from(!PLANTED) * u64::from(self.store.records(message));",
+    },
     // A push overtakes the bytes that wait for the socket.
     Plant {
         name: "session-overtakes",

@@ -2,13 +2,13 @@
 //! cancellations and credit.
 
 use wakeful::{ConnectionStatus, Engine, RouteState};
-use zmq::world;
 
 use super::checks::{ARRIVAL_MAX, BACKLOG};
 use super::draws::Theme;
 use super::{BEACONS, Run};
-use crate::host::{Role, Style};
+use crate::host::Role;
 use crate::ledger::{self, Source, Way};
+use crate::network;
 use crate::node::{Node, SECOND, has_credit};
 
 /// A request that a host answers within this time must get its reply.
@@ -20,7 +20,7 @@ const FILTER_MAX: u64 = 5 * SECOND;
 /// The longest time for which an idle lane keeps more than its first window.
 const IDLE_MAX: u64 = 20 * SECOND;
 /// The most bytes that a record has in a queue beside its payload.
-const HEAD_MAX: u64 = 64;
+const HEAD_MAX: u64 = 64 + 4 * 255;
 /// The first window of a lane.
 const WINDOW_MIN: u64 = 64 << 10;
 
@@ -75,10 +75,8 @@ impl Run {
             Way::Call { .. } => {
                 let time = if self.theme.has_backlogs() { BACKLOG } else { ARRIVAL_MAX };
                 // Replies on a half-open completion lane fill their queue, and the calls then wait (contract §3).
-                let may_wait = || {
-                    lanes(&self.nodes[source.from]) > 1
-                        && world::with(|world| world.has_half_open(source.from, to))
-                };
+                let may_wait =
+                    || lanes(&self.nodes[source.from]) > 1 && network::has_half_open(source.from, to);
                 (self.is_sound(source, time) && !may_wait()).then(|| self.now.saturating_sub(time))
             }
             Way::Topic { .. } => self.has_counts(source, to).then_some(self.now),
@@ -112,7 +110,7 @@ impl Run {
             let calm_at =
                 self.disturbed_at(source.from, node.number).max(self.woke_at(source.from, node.number));
             // A short queue can lose every record of a topic.
-            self.nodes[source.from].numbered_queue.is_none_or(|records| records >= 1_000)
+            self.nodes[source.from].fanout_queue >= 1_000
                 && self.has_counts(source, node.number)
                 && ready_at.is_some_and(|ready_at| {
                     at > ready_at.max(since).max(calm_at).max(self.lagged_until) + FILTER_MAX
@@ -157,20 +155,29 @@ impl Run {
             && self.now > disturbed_at.max(self.lagged_until) + time + sender.stood
     }
 
+    /// Checks the drops of each publisher that counts them. It is done with all its records if none waits anywhere.
+    pub(super) fn check_publishers(&mut self) {
+        for node in self.nodes.iter_mut().filter(|node| node.seen.copies > 0) {
+            let Some(engine) = &mut node.engine else { continue };
+            let snapshot = engine.snapshot();
+            let is_done = node.turned_at > node.said_at
+                && engine.sockets().open == 1 + snapshot.subscribers.len()
+                && snapshot.subscribers.iter().all(|subscriber| subscriber.queued == 0);
+            node.seen.check_copies(snapshot.counters.published_dropped, is_done && node.is_registered);
+        }
+    }
+
     /// Checks that windows and queues keep to their ceilings, and unhandled records to the budget.
     pub(super) fn check_ceilings(&mut self) {
         if !matches!(self.theme, Theme::Crowded | Theme::LargeRecords) {
             return;
         }
-        let largest = |style: Style| style.bytes.max(style.large_bytes).max(style.reply_bytes) as u64;
-        let record_max =
-            self.nodes.iter().map(|node| largest(node.style)).max().unwrap_or_default() + HEAD_MAX;
         let is_over = |node: &&Node| {
             let Some(snapshot) = node.engine.as_ref().map(Engine::snapshot) else { return false };
             let flows = || snapshot.connections.iter().map(|status| status.flow);
             let beyond = flows().map(|flow| flow.unhandled.saturating_sub(lanes(node) * WINDOW_MIN));
             // Small records and large ones each have the bound, and one more record.
-            let queued_max = 2 * (node.sizes.queue_max + record_max) * lanes(node);
+            let queued_max = 2 * (node.sizes.queue_max + node.seen.largest as u64 + HEAD_MAX) * lanes(node);
             beyond.sum::<u64>() + snapshot.window_budget_free > node.sizes.window_budget
                 || flows().any(|flow| flow.receive_window > lanes(node) * u64::from(node.sizes.window_max))
                 || node.sizes.queue_max > 0 && flows().any(|flow| flow.queued > queued_max)
@@ -215,7 +222,7 @@ impl Run {
             return Ok(false);
         }
         let is_idle = |from: usize, to: usize| {
-            let sent_at = world::with(|world| world.departures.payload_at.get(&(from, to)).copied());
+            let sent_at = tap::with(|tap| tap.departures.payload_at.get(&(from, to)).copied());
             let stood_at = self.nodes[from].stood_at.max(self.nodes[to].stood_at);
             self.now
                 > sent_at.unwrap_or_default().max(self.nodes[from].seen.called_at).max(stood_at) + IDLE_MAX

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use zmq::world;
-
 use super::draws::LAG_MAX;
 use super::draws::Theme;
 use super::{HEALING, Run};
@@ -80,8 +78,11 @@ impl Run {
             let woke_at = self.woke_at(at, on).max(self.lagged_until);
             let calm_at = (self.disturbed_at(at, on) + self.calm(at, on)).max(woke_at + ARRIVAL_MAX);
             let leaves = |node: usize| self.nodes[node].leaves_by.is_some();
+            // A classic publisher has no record that says that it stops (contract §7).
+            let is_classic = |node: &Node| node.role == Role::Publisher && !node.is_numbered;
             if on < self.nodes.len()
-                && !(leaves(at) && name == "stopped" || leaves(on) && name == "orderly")
+                && !(leaves(at) && name == "stopped")
+                && !(leaves(on) && name == if is_classic(&self.nodes[on]) { "transport" } else { "orderly" })
                 && now > calm_at
                 && now < self.ends_at
             {
@@ -108,7 +109,8 @@ impl Run {
     pub(super) fn disturbed_at(&self, one: usize, other: usize) -> u64 {
         let of = |at: usize| {
             let Some(node) = self.nodes.get(at) else { return 0 };
-            let is_disturbed = node.engine.is_none() || node.seen.has_stopped || node.is_paused;
+            let is_disturbed =
+                node.engine.is_none() || node.seen.has_stopped || node.is_paused || node.is_preparing;
             // The beacons of a publisher follow its clock.
             let beacons_at = if node.role == Role::Publisher { node.stood_at } else { 0 };
             if is_disturbed { self.now } else { node.disturbed_at.max(beacons_at) }
@@ -167,9 +169,7 @@ impl Run {
     fn apart_since(&mut self, from: usize, to: usize, until: u64) -> Option<u64> {
         let has_probes = !matches!(self.nodes[from].role, Role::Publisher);
         let until = until + self.nodes[to].behind;
-        // The simulated TCP leaves no connection half-open.
-        if self.nodes[to].seen.is_direct || world::with(|world| world.is_linked(from, to, has_probes, until))
-        {
+        if network::is_linked(from, to, has_probes, until) {
             self.apart.remove(&(to, from));
             return None;
         }

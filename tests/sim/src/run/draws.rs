@@ -3,13 +3,15 @@
 use std::simulated;
 use std::time::Duration;
 
-use wakeful::{Config, Transport};
+use wakeful::Config;
+use zmq::world::Habits;
 
 use super::faults::Fault;
 use crate::fuzz::{self, Fuzzer};
 use crate::host::{Role, Style};
 use crate::ledger::TOPICS;
 use crate::node::{MILLI, Node, SECOND, Sizes};
+use crate::payload::BYTES_MAX;
 use crate::plain_server::PLAIN_SERVER;
 
 pub const MICRO: u64 = 1_000;
@@ -37,7 +39,7 @@ pub(super) enum Theme {
     Mixed,
     /// Handlers are so slow that a backlog lasts longer than a deadline.
     SlowHandlers,
-    /// Records are larger than the first window.
+    /// Records are larger than the windows, and hosts often do not turn for seconds.
     LargeRecords,
     /// The only faults are pauses. They must cost no connection between nodes.
     Pauses,
@@ -54,11 +56,11 @@ pub(super) enum Theme {
 
 impl Theme {
     pub(super) fn draw(is_fuzzing: bool) -> Self {
-        match below(if is_fuzzing { 8 } else { 16 }) {
+        match below(if is_fuzzing { 8 } else { 17 }) {
             0..=3 => Self::Plain,
             4..=7 => Self::Mixed,
             8 => Self::SlowHandlers,
-            9 => Self::LargeRecords,
+            9 | 15 => Self::LargeRecords,
             10 => Self::Pauses,
             11 => Self::Rollout,
             12 => Self::Surge,
@@ -85,6 +87,7 @@ fn draw_style(role: &Role) -> Style {
         1 => between(MILLI, 20 * MILLI),
         _ => between(50 * MILLI, 2 * SECOND),
     };
+    let odd_bytes = if one_in(32) { BYTES_MAX } else { [300, 300, 6 << 10, 36 << 10][below(4) as usize] };
     Style {
         reaction: if one_in(4) { between(MILLI, 20 * MILLI) } else { between(MICRO, 50 * MICRO) },
         interval: match below(8) {
@@ -96,7 +99,9 @@ fn draw_style(role: &Role) -> Style {
         every: if role.speaks() { every } else { 0 },
         burst: if one_in(4) { between(1, 60) as u32 } else { between(1, 4) as u32 },
         bytes: if one_in(2) { between(8, 400) as usize } else { 8 },
-        large_bytes: if one_in(4) && *role != Role::Publisher { 6 << 10 } else { 0 },
+        odd_one_in: 8,
+        odd_bytes,
+        odd_total: (4 * odd_bytes).clamp(100 << 10, BYTES_MAX),
         surge: 0,
         asks: if one_in(2) { between(1, 3) as u32 } else { 0 },
         short_patience: if one_in(4) { between(MILLI, 2 * SECOND) } else { 0 },
@@ -113,6 +118,8 @@ fn draw_style(role: &Role) -> Style {
             _ => 0,
         },
         reply_bytes: 0,
+        defers_for: if one_in(3) { 1 << between(10, 31) } else { 0 },
+        discards: one_in(2),
         orders_max: between(2, 100) as usize,
     }
 }
@@ -126,19 +133,21 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
             burst: style.burst.min(4),
             surge: between(500, if role.is_fanout() { 5_000 } else { 2_000 }) as u32,
             bytes: 8,
-            large_bytes: 0,
+            odd_bytes: 300,
             ..style
         },
+        Theme::LargeRecords => {
+            let odd_bytes = if one_in(3) { 150 << 10 } else { BYTES_MAX };
+            let (burst, sent_max) = (style.burst.clamp(2, 8), style.sent_max / 6);
+            Style { odd_one_in: between(1, 3), odd_bytes, odd_total: 3 * odd_bytes, burst, sent_max, ..style }
+        }
         _ if role.is_fanout() => style,
         Theme::SlowHandlers => {
             let style = Style { cost: between(15 * MILLI, 40 * MILLI), burst: style.burst.min(15), ..style };
             // The backlog of this sender alone outlasts a deadline.
             let flood =
-                Style { every: 20 * MILLI, burst: 15, bytes: 8, large_bytes: 0, sent_max: 1_000, ..style };
+                Style { every: 20 * MILLI, burst: 15, bytes: 8, odd_bytes: 300, sent_max: 1_000, ..style };
             if style.every > 0 && one_in(2) { flood } else { style }
-        }
-        Theme::LargeRecords => {
-            Style { large_bytes: 150 << 10, burst: style.burst.min(8), sent_max: style.sent_max / 6, ..style }
         }
         // Each record takes a frame, so the transport's queue is full before the credit is spent.
         Theme::Crowded if role.speaks() && one_in(4) => {
@@ -159,7 +168,8 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
                 ..style
             }
         }
-        Theme::Mixed | Theme::Plain | Theme::Pauses | Theme::Rollout | Theme::Changes => style,
+        Theme::Pauses | Theme::Rollout | Theme::Changes => Style { discards: false, ..style },
+        Theme::Mixed | Theme::Plain => style,
     }
 }
 
@@ -188,10 +198,10 @@ fn draw_sizes() -> Sizes {
     }
 }
 
-fn draw_roles(theme: Theme, is_described: bool, transport: Transport) -> Vec<Role> {
+fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     let mut roles = Vec::new();
     let topology = match (theme, below(5)) {
-        (Theme::Surge, _) if one_in(2) => 1,
+        (Theme::Surge | Theme::LargeRecords, _) if one_in(2) => 1,
         // A publisher has no queue that fills, and a gateway needs credit for its pauses.
         (Theme::Crowded, 1) | (Theme::Mixed, 2) => 0,
         (_, topology) => topology,
@@ -201,8 +211,7 @@ fn draw_roles(theme: Theme, is_described: bool, transport: Transport) -> Vec<Rol
             let servers: Vec<usize> = (0..between(1, 2) as usize).collect();
             roles.extend(servers.iter().map(|_| Role::Server));
             let clients = between(1, 3);
-            let plain = (theme.has_strangers() && transport != Transport::Direct && one_in(2))
-                .then_some(PLAIN_SERVER);
+            let plain = (theme.has_strangers() && one_in(2)).then_some(PLAIN_SERVER);
             let all: Vec<usize> = servers.into_iter().chain(plain).collect();
             roles.extend((0..clients).map(|_| Role::Client { servers: all.clone() }));
         }
@@ -230,9 +239,9 @@ fn draw_roles(theme: Theme, is_described: bool, transport: Transport) -> Vec<Rol
     roles
 }
 
-pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
+pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
     let is_described = one_in(3);
-    let roles = draw_roles(theme, is_described, transport);
+    let roles = draw_roles(theme, is_described);
     // In a third of the fanout runs, the publishers send more than a subscriber can read (contract §4).
     let is_flooded = matches!(roles[0], Role::Publisher) && theme != Theme::Surge && one_in(3);
     let is_numbered = matches!(roles[0], Role::Publisher) && (theme == Theme::Surge || one_in(2));
@@ -257,12 +266,45 @@ pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
         let mut node = Node::new(number, role, style, config);
         node.keeps_generation = one_in(8);
         // Short queues lose records without any fault.
-        node.numbered_queue = is_numbered.then(|| if one_in(2) { between(4, 16) as u32 } else { 1_000 });
-        node.is_described = is_described;
-        (node.sizes, node.transport, node.defers_flush) = (draw_sizes(), transport, one_in(4));
+        node.fanout_queue = if one_in(2) { between(4, 16) as u32 } else { 1_000 };
+        (node.is_described, node.is_numbered) = (is_described, is_numbered);
+        (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
         node
     };
     roles.into_iter().enumerate().map(number).collect()
+}
+
+/// Draws the habits of libzmq's network, and the size of each buffer of TCP.
+pub(super) fn draw_network(theme: Theme, nodes: &[Node]) -> (Habits, usize) {
+    let latency = if one_in(3) { (MILLI, 40 * MILLI) } else { (20 * MICRO, 200 * MICRO) };
+    let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
+    let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
+    let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
+    // TCP carries one buffer in each latency, and in each turn of its hosts. A probe must get past the largest record.
+    let tcp_buffer = match nodes.iter().any(|node| node.style.odd_bytes > 64 << 10) {
+        true => 1 << between(18, 22),
+        false if latency.0 >= MILLI => 64 << 10,
+        false => (2 * buffer).max(16 << 10),
+    };
+    (Habits { latency, io_lag, monitor_lag, buffer }, tcp_buffer)
+}
+
+/// Draws a time in which one host turns only now and then, in a quarter of the runs and in most with large records.
+pub(super) fn draw_naps(theme: Theme, nodes: &[Node], span: u64) -> Vec<(u64, Fault)> {
+    let has_naps = match theme {
+        Theme::LargeRecords => !one_in(4),
+        _ => one_in(4),
+    };
+    // Subscribers and clients come last.
+    let node = nodes.len() - 1 - below(if one_in(2) { 1 } else { nodes.len() as u64 }) as usize;
+    let mut at = below(span.min(20 * SECOND));
+    let most = if one_in(2) { 400 * MILLI } else { 3 * SECOND };
+    let nap = |_| {
+        let (begins, lasts) = (at, between(150 * MILLI, most));
+        at += lasts + nodes[node].style.reaction + between(1, MILLI);
+        (begins, Fault::Nap { node, lasts })
+    };
+    (0..if has_naps { between(1, 8 * SECOND / most * 2) } else { 0 }).map(nap).collect()
 }
 
 /// Creates one fuzzer for each listening lane of the first node, and one that listens itself, in a quarter of
@@ -313,7 +355,7 @@ fn draw_fault(nodes: &[Node]) -> Fault {
     let node = below(count as u64) as usize;
     let other = (node + 1 + below(count as u64 - 1) as usize) % count;
     let lasts = draw_span();
-    match below(21) {
+    match below(23) {
         0 | 1 => Fault::Stop { node, lasts },
         2 => Fault::Suspend { node, lasts },
         3 => Fault::Kill { node, lasts },
@@ -328,7 +370,8 @@ fn draw_fault(nodes: &[Node]) -> Fault {
         12 => Fault::Freeze { node, lasts },
         13 => Fault::Jump { node, by: if one_in(2) { lasts as i64 } else { -(lasts as i64) } },
         14 => Fault::Leave { node, lasts },
-        15 => Fault::Lag { node, lasts: between(100 * MILLI, LAG_MAX) },
+        18 => Fault::Prepare { node, lasts },
+        15 | 19 => Fault::Lag { node, lasts: between(100 * MILLI, LAG_MAX) },
         16 => Fault::Late { peer: other, node, lasts: between(MILLI, 2 * SECOND) },
         17 => Fault::Close { node },
         _ => draw_change(nodes),

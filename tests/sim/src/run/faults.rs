@@ -19,6 +19,8 @@ const LAG_PAUSE: u64 = 20 * SECOND;
 pub(super) enum Fault {
     /// The process is stopped. Its clock goes on.
     Stop { node: usize, lasts: u64 },
+    /// The host does not turn. libzmq's I/O thread goes on.
+    Nap { node: usize, lasts: u64 },
     /// The machine is suspended. Its clock stands still.
     Suspend { node: usize, lasts: u64 },
     /// The process is killed. A new one starts when the fault ends.
@@ -33,6 +35,8 @@ pub(super) enum Fault {
     Pause { node: usize, lasts: u64 },
     /// The host drains, relocates or fails, and resumes when the fault ends.
     Drain { node: usize, lasts: u64 },
+    /// The host prepares its handlers, and resumes when the fault ends.
+    Prepare { node: usize, lasts: u64 },
     /// The host drains or relocates, and must have stopped when the fault ends. Then a new process starts.
     Leave { node: usize, lasts: u64 },
     /// The host ends its registration, and registers again when the fault ends.
@@ -48,7 +52,7 @@ pub(super) enum Fault {
     Freeze { node: usize, lasts: u64 },
     /// The host's clock jumps ahead or goes back.
     Jump { node: usize, by: i64 },
-    /// The process goes on, but its I/O thread stands still.
+    /// The process goes on, but its I/O thread stands still, or its bytes move with long gaps.
     Lag { node: usize, lasts: u64 },
     /// The path from a peer is blocked for almost the whole deadline. Shortly after it opens again, the
     /// node's process is stopped for `lasts`. So late answers wait for the node when it continues.
@@ -66,7 +70,9 @@ impl Fault {
     pub(super) fn lasts(self) -> u64 {
         match self {
             Self::Stop { lasts, .. }
+            | Self::Nap { lasts, .. }
             | Self::Suspend { lasts, .. }
+            | Self::Prepare { lasts, .. }
             | Self::Kill { lasts, .. }
             | Self::Wall { lasts, .. }
             | Self::Split { lasts, .. }
@@ -111,17 +117,20 @@ impl Run {
 
     pub(super) fn begin(&mut self, fault: Fault) {
         let now = self.now;
-        if let Fault::Drain { .. } | Fault::Leave { .. } = fault {
-            // These records cross the notice.
+        if matches!(fault, Fault::Nap { .. }) && !std::mem::replace(&mut self.has_napped, true) {
+            self.nodes.iter_mut().for_each(|node| node.seen.style.odd_total = node.style.odd_total);
+        }
+        if let Fault::Drain { .. } | Fault::Leave { .. } | Fault::Nap { .. } = fault {
+            // These records cross the notice, or pile up in the sockets.
             self.nodes.iter_mut().filter(|node| node.says_at != u64::MAX).for_each(|node| node.says_at = now);
         }
         match fault {
-            Fault::Stop { node, .. } | Fault::Suspend { node, .. } => {
+            Fault::Stop { node, .. } | Fault::Nap { node, .. } | Fault::Suspend { node, .. } => {
                 let node = &mut self.nodes[node];
                 if node.engine.is_some() && !node.is_stopped {
                     node.is_stopped = true;
                     node.silent_since = Some(now);
-                    world::with(|world| world.stop(node.number, true));
+                    world::with(|world| world.stop(node.number, !matches!(fault, Fault::Nap { .. })));
                 }
             }
             Fault::Kill { node, .. } => {
@@ -138,11 +147,7 @@ impl Run {
                 self.wall(other, one);
             }
             Fault::Reset { one, other } => {
-                let node = &mut self.nodes[one];
-                network::reset(one, other, node.transport);
-                if node.seen.is_direct {
-                    node.disturbed_at = now;
-                }
+                network::reset(one, other);
                 self.disturbed.insert((one, other), now);
             }
             Fault::Pause { node, .. } => self.nodes[node].pause(now),
@@ -150,6 +155,7 @@ impl Run {
                 let node = &mut self.nodes[node];
                 node.leave(now, None);
             }
+            Fault::Prepare { node, .. } => self.nodes[node].prepare(now),
             Fault::Leave { node, lasts } => {
                 let node = &mut self.nodes[node];
                 node.leave(now, Some(lasts));
@@ -174,7 +180,7 @@ impl Run {
             Fault::Lag { node, lasts } => {
                 if now > self.lagged_until + LAG_PAUSE {
                     self.lagged_until = now + lasts;
-                    world::with(|world| world.hold_io(node, true));
+                    network::lag(node, Some(self.lagged_until));
                 }
             }
             Fault::Late { peer, node, lasts } => {
@@ -234,7 +240,7 @@ impl Run {
     pub(super) fn end(&mut self, fault: Fault) {
         let (now, is_traced) = (self.now, self.is_traced);
         match fault {
-            Fault::Stop { node, lasts } | Fault::Suspend { node, lasts } => {
+            Fault::Stop { node, lasts } | Fault::Nap { node, lasts } | Fault::Suspend { node, lasts } => {
                 let node = &mut self.nodes[node];
                 if node.engine.is_some() && node.is_stopped {
                     if let Fault::Suspend { .. } = fault {
@@ -271,7 +277,7 @@ impl Run {
                 let node = &mut self.nodes[node];
                 node.clock.go_on(node.own(now), one_in(2));
             }
-            Fault::Lag { node, .. } => world::with(|world| world.hold_io(node, false)),
+            Fault::Lag { node, .. } => network::lag(node, None),
             Fault::Scarce { node, .. } => {
                 self.nodes[node].scarce_since = None;
                 world::with(|world| world.exhaust(node, false));
@@ -304,7 +310,7 @@ impl Run {
                 }
             }
             // A host that has stopped cannot resume.
-            Fault::Drain { node, .. } => {
+            Fault::Drain { node, .. } | Fault::Prepare { node, .. } => {
                 let node = &mut self.nodes[node];
                 if node.is_drained && !node.seen.has_stopped && !node.resume(now) {
                     self.plan(now + SECOND, Step::End(fault));
@@ -314,6 +320,9 @@ impl Run {
                 if self.nodes[node].leaves_by.is_some() {
                     self.begin(Fault::Kill { node, lasts });
                     self.end(Fault::Kill { node, lasts });
+                } else {
+                    // A gateway whose clock has gone back may have drained only its front.
+                    self.end(Fault::Drain { node, lasts });
                 }
             }
             Fault::Unregister { node, .. } => {

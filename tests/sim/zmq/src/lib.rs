@@ -4,14 +4,10 @@
 //!
 //! * `world` simulates the network and the I/O threads of libzmq.
 //! * `socket` simulates the calls of a program.
-//! * `evidence` follows what the programs learn of each other.
-//! * `plain` hides the packs of some programs.
+//! * `tapping` shows their records to the crate `tap`.
 
-pub mod departures;
-mod evidence;
-mod plain;
-mod slots;
 mod socket;
+mod tapping;
 pub mod world;
 
 use std::fmt;

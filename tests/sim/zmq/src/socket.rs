@@ -237,8 +237,6 @@ impl World {
                     state.active.rotate_left(1);
                     let kind = state.kind;
                     self.note_read(link, end, &record, kind);
-                    self.note_probe(link, end, &record);
-                    self.note_arrival(link, end, &record);
                     return Some((record, link, fd));
                 }
                 None => {
@@ -397,7 +395,7 @@ impl World {
     /// Queues a complete record on the connections that it goes to.
     fn put(&mut self, number: u32, mut record: Record) {
         let SocketState { kind, process, .. } = *self.socket(number);
-        self.hide_packs(process, &mut record);
+        crate::tapping::hide_packs(process, &mut record);
         match kind {
             SocketType::ROUTER => {
                 let name = record.remove(0);
@@ -426,10 +424,7 @@ impl World {
     }
 
     fn put_into(&mut self, link: LinkIx, end: usize, record: Record) {
-        self.check_plain(link, end, &record);
-        self.check_slot(link, end, &record);
         self.note_sent(link, end, &record);
-        self.note_departure(link, end, &record);
         if let Some(this) = self.links.get_mut(&link) {
             this.ends[end].pipe.written += 1;
             this.ends[end].pipe.out.push_back(record);

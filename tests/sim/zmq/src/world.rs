@@ -14,13 +14,11 @@ use std::os::fd::RawFd;
 
 use std::simulated;
 
-use crate::departures::Departures;
-use crate::evidence::Evidence;
+pub use tap::Process;
+
 use crate::socket::{Command, SocketState};
 use crate::{Error, Result, SocketEvent, SocketType};
 
-/// The number of a simulated process.
-pub type Process = usize;
 pub(crate) type LinkIx = usize;
 pub(crate) type Record = Vec<Vec<u8>>;
 
@@ -194,16 +192,6 @@ pub struct World {
     walls: BTreeSet<(Process, Process)>,
     /// The last routing id that a ROUTER gave to a connection.
     next_id: u32,
-    pub(crate) evidence: BTreeMap<(Process, Process), Evidence>,
-    /// The processes that do not announce packs.
-    pub(crate) plain: BTreeSet<Process>,
-    /// The processes that offer credit.
-    pub(crate) credited: BTreeSet<Process>,
-    /// The ends of links that owe an ACK, and whether it has found no slot.
-    pub(crate) owed_acks: BTreeMap<(LinkIx, usize), bool>,
-    /// The watched time of the running process. The driver sets it before each turn.
-    pub watched: u64,
-    pub departures: Departures,
 }
 
 impl World {
@@ -233,12 +221,6 @@ impl World {
             scarce: BTreeSet::new(),
             walls: BTreeSet::new(),
             next_id: simulated::draw() as u32,
-            evidence: BTreeMap::new(),
-            plain: BTreeSet::new(),
-            credited: BTreeSet::new(),
-            owed_acks: BTreeMap::new(),
-            watched: 0,
-            departures: Departures::default(),
         }
     }
 
@@ -625,6 +607,9 @@ impl World {
             return Ok(());
         }
         self.socket(number).dials = endpoint.to_owned();
+        if let Some(listener) = self.listeners.get(endpoint).and_then(|listener| self.sockets.get(listener)) {
+            tap::with(|tap| tap.dialled(self.process, listener.process));
+        }
         if endpoint.starts_with("tcp://") {
             self.tell(number, SocketEvent::CONNECT_DELAYED, 0);
         }
