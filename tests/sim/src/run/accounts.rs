@@ -97,7 +97,9 @@ impl Run {
             && subscriber.is_registered;
         let disturbed_at = self.disturbed_at(source.from, to).max(self.woke_at(source.from, to));
         let heard_at = subscriber.seen.publishers.values().map(|known| known.published_at).max();
+        // Behind a backlog, a half-open connection ends only 15 s after its last record (contract §4).
         is_running
+            && !network::has_half_open(source.from, to)
             && self.now > disturbed_at.max(self.lagged_until) + 2 * ARRIVAL_MAX
             && self.now > publisher.said_at.max(subscriber.stood_at) + BEACONS
             && subscriber.own(self.now) > known.ready_at.max(heard_at.unwrap_or_default()) + BEACONS
