@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::simulated;
 use std::time::Instant;
 
-use wakeful::{Config, Engine, LostReason, Silence};
+use wakeful::{Config, Engine, HostState, LostReason, Silence};
 
 use crate::host::{Drain, Role, Seen, Style};
 use crate::names::channel;
@@ -316,10 +316,10 @@ impl Node {
         if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped {
             seen.fail("the engine has not stopped at its deadline".into());
         }
-        // The engine checks for file descriptors in a turn, at most twice a second.
+        // The engine checks for file descriptors in a turn, at most twice a second, until it begins to stop.
         let heard_at = self.disturbed_at.max(self.woke_at).max(self.stood_at);
         let is_scarce = self.scarce_since.is_some_and(|since| now > since.max(heard_at) + SECOND);
-        if is_scarce && !seen.is_scarce && !seen.has_stopped {
+        if is_scarce && !seen.is_scarce && engine.snapshot().host != HostState::Stopped {
             seen.fail("the process has no file descriptor left, and the engine has not reported it".into());
         }
         if self.is_paused && !self.role.is_fanout() && !seen.brought.is_empty() {
