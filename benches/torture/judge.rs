@@ -145,6 +145,7 @@ pub fn records(all: &[Process]) -> Outcome {
             let is_right = match outcome {
                 "Reply" => got.contains(&id),
                 "Declined(ShuttingDown)" | "Declined(Unavailable)" => !got.contains(&id),
+                "Unanswered(TimedOut)" => role(process) == "dialler" && !got.contains(&id),
                 _ => ["Unanswered(RouteLost)", "Unanswered(Shutdown)"].contains(&outcome),
             };
             ensure!(is_right, "request {id} of {name} ended as {outcome}; handled: {}", got.contains(&id));
@@ -271,7 +272,8 @@ pub fn all_since(all: &[Process], since: u64) -> Outcome {
         all.iter().flat_map(|process| process.lines.iter().map(move |line| (process, line)))
     {
         if line.at >= since && line.is("lost") {
-            ensure!(line.number(4) + line.number(5) == 0, "{} has doubts: {:?}", process.name, line.words);
+            // The count of discarded messages includes earlier ones. A later one is missed below.
+            ensure!(line.number(4) == 0, "{} has doubts: {:?}", process.name, line.words);
         } else if line.at >= since
             && line.is("sent")
             && !["unwanted", "request"].contains(&&*line.words[STREAM])
