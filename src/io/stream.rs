@@ -291,6 +291,11 @@ impl Stream {
         self.tls.as_mut().map_or(Ok(true), |tls| tls.shake(&mut self.socket))
     }
 
+    /// Returns how many of the last bytes that count as written have not left yet.
+    pub(super) fn unsent(&self) -> usize {
+        self.tls.as_ref().map_or(0, |tls| tls.unsent())
+    }
+
     /// Returns whether the handshake has written anything since the last call.
     pub(super) fn take_written(&mut self) -> bool {
         std::mem::take(&mut self.socket.has_written)

@@ -39,6 +39,7 @@ absent!(Layer {
     fn shake(&mut impl Wire) -> Result<bool, TlsFailure>;
     fn read(&mut impl Wire, &mut [u8]) -> Option<usize>;
     fn write(&mut impl Wire, &[IoSlice<'_>]) -> Option<usize>;
+    fn unsent() -> usize;
     fn end_writing(&mut impl Wire) -> ();
     fn is_shaking() -> bool;
     fn was_asked() -> bool;

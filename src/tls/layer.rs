@@ -13,15 +13,18 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustls::{AlertDescription, CertificateError, Connection, Error};
+use rustls::{AlertDescription, CertificateError, Connection, Error, ProtocolVersion};
 use smallvec::SmallVec;
 
 use super::certificate::PeerCertificate;
 use super::settings::{Offer, Tls};
 use super::{Side, TlsFailure, Wire};
 
-/// The size of the largest record of TLS 1.3 on the wire.
-const RECORD_BYTES: usize = (16 << 10) + 22;
+/// The most plain text of one record.
+const TEXT_BYTES: usize = 16 << 10;
+/// The size of the largest record of TLS 1.3 on the wire, and of TLS 1.2.
+const RECORD_BYTES: usize = TEXT_BYTES + 22;
+const OLDER_RECORD_BYTES: usize = TEXT_BYTES + 29;
 /// The most ciphertext of one read from the socket.
 const READ_BYTES: usize = 4 * RECORD_BYTES;
 /// A read ends when the ciphertext exceeds the plain text by this much, because tiny records are costly. If there is
@@ -56,6 +59,9 @@ pub(crate) struct Layer {
     owes_byte: bool,
     /// The most plain text that is encrypted before the socket has taken the earlier.
     batch_bytes: usize,
+    /// The plain text of the last batch, and the ciphertext that the socket has taken since it was encrypted.
+    encrypted: usize,
+    flushed: usize,
 }
 
 // A panic of the host cannot interrupt a method.
@@ -76,6 +82,8 @@ impl Tls {
             is_cut_short: false,
             owes_byte: false,
             batch_bytes,
+            encrypted: 0,
+            flushed: 0,
         })
     }
 }
@@ -232,7 +240,9 @@ impl Layer {
         let mut written = usize::from(std::mem::take(&mut self.owes_byte));
         while written < total {
             let batch = part_of(slices, written, self.batch_bytes);
-            written += self.connection.writer().write_vectored(&batch).ok().filter(|bytes| *bytes > 0)?;
+            let bytes = self.connection.writer().write_vectored(&batch).ok().filter(|bytes| *bytes > 0)?;
+            (self.encrypted, self.flushed) = (bytes, 0);
+            written += bytes;
             if !self.flush(wire)? {
                 self.owes_byte = true;
                 return Some(written - 1);
@@ -241,11 +251,23 @@ impl Layer {
         Some(written)
     }
 
+    /// Returns how many of the bytes that count as written the peer would miss if the socket closed now. It can read only
+    /// whole records.
+    pub(crate) fn unsent(&self) -> usize {
+        if !(self.owes_byte && self.has_output()) {
+            return 0;
+        }
+        let is_older = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2);
+        let records = self.flushed / if is_older { OLDER_RECORD_BYTES } else { RECORD_BYTES };
+        self.encrypted.saturating_sub(records * TEXT_BYTES + 1)
+    }
+
     /// Writes the ciphertext that waits. Returns whether none is left, or `None` if the connection has ended.
     fn flush(&mut self, wire: &mut impl Wire) -> Option<bool> {
         while self.connection.wants_write() {
-            if self.connection.write_tls(&mut Output(wire)).ok()? == 0 {
-                return Some(false);
+            match self.connection.write_tls(&mut Output(wire)).ok()? {
+                0 => return Some(false),
+                bytes => self.flushed = self.flushed.saturating_add(bytes),
             }
         }
         Some(true)

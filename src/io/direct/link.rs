@@ -146,6 +146,11 @@ impl Link {
         !self.output.rest.is_empty()
     }
 
+    /// Returns how many of the last written bytes TLS still keeps for a full socket.
+    pub(super) fn unsent(&self) -> usize {
+        self.stream().map_or(0, Stream::unsent)
+    }
+
     pub(super) fn wants_room(&self) -> bool {
         self.output.wants_room
     }

@@ -40,7 +40,7 @@ struct Subscriber {
     is_growing: bool,
     /// Its messages in the batch, by their numbers.
     runs: Vec<Range<u32>>,
-    /// Its messages in the store, and how much of the first has left.
+    /// Its messages in the store, and how many of their bytes were written. Under TLS, written ones stay until they have left.
     queue: VecDeque<u32>,
     at: usize,
     dropped: u64,
@@ -313,7 +313,9 @@ impl Publisher {
                 if written == BROKEN {
                     self.drop_runs(number, &runs);
                 } else if written < slices.map(<[u8]>::len).sum() {
-                    self.enqueue(number, &runs, written);
+                    let unsent = links.all[link].unsent().min(written);
+                    self.enqueue(number, &runs, written - unsent);
+                    self.subscribers[number as usize].at += unsent;
                     links.want_room(registry, link, true);
                 }
             } else {
@@ -339,7 +341,7 @@ impl Publisher {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records));
                 self.batch.messages[message as usize].stored = Some(stored);
                 self.store.retain(stored);
-                // Bytes were written only if the queue was empty, so only its first message can have begun.
+                // Bytes were written only if the queue was empty. It then has room for the whole batch.
                 subscriber.at += mem::take(&mut written);
                 subscriber.queue.push_back(stored);
             } else {
@@ -368,16 +370,25 @@ impl Publisher {
             return false;
         }
         let mut skipped = *at;
-        let slices = queue.iter().map(|message| &self.store.get(*message)[mem::take(&mut skipped)..]);
+        let slices = queue.iter().map(|message| {
+            let bytes = self.store.get(*message);
+            let from = skipped.min(bytes.len());
+            skipped -= from;
+            &bytes[from..]
+        });
         let written = links.write(*link, slices);
         if written == BROKEN {
             self.drop_queue(number);
             return true;
         }
         *at += written;
+        let unsent = links.all[*link].unsent();
         while let Some(&first) = queue.front() {
-            let Some(beyond) = at.checked_sub(self.store.get(first).len()) else { return false };
-            *at = beyond;
+            let bytes = self.store.get(first).len();
+            if *at < bytes + unsent {
+                return false;
+            }
+            *at -= bytes;
             queue.pop_front();
             self.store.release(first);
         }

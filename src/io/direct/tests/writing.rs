@@ -160,3 +160,28 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
         }
     });
 }
+
+#[test]
+fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_the_socket_cuts_it() {
+    with_seeds(40, |dice, seed| {
+        let (poll, mut links, mut publisher) =
+            (Poll::new().unwrap(), Links::new(), Publisher::new(1000, 9, None));
+        let (registry, size, mut published) = (poll.registry(), dice.pick(&[8, 200, 3_000, 20_000]), 0);
+        let mut peer = Peer::new(registry, &mut links, seed);
+        let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
+        publisher.filter(number, b"t", true, WatchTime::START);
+        for _ in 0..=dice.below(4) {
+            peer.make_room(&links, dice.below(50_000));
+            publisher.drain(registry, &mut links, number);
+            for _ in 0..dice.below(100_000 / (size + 200)) {
+                publisher.publish(registry, &mut links, b"t", &[part], 1);
+                published += 1;
+            }
+            publisher.flush(registry, &mut links);
+        }
+        publisher.remove(number);
+        peer.make_room(&links, 0);
+        let whole = peer.bytes.len() / frames(b"t", &[part]).concat().len();
+        assert_eq!(whole as u64 + publisher.dropped, published);
+    });
+}
