@@ -70,8 +70,13 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
             intent.phase = IntentPhase::Off;
         }
         let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
+        let last = last_records_until(core, until);
         for index in all {
-            mark_stopped(core, index, last_records_until(core, until));
+            mark_stopped(core, index, last);
+        }
+        // A publisher that was unregistered may have the deadline of an earlier drain.
+        for (_, own) in &mut core.ends.publishers {
+            *own = last.min(*own);
         }
     }
     part(core, |_| true, LostReason::Stopped, until);

@@ -108,6 +108,20 @@ fn what_a_subscriber_has_not_taken_at_the_end_of_its_publisher_is_counted() {
 }
 
 #[test]
+fn an_unregistered_publisher_does_not_hold_a_drain_beyond_its_newest_deadline() {
+    for transport in transport::BOTH {
+        transport::pin(transport);
+        let [mut source, mut sink] = with_backlog(Node::new());
+        source.engine.drain(source.now + s(60)).unwrap();
+        source.engine.unregister(&Registration::Publisher(ticks())).unwrap();
+        source.engine.drain(source.now + s(1)).unwrap();
+        let _ = source.pass(s(1));
+        assert!(has_stopped(&source), "{transport:?}");
+        assert_eq!(read_to_the_end(&mut [&mut sink]).1 + dropped(&source), RECORDS, "{transport:?}");
+    }
+}
+
+#[test]
 fn the_queue_of_a_subscriber_that_leaves_is_counted() {
     for publishes in [false, true] {
         let [mut source, sink] = with_backlog(node_with(seeded()));
