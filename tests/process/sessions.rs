@@ -5,18 +5,19 @@
 mod kit;
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::time::Duration;
 
 use log::Level;
 use rustix::process::{Signal, WaitOptions};
-use wakeful::{CloseReason, Failure, OwnedEvent, SessionDialler};
-use wakeful_testkit::{channel, example, ms, s};
+use wakeful::{CloseReason, Config, Failure, OwnedEvent, SessionDialler, SessionListener};
+use wakeful_testkit::{Node, channel, example, ms, s, seeded};
 
 use crate::child::{self, alone, alone_with};
 use crate::node::call::Call;
-use kit::{HI, Rig, Told, closing, endpoint, listener, message, response};
+use kit::{HI, Rig, Told, closing, endpoint, listener, message, response, unless_blocked};
 
 fn take_all_descriptors() -> Vec<File> {
     std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
@@ -76,6 +77,37 @@ fn clients_that_ignore_their_refusal_hold_at_most_1024_descriptors_and_only_for_
         assert_eq!(held(), 1_024);
         rig.pass(s(2));
         rig.until("all are closed", |_| held() == 0);
+    });
+}
+
+#[test]
+fn a_client_whose_request_is_still_unread_does_not_give_way_and_a_silent_one_does() {
+    alone(|| {
+        child::limit(3_000);
+        for (is_silent, time) in [(false, ms(100)), (true, s(60))] {
+            // A turn accepts many more connections than it reads.
+            let shortest = Duration::from_micros(100);
+            let node =
+                Node::with(Config { share_time_max: shortest, receiving_time_max: shortest, ..seeded() });
+            let listener = SessionListener::new(channel(), "ws://127.0.0.1:0".parse().unwrap());
+            let mut rig = Rig::on(node, listener.sessions_max(1).handshake_time_max(time));
+            let mut clients: Vec<_> = (0..1_400).map(|_| rig.connect()).collect();
+            for mut client in clients.iter().filter(|_| !is_silent) {
+                client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+            }
+            let mut answered = 0;
+            rig.until("only silent ones with a place are left", |rig| {
+                let _ = rig.node.pass(ms(5));
+                clients.retain_mut(|client| {
+                    let read = unless_blocked(client.read(&mut [0; 512]));
+                    answered += usize::from(read > Some(0));
+                    read.is_none()
+                });
+                clients.len() == if is_silent { 1_025 } else { 0 }
+            });
+            let evictions = rig.node.engine.snapshot().counters.evictions;
+            assert_eq!((answered, evictions), if is_silent { (0, 375) } else { (1_400, 0) });
+        }
     });
 }
 

@@ -6,8 +6,9 @@ use super::{closing, handshake, opening};
 use crate::collections::slots::Key;
 use crate::io::tcp::Accept;
 use crate::logs::{About, Level, anonymous};
+use crate::rotation::Looked;
 use crate::state::Core;
-use crate::state::sessions::{Origin, Role};
+use crate::state::sessions::{Awaited, Origin, Role, Stage};
 
 /// The most connections that a listener accepts in one turn.
 const ACCEPTS_PER_TURN_MAX: usize = 64;
@@ -76,7 +77,17 @@ fn accept(core: &mut Core, key: Key) -> bool {
     let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
     let Some(port) = origin.port() else { return false };
     let Some(socket) = &port.socket else { return false };
-    if is_holding && port.openings >= places {
+    // An honest client needs little time, so those that only hold places are the oldest.
+    let oldest = port.opening.front().copied().filter(|_| port.openings >= places);
+    // If the turns have not got to its input, the wait is not its fault. A trickle of bytes does not extend its time.
+    let is_unread = oldest.and_then(|oldest| core.sessions.links.get(oldest)).is_some_and(|link| {
+        let is_untouched = link.input.is_empty()
+            && !link.stream.is_secured()
+            && link.stage != Stage::Opening(Awaited::Refusal);
+        let has_time = core.watch.moment().watched < link.heard_at.plus(link.limits.handshake_time_max);
+        (is_untouched || has_time) && core.rotation.look(link.account, None) != Some(Looked::Empty)
+    });
+    if is_unread || is_holding && port.openings >= places {
         core.sessions.wake_origin(key, now.plus(REST));
         return false;
     }
@@ -93,8 +104,6 @@ fn accept(core: &mut Core, key: Key) -> bool {
         }
         return false;
     };
-    // An honest client needs little time, so those that only hold places are the oldest.
-    let oldest = port.opening.front().copied().filter(|_| port.openings >= places);
     let link = opening::add(core, key, stream, remote);
     if let Some(oldest) = oldest {
         core.sessions.origins[key.index()].totals.failed += 1;
