@@ -134,10 +134,17 @@ impl State {
     }
 
     fn follow_names(&mut self) {
-        for notice in self.followers.values_mut().flat_map(|follower| follower.apply(&mut self.engine)) {
-            let level =
-                if matches!(notice, Notice::Resolved { .. }) { log::Level::Info } else { log::Level::Warn };
-            log::log!(target: "wakeful::names", level, "{notice}");
+        for (end, follower) in &mut self.followers {
+            for notice in follower.apply(&mut self.engine) {
+                let (level, what) = match notice {
+                    Notice::Resolved { .. } => (log::Level::Info, "a host name has resolved"),
+                    Notice::Unresolved { .. } => (log::Level::Warn, "a host name does not resolve"),
+                    _ => (log::Level::Warn, "the engine has refused the endpoints of a host name"),
+                };
+                log::log!(target: "wakeful::names", level, "{end}: {what}");
+                // Only a line of `Debug` may name a peer.
+                log::debug!(target: "wakeful::names", "{notice}");
+            }
         }
     }
 

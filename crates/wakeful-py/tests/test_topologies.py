@@ -34,6 +34,18 @@ def test_a_host_name_is_looked_up(make: Make) -> None:
         assert client.request("orders", b"hi").data == b"hi"
 
 
+def test_only_debug_lines_show_a_host_name_or_its_address(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, "wakeful")
+    server, client = make(), make()
+    client.connect("orders", server.serve("orders", ANY).replace("127.0.0.1", "localhost"))
+    with running(server):
+        client.request("orders", b"hi")
+    client.close()
+    lines = caplog.record_tuples
+    assert {level for _, level, text in lines if "localhost" in text or "127.0.0.1" in text} == {logging.DEBUG}
+    assert ("wakeful.names", logging.INFO, "client of orders: a host name has resolved") in lines
+
+
 def test_messages_go_both_ways_and_events_match(make: Make) -> None:
     server, client = pair(make)
     client.send("orders", b"hi")
