@@ -101,6 +101,8 @@ pub struct Ledger {
     removals: BTreeMap<(usize, u8), u32>,
     /// The last time at which each node could refuse work.
     refused_at: BTreeMap<usize, u64>,
+    /// The last time at which each node has ended its registration, and with it all its requests.
+    unregistered_at: BTreeMap<usize, u64>,
 }
 
 std::thread_local! {
@@ -185,6 +187,12 @@ impl Ledger {
         self.refused_at.insert(node, moment().0);
     }
 
+    /// Notes that a node has ended its registration. Its host learns the end of its requests only in its next turn.
+    pub fn unregister(&mut self, node: usize) {
+        self.may_refuse(node);
+        self.unregistered_at.insert(node, moment().0);
+    }
+
     /// Notes that a subscriber has removed the filter of a topic.
     pub fn remove_filter(&mut self, subscriber: usize, topic: u8) {
         *self.removals.entry((subscriber, topic)).or_default() += 1;
@@ -215,7 +223,11 @@ impl Ledger {
             return wrong("arrived twice, after a later one, or after it was reported as missed");
         };
         let silent = match source.way {
-            Way::Call { .. } => passed.iter().filter(|it| !it.is_excused(self.refused_at.get(&to))).count(),
+            Way::Call { .. } => {
+                let has_ended =
+                    |it: &Record| it.is_request && self.unregistered_at.get(&from) >= Some(&it.at);
+                passed.iter().filter(|it| !it.is_excused(self.refused_at.get(&to)) && !has_ended(it)).count()
+            }
             Way::Topic { is_numbered: false, .. } => 0,
             Way::Topic { topic, .. } => {
                 reader.jumps += u32::from(!passed.is_empty());

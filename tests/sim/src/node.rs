@@ -82,6 +82,8 @@ pub struct Node {
     pub scarce_since: Option<u64>,
     /// The last time at which the node continued after a stop or a suspension. That harms no connection.
     pub woke_at: u64,
+    /// How long it had stood still then.
+    pub slept: u64,
     pub is_paused: bool,
     /// Whether the pause is that of the role's registration alone.
     pauses_registration: bool,
@@ -131,6 +133,7 @@ impl Node {
             killed_at: 0,
             scarce_since: None,
             woke_at: 0,
+            slept: 0,
             is_paused: false,
             pauses_registration: false,
             held_front_at: 0,

@@ -143,7 +143,7 @@ impl Node {
     pub fn unregister(&mut self, now: u64) {
         let registration = self.registration();
         if let Some(Ok(())) = self.call(now, |engine| engine.unregister(&registration)) {
-            ledger::with(|ledger| ledger.may_refuse(self.number));
+            ledger::with(|ledger| ledger.unregister(self.number));
             (self.is_registered, self.seen.drain) = (false, None);
             self.seen.keyed.clear();
             self.is_paused &= !self.pauses_registration;

@@ -248,7 +248,7 @@ impl Run {
                     }
                     node.is_stopped = false;
                     let slept_since = node.silent_since.take().unwrap_or(now);
-                    node.woke_at = now;
+                    (node.woke_at, node.slept) = (now, now - slept_since);
                     node.wakes_at = now + node.style.reaction;
                     world::with(|world| world.stop(node.number, false));
                     let node = node.number;
