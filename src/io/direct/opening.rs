@@ -242,6 +242,10 @@ impl Direct {
             // Such a step is dear. The listener goes on when it has queued again.
             *left = 0;
             self.step_tls(registry, key.index());
+            // A long flight takes several steps, and a handshake has a bounded size.
+            if self.links.all.get(key).and_then(Link::stream).is_some_and(Stream::holds_input) {
+                return true;
+            }
         } else {
             self.step(registry, key.index(), left);
         }
