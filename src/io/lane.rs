@@ -138,7 +138,7 @@ pub(crate) enum LaneEvent {
     Stopped,
     /// A listener with a lane for each connection has taken file descriptors, or has found none.
     UsedDescriptors,
-    /// A publisher that knows its subscribers now has this many whose filters have arrived.
+    /// A publisher now has this many subscribers. If it can know that, their filters have arrived.
     Subscribers(usize),
     /// A publisher has closed a subscriber that broke the protocol or a bound.
     BadSubscriber,

@@ -104,7 +104,7 @@ impl Snapshot {
                 registration,
                 state: TopologyState::Ready,
                 ready: if let TopologyEnd::Publisher { state, .. } = &topology.end {
-                    state.audience.count
+                    state.subscribers
                 } else {
                     0
                 },

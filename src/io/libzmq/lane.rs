@@ -196,7 +196,7 @@ pub(super) struct Lane {
     pub(super) known: bool,
     pub(super) handshakes: Handshakes,
     pub(super) subscribers_max: Option<u32>,
-    kind: zmq::SocketType,
+    pub(super) kind: zmq::SocketType,
     /// The place of a lane that listens at `ipc://*`.
     pub(super) path: Option<TemporaryPath>,
 }

@@ -401,11 +401,14 @@ impl Libzmq {
                 return true;
             };
             let Some(event) = monitor::read(&lane.reader, lane.dialled) else { return true };
-            let id = LaneId(key);
+            let (id, before) = (LaneId(key), lane.handshakes.complete());
             if lane.handshakes.reveals_failure(event) {
                 self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::Broken)));
             }
-            // Of the listeners, only a publisher counts its handshakes.
+            if lane.kind == zmq::PUB && lane.handshakes.complete() != before {
+                self.heard.push_back((id, LaneEvent::Subscribers(lane.handshakes.complete())));
+            }
+            // A publisher takes in the connection of a new subscriber below.
             if event == LaneEvent::Connected && !lane.dialled && lane.routed {
                 continue;
             }

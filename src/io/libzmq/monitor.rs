@@ -22,11 +22,16 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
+    /// Returns how many connections have completed their handshake.
+    pub(super) fn complete(&self) -> usize {
+        self.connections.saturating_sub(self.open.len())
+    }
+
     /// Takes one of `places` for a connection in its handshake. Returns false if none is free.
     pub(super) fn admit(&mut self, places: u32) -> bool {
         // The handshake of an admitted connection may have failed.
         self.admitted = self.admitted.min(self.open.len().saturating_sub(1));
-        let is_free = self.connections.saturating_sub(self.open.len()) + self.admitted < places as usize;
+        let is_free = self.complete() + self.admitted < places as usize;
         self.admitted += usize::from(is_free);
         is_free
     }

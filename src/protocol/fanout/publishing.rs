@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Io, LaneEvent, LaneId};
+use crate::io::{Io, LaneId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
@@ -130,7 +130,7 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.sending.changed.retain(|each| *each != index);
     let Some((lane, state)) = core.topologies.publishing(index) else { return };
     let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
-    state.audience.count = 0;
+    state.subscribers = 0;
     core.ends.publishers.push((id, until));
     let (mut socket, Some(numbers)) = Socket::of(&mut core.io, &core.table, lane, state) else { return };
     socket.send_batch(numbers);
@@ -173,25 +173,17 @@ pub(crate) fn keep_dropped(core: &mut Core, id: LaneId, dropped: u64) {
     }
 }
 
-/// Counts a subscriber that comes or goes.
-pub(crate) fn note(core: &mut Core, lane: LaneIx, event: LaneEvent) {
+/// Notes that a publisher has this many subscribers now.
+pub(crate) fn note(core: &mut Core, lane: LaneIx, count: usize) {
     let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(lane));
     let Some(index) = found.map(|(index, _)| index) else { return };
     let Some((_, state)) = core.topologies.publishing(index) else { return };
-    let (now, before) = (core.watch.moment().now, state.audience.count);
-    match event {
-        LaneEvent::Accepted { fd } => state.audience.accepted(fd),
-        LaneEvent::Connected => state.audience.succeeded(),
-        LaneEvent::HandshakeFailed(_) => state.audience.failed(),
-        LaneEvent::Disconnected { fd } => state.audience.disconnected(fd),
-        LaneEvent::Subscribers(count) => state.audience.count = count,
-        _ => {}
-    }
-    if state.audience.count != before && (state.reports.is_some() || state.numbers.is_some()) {
+    let (now, before) = (core.watch.moment().now, std::mem::replace(&mut state.subscribers, count));
+    if count != before && (state.reports.is_some() || state.numbers.is_some()) {
         let next = now.plus(SETTLING.0);
         if let Some(reports) = &mut state.reports {
             reports.truncate(REPORTS_MAX - 1);
-            reports.push_back((next, state.audience.count));
+            reports.push_back((next, count));
         }
         if state.changed.is_none() {
             core.sending.changed.push(index);

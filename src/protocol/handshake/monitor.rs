@@ -41,11 +41,7 @@ pub(crate) fn drain_events(core: &mut Core) {
                     Some(&Attached::Accepted { connection, .. }) => {
                         lifecycle::transport_lost(core, connection);
                     }
-                    Some(Attached::Listener(_)) => listening(core, lane, event),
-                    Some(Attached::Publisher) => {
-                        publishing::note(core, lane, event);
-                        listening(core, lane, event);
-                    }
+                    Some(Attached::Listener(_) | Attached::Publisher) => listening(core, lane, event),
                     Some(Attached::Closed { .. }) | None => {}
                 }
             }
@@ -138,6 +134,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
                 );
             }
         }
+        LaneEvent::Subscribers(count) => publishing::note(core, lane, count),
         LaneEvent::Evicted => core.stats.counters.evictions += 1,
         LaneEvent::HandshakeFailed(Handshake::Full) => {
             core.stats.counters.refused += 1;
@@ -169,7 +166,6 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(Handshake::KeyRefused)
         | LaneEvent::Connected
         | LaneEvent::Unreachable
-        | LaneEvent::Subscribers(_)
         | LaneEvent::Dropped(_)
         | LaneEvent::Ending
         | LaneEvent::Stopped => {}

@@ -11,7 +11,7 @@ pub(crate) struct Publishing {
     /// The frames since libzmq last looked for free slots, and after how many it must look again.
     pub(crate) frames: u32,
     pub(crate) refresh_every: u32,
-    pub(crate) audience: Audience,
+    pub(crate) subscribers: usize,
     /// Each number of subscribers that the host has not got yet, and when it is due. `None` if it wants no events.
     pub(crate) reports: Option<VecDeque<(ClockTime, usize)>>,
     /// When the subscribers last changed, and when the publisher next acts on that.
@@ -19,45 +19,6 @@ pub(crate) struct Publishing {
     pub(crate) numbers: Option<Numbers>,
     /// How many records it has dropped, once its lane has ended and cannot tell any more.
     pub(crate) dropped: Option<u64>,
-}
-
-/// Counts the connections of a listening socket that have completed ZeroMQ's handshake. The monitor does not say
-/// which connection a handshake belongs to. A stranger lingers and a subscriber is quick, so it is taken for the
-/// newest.
-#[derive(Debug, Default)]
-pub(crate) struct Audience {
-    pub(crate) count: usize,
-    /// The file descriptors of the other connections, the newest last.
-    shaking: Vec<i32>,
-    /// Whether the last event was a failed handshake. The end of that connection follows at once.
-    has_failed: bool,
-}
-
-impl Audience {
-    pub(crate) fn accepted(&mut self, fd: i32) {
-        self.shaking.push(fd);
-    }
-
-    pub(crate) fn succeeded(&mut self) {
-        self.count += usize::from(self.shaking.pop().is_some());
-    }
-
-    pub(crate) fn failed(&mut self) {
-        self.has_failed = true;
-    }
-
-    pub(crate) fn disconnected(&mut self, fd: i32) {
-        let is_stranger = std::mem::take(&mut self.has_failed) || self.count == 0;
-        match self.shaking.iter().position(|each| *each == fd).or(self
-            .shaking
-            .len()
-            .checked_sub(1)
-            .filter(|_| is_stranger))
-        {
-            Some(at) => drop(self.shaking.remove(at)),
-            None => self.count = self.count.saturating_sub(1),
-        }
-    }
 }
 
 /// The topics of a numbered publisher, and the records that will share the next frame.

@@ -10,7 +10,7 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::zmtp::{Trap, beside, connect, is_closed, large, record, shake_hands_with};
-use wakeful_testkit::{Node, any, ms, s, transport, until};
+use wakeful_testkit::{Node, any, ms, s, settle, transport, until};
 
 const LIMIT: usize = MESSAGE_BYTES_MIN as usize;
 
@@ -189,7 +189,7 @@ fn a_full_publisher_refuses_each_further_subscriber_until_one_leaves() {
         let publisher = secret.iter().cloned().fold(publisher, Publisher::secret);
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         transport::pin(pair.1);
-        let mut sinks: Vec<Node> = (0..5).map(|_| Node::new()).collect();
+        let mut sinks: Vec<Node> = (0..12).map(|_| Node::new()).collect();
         for sink in &mut sinks {
             let subscriber = Subscriber::new(ticks()).publisher(at.clone());
             sink.engine.subscribe(secret.iter().cloned().fold(subscriber, Subscriber::secret)).unwrap();
@@ -202,11 +202,13 @@ fn a_full_publisher_refuses_each_further_subscriber_until_one_leaves() {
         until(&mut [&mut source].into_iter().chain(&mut sinks).collect::<Vec<_>>(), "all answers", |nodes| {
             nodes[0].engine.send_beacon(&ticks()).unwrap();
             nodes[1..].iter().all(|node| is_ready(node) || is_refused(node))
-                && nodes[0].engine.snapshot().counters.refused >= 3
+                && nodes[0].engine.snapshot().counters.refused >= 10
         });
         assert_eq!(sinks.iter().filter(|node| is_ready(node)).count(), 2, "{pair:?}");
         let counters = source.engine.snapshot().counters;
-        assert_eq!((counters.refused, counters.secrets_refused), (3, 0), "{pair:?}");
+        assert_eq!((counters.refused, counters.secrets_refused), (10, 0), "{pair:?}");
+        settle(&mut [&mut source].into_iter().chain(&mut sinks).collect::<Vec<_>>());
+        assert_eq!(source.engine.snapshot().topologies[0].ready, 2, "{pair:?}");
 
         sinks.sort_by_key(is_ready);
         drop(sinks.pop().map(Node::into_engine));
