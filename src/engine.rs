@@ -440,6 +440,7 @@ impl Engine {
 
     /// Returns how many sockets are left. They close in turns, also after the engine has stopped. No turn is due then,
     /// so a host with its own poller needs a time-out while it waits for them. Dropping the engine closes them, too.
+    /// After a drain, a publisher on the direct transport has none left.
     pub fn sockets(&self) -> Sockets {
         Sockets::of(&self.core)
     }

@@ -178,7 +178,8 @@ pub enum LostReason {
     Transport,
     /// The peer's deadline passed. [`Silence`] says what was missing.
     Silence(Silence),
-    /// The peer sent something that WIRE.md does not allow.
+    /// The peer sent something that WIRE.md does not allow. libzmq reports broken ZMTP and a frame above the limit only
+    /// as an ended transport.
     Protocol,
     /// The peer first admitted the connection, and refused it later.
     Rejected(RejectReason),

@@ -141,7 +141,8 @@ calls!(
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
     /// `01 5A 4C 46 31`. The call never blocks. If the queue to a subscriber is full, or the subscriber is
-    /// not connected, its record is dropped. Only the subscriber of a numbered channel learns that.
+    /// not connected, its record is dropped. The subscriber of a numbered channel learns that, and the direct
+    /// transport counts each drop for a connected subscriber in [`Counters`](crate::Counters).
     ///
     /// # Errors
     ///

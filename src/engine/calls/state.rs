@@ -62,7 +62,8 @@ calls!(
     /// With a deadline, the engine stops by itself, in the same way as [`Engine::stop`](crate::Engine::stop).
     /// It stops when nothing is left, no new work has arrived for 200 ms, and the peers have taken all
     /// records. It stops at the deadline in any case. The host then gets [`Event::Stopped`](crate::Event).
-    /// ZeroMQ still sends published records until the deadline, but dropping the engine waits 1 s at most.
+    /// That event also waits until the subscribers of each publisher have taken its last records. What the deadline cuts
+    /// off is in [`Counters::published_dropped`](crate::Counters::published_dropped).
     ///
     /// Without a deadline, the host stays in this state until [`resume`](Self::resume). To set, change or remove
     /// the deadline later, call this method again.
