@@ -504,9 +504,9 @@ impl Drop for Engine {
     /// 200 ms for the last records to leave. This takes up to 1 s if the host was relocating or draining with
     /// a deadline. Time in which the process is held up does not use up that second.
     ///
-    /// libzmq cannot be hurried. Its sockets and threads remain if its timers follow a wall clock that is set back, or if a
-    /// publisher's drain has begun to wait for a subscriber that reads nothing. So let a drain reach
-    /// [`Event::Stopped`](crate::Event).
+    /// libzmq cannot be hurried. If a publisher's drain has begun to wait for a subscriber that reads nothing, its socket
+    /// stays until the deadline of that drain. The drop then starts a thread, which frees the socket and libzmq's threads
+    /// at that time and ends.
     fn drop(&mut self) {
         let core = self.core();
         let begun = core.clock.now();
@@ -523,7 +523,7 @@ impl Drop for Engine {
         while core.io.lanes() > 0 {
             let step = left.min(DROP_STEP);
             if left.is_zero() || core.io.wind_down(step).is_err() {
-                core.io.abandon();
+                core.io.leave();
             }
             let before = std::mem::replace(&mut now, core.clock.now());
             left -= now.since(before).min(step);

@@ -321,8 +321,15 @@ impl Io {
         self.poll(Some(time))
     }
 
-    /// Gives up every socket without a call that another process could notice. Use this after a fork, and for
-    /// sockets that take too long to close. Afterwards there is no lane, and [`Io::poll`] finds nothing and never
+    /// Stops waiting for the lanes of an engine that is being dropped. Afterwards there is no lane.
+    pub(crate) fn leave(&mut self) {
+        if let Lanes::Libzmq(lanes) = &mut self.lanes {
+            lanes.leave();
+        }
+        self.abandon();
+    }
+
+    /// Gives up every socket without a call that another process could notice. Use this after a fork. Afterwards there is no lane, and [`Io::poll`] finds nothing and never
     /// waits.
     pub(crate) fn abandon(&mut self) {
         either!(&mut self.lanes, lanes => lanes.abandon());

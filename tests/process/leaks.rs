@@ -94,7 +94,7 @@ fn a_drop_that_is_held_up_beyond_its_second_leaves_no_file_descriptor() {
 fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
     child::alone(|| {
         let ticks = named("ticks");
-        for what in ["subscriber", "publisher", "client"] {
+        for what in ["subscriber", "publisher", "closed publisher", "client"] {
             let outside = held();
             let [mut node, mut peer] = [(); 2].map(|()| Node::new());
             let (source, sink) =
@@ -112,7 +112,7 @@ fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
                 nodes[1].engine.snapshot().topologies[0].ready == 1
             });
             match what {
-                "publisher" => {
+                "publisher" | "closed publisher" => {
                     (0..100).for_each(|_| node.engine.publish(&ticks, b"", &[&vec![0; 200_000]]).unwrap());
                 }
                 "client" => node.send("unconfirmed"),

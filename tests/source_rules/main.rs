@@ -67,7 +67,7 @@ const BANS: [(&[&str], Scope, &[&str], &str); 12] = [
     ),
     (&["recv_multipart", "recv_bytes", "recv_string"], TestsToo, &[], "receive into a reused message"),
     (&["sleep ("], TestsToo, &[], "use virtual time in tests; only `wait()` may block"),
-    (&["spawn ("], Shipped, &[], "the engine must not start threads"),
+    (&["spawn ("], Shipped, &["src/io/libzmq/leftovers.rs"], "a living engine must not start threads"),
 ];
 /// The only crates that the library may depend on.
 const DEPENDENCIES: [&str; 7] = ["log", "mio", "slab", "smallvec", "socket2", "thiserror", "zmq"];

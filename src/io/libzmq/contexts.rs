@@ -66,6 +66,11 @@ impl Contexts {
         self.all.get_mut(number)?.authentication.as_mut()
     }
 
+    /// Closes the authentication sockets. No lane may listen any more.
+    pub(super) fn close_authentication(&mut self) {
+        self.all.iter_mut().for_each(|shared| shared.authentication = None);
+    }
+
     /// Returns whether an authentication request may be waiting.
     pub(super) fn has_requests(&self) -> bool {
         self.all.iter().filter_map(|shared| shared.authentication.as_ref()).any(ZapSocket::is_listed)

@@ -8,6 +8,7 @@
 mod contexts;
 mod curve;
 mod lane;
+mod leftovers;
 mod monitor;
 #[cfg(test)]
 mod tests;
@@ -235,6 +236,12 @@ impl Libzmq {
         mem::forget(mem::replace(self, Self::new(self.limits)));
     }
 
+    /// Leaves the lanes to end by themselves.
+    pub(super) fn leave(&mut self) {
+        let Self { lanes, contexts, .. } = mem::replace(self, Self::new(self.limits));
+        leftovers::free_later(lanes, contexts);
+    }
+
     pub(super) fn owner(&self, lane: LaneId) -> Option<u32> {
         self.lane(lane).map(|lane| lane.owner)
     }
@@ -400,7 +407,7 @@ impl Libzmq {
             let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at_mut(index)) else {
                 return true;
             };
-            let Some(event) = monitor::read(&lane.reader, lane.dialled) else { return true };
+            let Some(event) = monitor::read(&lane.reader, lane.dialled, zmq::DONTWAIT) else { return true };
             let (id, before) = (LaneId(key), lane.handshakes.complete());
             if lane.handshakes.reveals_failure(event) {
                 self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::Broken)));

@@ -87,11 +87,11 @@ const FULL: i32 = 500;
 pub(super) const MONITORED_EVENTS: i32 =
     (CLOSED | ACCEPTED | DISCONNECTED | STOPPED | SUCCEEDED | NO_DETAIL | PROTOCOL | AUTH) as i32;
 
-/// Reads the next event that matters to a lane. Returns `None` once the monitor is empty.
-pub(super) fn read(reader: &zmq::Socket, dialled: bool) -> Option<LaneEvent> {
+/// Reads the next event that matters to a lane. With the `flags` `DONTWAIT`, returns `None` once the monitor is empty.
+pub(super) fn read(reader: &zmq::Socket, dialled: bool, flags: i32) -> Option<LaneEvent> {
     loop {
         let mut signal = [0; 6];
-        retry(|| reader.recv_into(&mut signal, zmq::DONTWAIT)).ok()?;
+        retry(|| reader.recv_into(&mut signal, flags)).ok()?;
         // The second frame names the endpoint. The lane's owner knows it already.
         while reader.get_rcvmore().unwrap_or(false) {
             retry(|| reader.recv_into(&mut [], zmq::DONTWAIT)).ok()?;

@@ -196,6 +196,27 @@ pub mod os {
 pub mod thread {
     pub use real::thread::*;
 
+    /// Starts no thread, as on a system that has none left: a simulated socket belongs to the thread of its run.
+    #[derive(Debug, Default)]
+    pub struct Builder;
+
+    impl Builder {
+        /// Creates the builder.
+        pub fn new() -> Self {
+            Self
+        }
+
+        /// Has no effect.
+        pub fn name(self, _: real::string::String) -> Self {
+            self
+        }
+
+        /// Fails.
+        pub fn spawn(self, _: impl FnOnce()) -> real::io::Result<()> {
+            Err(real::io::ErrorKind::WouldBlock.into())
+        }
+    }
+
     /// Sleeps on the simulation's clock.
     pub fn sleep(span: super::time::Duration) {
         super::simulated::sleep(span);
