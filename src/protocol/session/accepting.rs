@@ -85,7 +85,8 @@ fn accept(core: &mut Core, key: Key) -> bool {
             && !link.stream.is_secured()
             && link.stage != Stage::Opening(Awaited::Refusal);
         let has_time = core.watch.moment().watched < link.heard_at.plus(link.limits.handshake_time_max);
-        (is_untouched || has_time) && core.rotation.look(link.account, None) != Some(Looked::Empty)
+        let has_input = link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty);
+        (is_untouched || has_time) && has_input
     });
     if is_unread || is_holding && port.openings >= places {
         core.sessions.wake_origin(key, now.plus(REST));

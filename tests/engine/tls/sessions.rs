@@ -12,7 +12,7 @@ use wakeful::{
     SessionDialler, SessionEnd, SessionListener, Tls, TlsFailure,
 };
 use wakeful_testkit::tls::{Authority, address, expired, named};
-use wakeful_testkit::{Node, channel, ms, mute, s, seeded, until};
+use wakeful_testkit::{Node, arrive, channel, ms, mute, s, seeded, settle, until};
 
 use super::authorities::{authority, descend};
 use super::fairness::{answered, hello};
@@ -302,4 +302,22 @@ fn a_handshake_that_stands_still_ends_at_both_ends_after_its_watched_time() {
     }
     assert_eq!(metric(&server, FAILURES, "tlsCutOff"), 1);
     assert!(matches!(next(&mut [&mut client]), Told::Failed { failure: Failure::TimedOut, .. }));
+}
+
+#[test]
+#[ignore = "needs 2,100 file descriptors"]
+fn a_client_whose_flight_waits_for_its_step_does_not_give_way() {
+    let (mut node, at) =
+        listening(listener("tls").sessions_max(1).tls(Authority::new("own").member("127.0.0.1")));
+    let connect = || TcpStream::connect(address(&at)).unwrap();
+    let mut clients: Vec<_> = (0..1_025).map(|_| connect()).collect();
+    settle(&mut [&mut node]);
+    // The listener wakes first, so the oldest client's step queues behind the accept.
+    let _newcomer = connect();
+    arrive();
+    clients[0].write_all(b"no TLS").unwrap();
+    arrive();
+    settle(&mut [&mut node]);
+    let counters = node.engine.snapshot().counters;
+    assert_eq!((counters.evictions, counters.tls_failures), (0, 1));
 }
