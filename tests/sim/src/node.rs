@@ -4,7 +4,7 @@ mod clock;
 mod leaving;
 mod registration;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::simulated;
 use std::time::Instant;
 
@@ -84,6 +84,8 @@ pub struct Node {
     pub woke_at: u64,
     /// How long it had stood still then.
     pub slept: u64,
+    /// When it last took each peer off its list.
+    pub unlisted_at: BTreeMap<usize, u64>,
     pub is_paused: bool,
     /// Whether the pause is that of the role's registration alone.
     pauses_registration: bool,
@@ -134,6 +136,7 @@ impl Node {
             scarce_since: None,
             woke_at: 0,
             slept: 0,
+            unlisted_at: BTreeMap::new(),
             is_paused: false,
             pauses_registration: false,
             held_front_at: 0,

@@ -32,11 +32,13 @@ fn lanes(node: &Node) -> u64 {
 impl Run {
     /// Checks what a host has noted about its records in a turn or a step.
     pub(super) fn judge_accounts(&mut self, at: usize) {
-        // A host that has taken a peer off its list waits only 2 s for that peer's own last calls.
         let Node { slept, woke_at, .. } = self.nodes[at];
-        let has_overslept =
-            self.theme == Theme::Changes && slept >= 2 * SECOND && self.now < woke_at + SECOND;
         for on in std::mem::take(&mut self.nodes[at].seen.unconfirmed) {
+            // A host that retires a peer, for up to 15 s, waits only 2 s for that peer's own last calls.
+            let unlisted_at = self.nodes.get(on).and_then(|peer| peer.unlisted_at.get(&at));
+            let has_overslept = slept >= 2 * SECOND
+                && self.now < woke_at + SECOND
+                && unlisted_at.is_some_and(|since| since + 15 * SECOND + slept >= woke_at);
             if matches!(self.theme, Theme::Rollout | Theme::Pauses | Theme::Changes)
                 // The time of an orderly end runs on while a gateway holds back its front (contract §5).
                 && self.nodes.get(on).is_some_and(|peer| self.now > peer.held_front_at + 2 * SECOND)

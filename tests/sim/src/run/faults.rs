@@ -196,6 +196,7 @@ impl Run {
             Fault::Unlist { node, peer, .. } => {
                 let node = &mut self.nodes[node];
                 if !node.is_stopped && node.unlisted.insert(peer) {
+                    node.unlisted_at.insert(peer, now);
                     node.pass_list(now);
                 }
             }
