@@ -1,18 +1,18 @@
 //! An orderly end loses nothing, and no end loses a message in silence.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError};
+use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError, Transport};
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
 use wakeful_testkit::{CHANNEL, Unmet, channel, ms, mute, s, seeded, transport, until_met};
 
-/// `stop` and drop block, so the receiver turns on a thread of its own, 60 times a second.
-fn beside_a_fixed_step(mut receiver: End, end: impl FnOnce()) -> Result<End, Unmet> {
+/// `stop` and drop block, so the receiver turns on a thread of its own.
+fn beside_a_fixed_step(mut receiver: End, step: Duration, end: impl FnOnce()) -> Result<End, Unmet> {
     let steps = std::thread::spawn(move || {
         for _ in 0..1_800 {
-            std::thread::sleep(STEP);
+            std::thread::sleep(step);
             receiver.now = Instant::now();
             receiver.turn();
             if !receiver.host.lost.is_empty() {
@@ -33,11 +33,15 @@ fn after_an_end(way: Way, is_dropped: bool, send: impl Fn(&mut End)) -> End {
         let (receiver, at) = way.end(transport::engine(seeded())).listening();
         let [receiver, mut sender] = ready([receiver, way.sender(&[at])]);
         send(&mut sender);
+        // At 60 Hz, the small buffer of libzmq's Unix socket would take the whole 200 ms if no thread empties it.
+        let transports = [&sender, &receiver].map(|end| end.engine.transport());
+        let is_narrow = way.is_ipc && transports == [Transport::Libzmq, Transport::Direct];
+        let step = if is_narrow { STEP / 4 } else { STEP };
         if is_dropped {
             let engine = std::mem::replace(&mut sender.engine, transport::engine(seeded()));
-            return beside_a_fixed_step(receiver, || drop(engine));
+            return beside_a_fixed_step(receiver, step, || drop(engine));
         }
-        beside_a_fixed_step(receiver, || sender.engine.stop(&mut sender.host))
+        beside_a_fixed_step(receiver, step, || sender.engine.stop(&mut sender.host))
     })
 }
 
