@@ -118,16 +118,23 @@ fn a_drop_in_a_long_drain_leaves_nothing_although_its_peers_take_nothing() {
                 "client" => node.send("unconfirmed"),
                 _ => peer.engine.stop(&mut peer.inbox),
             }
-            node.engine.drain(node.now + s(60)).unwrap();
+            node.engine.drain(node.now + if what == "closed publisher" { ms(2_500) } else { s(60) }).unwrap();
             if what != "publisher" {
                 settle(&mut [&mut node]);
                 let _ = node.pass(s(1));
             }
             drop(node.into_engine());
+            assert!(what != "subscriber" || !lingers(), "a subscriber has nothing to wait for");
+            wait_until("the deadline", || !lingers());
             drop(peer.into_engine());
             wait_until(what, || held() == outside);
         }
     });
+}
+
+fn lingers() -> bool {
+    let mut threads = fs::read_dir("/proc/self/task").unwrap().flatten();
+    threads.any(|it| fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name == "wakeful-linger\n"))
 }
 
 /// Returns the numbers of open descriptors and of threads of this process.

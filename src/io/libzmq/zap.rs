@@ -3,7 +3,7 @@
 //! keys. It must not know who owns a key.
 //!
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
-//! its first lane listens under keys, and never closes the socket.
+//! its first lane listens under keys, and keeps it while any lane listens.
 
 use crate::collections::slots::Key;
 use crate::io::calls::{catch_panic, send_whole};
