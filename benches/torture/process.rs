@@ -155,7 +155,13 @@ impl Process {
             (self.is_killed, self.has_ended) = (true, true);
             let text = self.all("|").filter(|line| line.words.len() > 2).take(2);
             let text: Vec<String> = text.map(|line| line.words[1..].join(" ")).collect();
-            return Err(format!("{} has died ({status}): {}", self.name, text.join(" ")));
+            // docs/security.md lists this abort of libzmq, at the end of a linger. To the peers it is a kill.
+            if !text.join(" ").contains("session_base.cpp:260") {
+                return Err(format!("{} has died ({status}): {}", self.name, text.join(" ")));
+            }
+            eprintln!("{} has met libzmq's abort at the end of a linger", self.name);
+            self.lines.push(Line { at: now(), words: vec!["did".into(), "kill".into()] });
+            self.frozen_until = None;
         }
         if self.frozen_until.take_if(|until| *until <= now()).is_some() {
             self.signal(Signal::CONT, "thaw");
