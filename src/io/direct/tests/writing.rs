@@ -166,7 +166,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
     with_seeds(40, |dice, seed| {
         let (poll, mut links, mut publisher) =
             (Poll::new().unwrap(), Links::new(), Publisher::new(1000, 9, None));
-        let (registry, size, mut published) = (poll.registry(), dice.pick(&[8, 200, 3_000, 20_000]), 0);
+        let (registry, size, mut records) = (poll.registry(), dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(registry, &mut links, seed);
         let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
         publisher.filter(number, b"t", true, WatchTime::START);
@@ -175,13 +175,13 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
             publisher.drain(registry, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
                 publisher.publish(registry, &mut links, b"t", &[part], 1);
-                published += 1;
+                records += 1;
             }
             publisher.flush(registry, &mut links);
         }
         publisher.remove(number);
         peer.make_room(&links, 0);
         let whole = peer.bytes.len() / frames(b"t", &[part]).concat().len();
-        assert_eq!(whole as u64 + publisher.dropped, published);
+        assert_eq!(whole as u64 + publisher.dropped, records);
     });
 }
