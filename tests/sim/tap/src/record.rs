@@ -81,7 +81,10 @@ pub(crate) fn unpack(pack: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 /// their payloads begins like an envelope.
 pub(crate) fn published_in(message: &[&[u8]]) -> u64 {
     match message {
-        [[_], envelope @ [0x5A, 0x4E, 1, ..]] => records_in(&envelope[NUMBERED_AT..]).count() as u64,
+        // A fuzzer may have cut the envelope short.
+        [[_], envelope @ [0x5A, 0x4E, 1, ..]] => {
+            records_in(envelope.get(NUMBERED_AT..).unwrap_or_default()).count() as u64
+        }
         [[_], ..] => 1,
         _ => 0,
     }
