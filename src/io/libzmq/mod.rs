@@ -415,7 +415,7 @@ impl Libzmq {
             if lane.kind == zmq::PUB && lane.handshakes.complete() != before {
                 self.heard.push_back((id, LaneEvent::Subscribers(lane.handshakes.complete())));
             }
-            // A publisher takes in the connection of a new subscriber below.
+            // A listening ROUTER learns of a connection from its first record, and needs nothing of this event.
             if event == LaneEvent::Connected && !lane.dialled && lane.routed {
                 continue;
             }
