@@ -280,8 +280,12 @@ pub(super) fn draw_network(theme: Theme, nodes: &[Node]) -> (Habits, usize) {
     let io_lag = if one_in(4) { 5 * MILLI } else { 30 * MICRO };
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
     let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
-    // TCP carries one buffer in each latency, and in each turn of its hosts. A probe must get past the largest record.
-    let tcp_buffer = match nodes.iter().any(|node| node.style.odd_bytes > 64 << 10) {
+    // TCP carries one buffer in each latency, and in each turn of its hosts. A probe must get past the largest record,
+    // and a host that turns rarely must get its large replies out.
+    let needs_room = |Node { style, .. }: &Node| {
+        style.odd_bytes > 64 << 10 || style.reply_bytes > 0 && style.interval > 16 * MILLI
+    };
+    let tcp_buffer = match nodes.iter().any(needs_room) {
         true => 1 << between(18, 22),
         false if latency.0 >= MILLI => 64 << 10,
         false => (2 * buffer).max(16 << 10),

@@ -245,7 +245,10 @@ impl Run {
                 let node = &mut self.nodes[node];
                 if node.engine.is_some() && node.is_stopped {
                     if let Fault::Suspend { .. } = fault {
-                        node.behind += lasts.min(now - node.silent_since.unwrap_or(now));
+                        let lost = lasts.min(now - node.silent_since.unwrap_or(now));
+                        // A turn that was under way stood still, too. Otherwise its clock would go back.
+                        node.behind += lost;
+                        node.busy_until += lost;
                     }
                     node.is_stopped = false;
                     let slept_since = node.silent_since.take().unwrap_or(now);
