@@ -39,6 +39,7 @@ struct Dialler {
     endpoint: String,
     socket: Option<Socket>,
     revision: u64,
+    corpus: Vec<Frames>,
 }
 
 fn below(bound: usize) -> usize {
@@ -48,7 +49,7 @@ fn below(bound: usize) -> usize {
 impl Fuzzer {
     /// Attacks the node that listens at `endpoint`.
     pub fn new(endpoint: String, now: u64, every: u64) -> Self {
-        let attack = Attack::Dialler(Dialler { endpoint, socket: None, revision: 0 });
+        let attack = Attack::Dialler(Dialler { endpoint, socket: None, revision: 0, corpus: Vec::new() });
         Self { looks_at: now, every, attack }
     }
 
@@ -74,16 +75,16 @@ impl Dialler {
         if self.socket.is_none() || below(8) == 0 {
             let socket = self.socket.insert(Socket::dial(&self.endpoint).hostile());
             self.revision += 1;
+            self.corpus = corpus(self.revision);
             if below(2) == 0 {
-                socket.send(&corpus(self.revision)[below(3)]);
+                socket.send(&self.corpus[below(3)]);
             }
         }
         let Some(socket) = &mut self.socket else { return };
         while socket.receive().is_some() {}
         for _ in 0..=simulated::draw() % RECORDS_MAX {
-            let mut records = corpus(self.revision);
-            let mut record = records.swap_remove(below(records.len()));
-            damage(&mut record, &records);
+            let mut record = self.corpus[below(self.corpus.len())].clone();
+            damage(&mut record, &self.corpus);
             socket.send(&record);
         }
     }

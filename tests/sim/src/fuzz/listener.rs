@@ -39,6 +39,8 @@ pub struct Listener {
     lanes: Vec<(Socket, Vec<u8>)>,
     is_publisher: bool,
     generation: u64,
+    /// Valid records of this generation.
+    corpus: Vec<Frames>,
 }
 
 /// The host of both honest engines. It fails the run if the attack affects their connection.
@@ -128,7 +130,10 @@ impl Listener {
         let is_publisher = lanes[0].0 == PUB;
         let lanes = (5000..).zip(lanes).map(listen).collect();
         let witness = Witness::default();
-        Self { began: now, honest, dialling, witness, lanes, is_publisher, generation: 0 }
+        let published: [&[&[u8]]; 3] = [&BEACON, &[b"topic", b"record"], &[b"\x01ZLF1 and more"]];
+        let copy = |record: &[&[u8]]| record.iter().map(|frame| frame.to_vec()).collect();
+        let corpus = if is_publisher { published.map(copy).to_vec() } else { corpus(0) };
+        Self { began: now, honest, dialling, witness, lanes, is_publisher, generation: 0, corpus }
     }
 
     /// Turns both engines, and answers the records that the hostile listener got. One time in four, a lane
@@ -160,8 +165,7 @@ impl Listener {
                 }
             }
             if below(4) == 0 {
-                let mut records = self.corpus();
-                self.send(lane, records.swap_remove(below(records.len())));
+                self.send(lane, self.corpus[below(self.corpus.len())].clone());
             }
         }
     }
@@ -180,7 +184,10 @@ impl Listener {
                 let pair = rid + 1 + usize::from(*asked.get(rid)?) + 16;
                 let pair = u64::from_be_bytes(asked.get(pair..pair + 8)?.try_into().ok()?);
                 let [topology, lane] = [asked[5], asked[6]];
-                self.generation += u64::from(lane == 1);
+                if lane == 1 {
+                    self.generation += 1;
+                    self.corpus = corpus(self.generation);
+                }
                 let at = [5000, 5001].map(|port| format!("tcp://10.0.0.{FUZZER}:{port}"));
                 let endpoints = if topology == 1 { [&at[0][..], &at[1]] } else { ["", ""] };
                 let role = if topology == 1 { 0 } else { 2 };
@@ -194,19 +201,10 @@ impl Listener {
         }
     }
 
-    fn corpus(&self) -> Vec<Frames> {
-        if self.is_publisher {
-            let records: [&[&[u8]]; 3] = [&BEACON, &[b"topic", b"record"], &[b"\x01ZLF1 and more"]];
-            records.iter().map(|record| record.iter().map(|frame| frame.to_vec()).collect()).collect()
-        } else {
-            corpus(self.generation)
-        }
-    }
-
     /// Sends a record. One record in four is damaged.
     fn send(&mut self, lane: usize, mut record: Frames) {
         if below(4) == 0 {
-            damage(&mut record, &self.corpus());
+            damage(&mut record, &self.corpus);
         }
         let (socket, route) = &mut self.lanes[lane];
         if !self.is_publisher {
