@@ -394,7 +394,8 @@ impl Node {
     /// Returns the number of requests that are still pending 2 s after their time-out.
     pub fn overdue(&self, now: u64) -> usize {
         // A turn ends a limited number of requests. After a jump of the clock, more can be due.
-        if self.has_work_left {
+        // And a request is overdue from its start if the host's clock is far ahead, but it needs a turn to end.
+        if self.has_work_left || self.turned_at <= self.said_at && now < self.said_at + SECOND {
             return 0;
         }
         // After a jump of the clock, the engine gets the new time only with the next turn.
