@@ -90,8 +90,10 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Fenced | Phase::Closing(_) = phase {
+        let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
         count_unadmitted(core, received.head);
-        if phase == Phase::Fenced && !matches!(parsed, Ok(Record::Reject(_))) {
+        // After a stop, a reject could overtake the update that says so on the other lane of a pair.
+        if phase == Phase::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
         return Step::Done;

@@ -1,8 +1,8 @@
 //! How a server treats raw peers: which hellos it admits, which it refuses, and which rejects it sends.
 
-use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure};
+use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure, Registration, Target};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, Watchdog, channel, ms, rid, seeded, transport};
+use wakeful_testkit::{CHANNEL, Watchdog, arrive, channel, ms, rid, seeded, transport, until};
 
 use super::raw::{self, Raw, hello};
 use super::server::ExposedServer;
@@ -20,6 +20,25 @@ fn first_twin(scene: &mut ExposedServer) -> Raw {
     first.offer(&raw::probe(1));
     scene.until("an ACK", |_| first.got(raw::ACK).is_some());
     first
+}
+
+/// In a mesh, that reject could overtake the update on the other lane, and hide that the end was orderly.
+#[test]
+fn a_record_that_crosses_the_notice_of_a_stop_gets_no_reject() {
+    transport::only_libzmq("a fenced connection exists only there");
+    let mut scene = ExposedServer::new();
+    let neighbour = scene.snapshot().connections[0].peer.connection();
+    let mut stranger = scene.ready("late");
+    // The listener stays open, because the neighbour does not turn to confirm this message.
+    scene.server.engine.send(Target::Peer(neighbour), &[b"unconfirmed"]).unwrap();
+    scene.server.engine.unregister(&Registration::Server(channel())).unwrap();
+    assert!(stranger.offer(&raw::probe(9)));
+    until(&mut [&mut scene.server], "the probe is counted", |nodes| {
+        nodes[0].engine.snapshot().counters.unadmitted == 1
+    });
+    arrive();
+    assert!(stranger.got(raw::UPDATE).is_some());
+    assert_eq!(stranger.rejected(), None);
 }
 
 #[test]
