@@ -184,10 +184,15 @@ impl Engine {
         self.register(|core| session::unregister(core, channel))
     }
 
-    /// Changes the registrations, and makes a turn due.
-    fn register<T>(&mut self, change: impl FnOnce(&mut Core) -> T) -> T {
+    /// Changes the registrations, and makes a turn due. A refusal wakes nobody: the host may try again in each turn.
+    fn register<T>(
+        &mut self,
+        change: impl FnOnce(&mut Core) -> Result<T, RegisterError>,
+    ) -> Result<T, RegisterError> {
         let result = change(self.core());
-        self.core.io.wake();
+        if result.is_ok() || self.core.io.has_work() {
+            self.core.io.wake();
+        }
         result
     }
 

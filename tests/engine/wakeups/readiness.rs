@@ -309,3 +309,15 @@ fn a_host_that_was_idle_and_then_connects_has_no_stall() {
     assert_eq!(node.engine.snapshot().stalls, 0);
     assert!(node.engine.snapshot().longest_gap > s(1));
 }
+
+#[test]
+fn a_host_that_tries_a_taken_port_in_each_turn_does_not_wake_itself() {
+    let (taken, _) = mute();
+    let bind = format!("tcp://{}", taken.local_addr().unwrap());
+    let mut node = Follower::new(seeded(), Trigger::Level, Counts::default());
+    rest(std::slice::from_mut(&mut node));
+    let refused =
+        node.engine.listen_sessions(wakeful::SessionListener::new(channel(), bind.parse().unwrap()));
+    assert!(matches!(refused, Err(wakeful::RegisterError::Io { .. })), "{refused:?}");
+    assert!(!node.look());
+}
