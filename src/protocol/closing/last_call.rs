@@ -86,7 +86,7 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { ends, table, rotation, watch, .. } = core;
+    let Core { ends, table, rotation, watch, loopback, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
     let Some(last_call) = &mut connection.last_call else { return };
     if (last_call.is_answered || last_call.revision == CLOSING)
@@ -98,6 +98,7 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
     let has_backlog = rotation.has_held(connection.account)
         || connection.listed.withheld
+        || loopback.calls(index) > 0
         || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog {
         ends.end_last_call(connection);

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use wakeful::{
     ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
-    SendError, Server, host_fn,
+    SendError, Server, Target, host_fn,
 };
+use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
 use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, pass_all, rid, s, until_ready};
@@ -166,4 +167,20 @@ fn a_drain_is_not_complete_if_a_backlog_was_cut_off_and_outlasts_a_failure() {
             if is_cut_off { (false, 0) } else { (true, 100) }
         );
     }
+}
+
+#[test]
+fn the_drain_of_a_paused_node_waits_for_its_messages_to_itself() {
+    let (mut node, _) = Node::join(plain("a").serve(channel(), weight(100)));
+    node.engine.set_pressure(Pressure::Paused);
+    node.engine.send(Target::MeshChannel(&mesh(), &channel()), &[b"to itself"]).unwrap();
+    node.engine.drain_registration(&Registration::MeshNode(mesh()), None).unwrap();
+    (0..20).for_each(|_| _ = node.pass(ms(500)));
+    assert_eq!(count(&node.events(), |event| matches!(event, OwnedEvent::Drained { .. })), 0);
+    node.engine.set_pressure(Pressure::Running);
+    (0..2).for_each(|_| _ = node.pass(ms(500)));
+    let events = node.events();
+    let is_in_order =
+        matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Drained { is_complete: true, .. }]);
+    assert!(is_in_order, "{events:?}");
 }
