@@ -86,7 +86,9 @@ impl Seen {
     /// Sends the confirmations that are due at `now`, and the answers that do not wait for room.
     pub fn answer_due(&mut self, now: u64, outbox: &mut Outbox<'_>) {
         self.confirm_due(now, outbox);
-        let due: Vec<_> = self.owed.extract_if(.., |owed| owed.at <= now && !owed.is_refused).collect();
+        let mut due: Vec<_> = self.owed.extract_if(.., |owed| owed.at <= now && !owed.is_refused).collect();
+        // A refused answer is listed last. If the queue takes one in each turn, newer ones must not pass it for ever.
+        due.sort_by_key(|owed| owed.number);
         for owed in due {
             let _ = self.pay(owed, outbox);
         }
