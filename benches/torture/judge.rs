@@ -260,6 +260,15 @@ fn gaps(all: &[Process], process: &Process) -> Outcome {
     Ok(())
 }
 
+/// Returns whether a record went to a session that a listener opened only since then, and found disconnected. A
+/// connection can wait at a listener that drains, and become a session after its dialler was killed.
+fn is_of_dead_dialler(process: &Process, sent: &Line, since: u64) -> bool {
+    let of_link = |kind| process.all(kind).find(|line| line.words[LINK] == sent.words[LINK]);
+    role(process) == "listener"
+        && of_link("ready").is_some_and(|line| line.at >= since)
+        && of_link("lost").is_some_and(|line| is_for(line, &["Disconnected"]))
+}
+
 /// Nothing that was sent since then is lost or in doubt. Each present subscriber has all of it.
 pub fn all_since(all: &[Process], since: u64) -> Outcome {
     let subscribers = all.iter().filter(|process| !process.has_ended && role(process) == "subscriber");
@@ -277,6 +286,7 @@ pub fn all_since(all: &[Process], since: u64) -> Outcome {
         } else if line.at >= since
             && line.is("sent")
             && !["unwanted", "request"].contains(&&*line.words[STREAM])
+            && !is_of_dead_dialler(process, line, since)
         {
             let id = line.number(ID);
             for (receiver, got) in &receivers {
