@@ -281,9 +281,10 @@ pub(super) fn draw_network(theme: Theme, nodes: &[Node]) -> (Habits, usize) {
     let monitor_lag = if one_in(4) { 20 * MILLI } else { 20 * MICRO };
     let buffer = if one_in(3) || theme == Theme::Crowded && one_in(2) { 1 << 10 } else { 32 << 10 };
     // TCP carries one buffer in each latency, and in each turn of its hosts. A probe must get past the largest record,
-    // and a host that turns rarely must get its large replies out.
+    // and large replies must get through although one end turns rarely.
+    let has_large_replies = nodes.iter().any(|node| node.style.reply_bytes > 0);
     let needs_room = |Node { style, .. }: &Node| {
-        style.odd_bytes > 64 << 10 || style.reply_bytes > 0 && style.interval > 16 * MILLI
+        style.odd_bytes > 64 << 10 || has_large_replies && style.interval > 16 * MILLI
     };
     let tcp_buffer = match nodes.iter().any(needs_room) {
         true => 1 << between(18, 22),
