@@ -77,6 +77,11 @@ pub(crate) fn is_pack(frame: &[u8]) -> bool {
     frame.starts_with(&BEGINNING)
 }
 
+/// Returns how many records a frame has. A malformed pack counts as one.
+pub(crate) fn records_in(head: &[u8]) -> u32 {
+    is_pack(head).then(|| check(head, usize::MAX, u32::MAX).ok()).flatten().unwrap_or(1)
+}
+
 /// Returns whether a head has the command of an application record.
 #[inline]
 pub(crate) fn is_application(head: &[u8]) -> bool {

@@ -15,7 +15,7 @@ use crate::state::connection::{Connection, Route, Side};
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Table;
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::wire::{PairLane, Record, RejectReason};
+use crate::wire::{PairLane, Record, RejectReason, pack};
 
 /// The most rejects sent in one `REJECT_INTERVAL` to peers without a place. Any further peer waits until its
 /// own handshake times out.
@@ -82,6 +82,7 @@ fn turn_away(core: &mut Core, Arrival { lane, listener, .. }: Arrival) {
     let is_whole = core.io.receive(lane, &mut records.inbound) == Reading::Record;
     let is_hello = !is_whole || is_hello(&records.inbound.look());
     core.receiving.records = records;
+    core.stats.counters.unadmitted += 1;
     let reason = refuse_without_place(core, LaneIx::of_number(listener), is_hello);
     if let Some(reason) = reason {
         egress::send_reject_on(core, lane, None, reason);
@@ -93,6 +94,7 @@ fn turn_away(core: &mut Core, Arrival { lane, listener, .. }: Arrival) {
 /// the route of another connection. Without a place there is no memory of earlier rejects, so all such peers
 /// share one limit.
 pub(crate) fn reject_without_place(core: &mut Core, lane: LaneIx, route: &[u8], received: &Received<'_>) {
+    core.stats.counters.unadmitted += u64::from(pack::records_in(received.head));
     let reason = refuse_without_place(core, lane, is_hello(received));
     if let Some((reason, id)) = reason.zip(core.table.lane(lane).map(|entry| entry.id)) {
         egress::send_reject_on(core, id, Some(route), reason);
@@ -103,9 +105,8 @@ fn is_hello(received: &Received<'_>) -> bool {
     matches!(Record::parse(received.head, received.parts.len()), Ok(Record::Hello(_)))
 }
 
-/// Counts a record without a place. Returns the reason to send, if its peer gets a reject.
+/// Counts a hello without a place. Returns the reason to send, if its peer gets a reject.
 fn refuse_without_place(core: &mut Core, lane: LaneIx, is_hello: bool) -> Option<RejectReason> {
-    core.stats.counters.unadmitted += 1;
     if !is_hello {
         return None;
     }

@@ -98,6 +98,11 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         }
         return Step::Done;
     }
+    // libzmq can bring the last calls of a connection after its end, as those of an unknown route.
+    if phase == Phase::AwaitingHello && (pack::is_pack(received.head) || pack::is_application(received.head))
+    {
+        core.stats.counters.unadmitted += u64::from(pack::records_in(received.head));
+    }
     let record = match &parsed {
         Ok(record) => record,
         Err(error) => {
@@ -141,8 +146,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
 
 /// Counts the records of a frame that is dropped unopened.
 pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
-    let packed = pack::is_pack(head).then(|| pack::check(head, usize::MAX, u32::MAX).ok());
-    core.stats.counters.unadmitted += u64::from(packed.flatten().unwrap_or(1));
+    core.stats.counters.unadmitted += u64::from(pack::records_in(head));
 }
 
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.

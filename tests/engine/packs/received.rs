@@ -284,12 +284,13 @@ fn a_malformed_pack_ends_its_connection_and_none_of_its_records_is_delivered() {
 }
 
 #[test]
-fn a_pack_before_the_hello_is_rejected() {
+fn a_pack_before_the_hello_is_rejected_and_its_records_are_counted() {
     let (mut node, at) = Node::server("server");
     let mut raw = Raw::client("raw", &at);
     raw.send(&numbered(0, 3), &[]);
     assert_eq!(raw.wait(&mut node, raw::REJECT).reason(), 14);
     assert_eq!(heard(&node.events()), Vec::<String>::new());
+    assert_eq!(node.engine.snapshot().counters.unadmitted, 3);
 }
 
 // ---- The host ----
