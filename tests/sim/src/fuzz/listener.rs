@@ -218,7 +218,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         [FRIEND, DIALLING].into_iter().for_each(network::kill);
-        // Without this, the last log lines of both engines would count as those of a node.
-        logger::enter(DIALLING);
+        // Without this, the last log lines of both engines would count as those of one process.
+        logger::enter(FUZZER);
     }
 }

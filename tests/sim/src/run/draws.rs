@@ -255,7 +255,8 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         }
         let config = draw_config(theme);
         // With longer intervals, such a host would be too slow for its peers.
-        if style.cost > 0 || config.queue_frames_max < 20 {
+        let has_one_record_a_share = theme == Theme::Crowded && config.share_bytes_max <= 4 << 10;
+        if style.cost > 0 || config.queue_frames_max < 20 || has_one_record_a_share {
             style.interval = style.interval.min(16 * MILLI);
         }
         // Such a host would handle at most three records in each turn. Clients can send more than it could
