@@ -49,11 +49,6 @@ impl ClockTime {
     pub(crate) const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.get().saturating_sub(earlier.0.get()))
     }
-
-    /// Returns the time from `due` to this time, or `None` if `due` is later than this time.
-    pub(crate) fn past(self, due: Self) -> Option<Duration> {
-        (self >= due).then(|| self.since(due))
-    }
 }
 
 /// A reading of the monotonic clock that the host cannot replace. It measures real durations, even if the
@@ -163,6 +158,10 @@ impl Moment {
 #[derive(Debug)]
 pub(crate) struct Watch {
     moment: Moment,
+    /// The time of the turn before the last one.
+    before: ClockTime,
+    /// The two turns around the last gap that was longer than [`NOTED_GAP`].
+    last_gap: (ClockTime, ClockTime),
     stalls: u64,
     unwatched: Duration,
     longest_gap: Duration,
@@ -179,6 +178,9 @@ pub(crate) struct Stall {
     pub(crate) unwatched: Duration,
 }
 
+/// [`Watch::waited`] may be too long by this much.
+const NOTED_GAP: Duration = Duration::from_millis(20);
+
 /// How many stalls are kept.
 const STALLS_KEPT: usize = 16;
 
@@ -187,7 +189,15 @@ impl Watch {
     pub(crate) fn start(now: ClockTime) -> Self {
         let moment = Moment { now, watched: WatchTime::START, gap: Duration::ZERO, watching_since: now };
         let recent_stalls = [Stall { until: now, unwatched: Duration::ZERO }; STALLS_KEPT];
-        Self { moment, stalls: 0, unwatched: Duration::ZERO, longest_gap: Duration::ZERO, recent_stalls }
+        Self {
+            moment,
+            before: now,
+            last_gap: (now, now),
+            stalls: 0,
+            unwatched: Duration::ZERO,
+            longest_gap: Duration::ZERO,
+            recent_stalls,
+        }
     }
 
     /// Takes a turn's clock reading. If the clock went back, no time has passed.
@@ -196,6 +206,10 @@ impl Watch {
         let gap = now.since(self.moment.now);
         let has_gap = gap > WATCH_STEP;
         self.longest_gap = self.longest_gap.max(gap);
+        self.before = self.moment.now;
+        if gap > NOTED_GAP {
+            self.last_gap = (self.before, now);
+        }
         self.moment = Moment {
             now,
             watched: self.moment.watched.plus(gap.min(WATCH_STEP)),
@@ -218,6 +232,18 @@ impl Watch {
     /// Returns the last turn's moment.
     pub(crate) fn moment(&self) -> Moment {
         self.moment
+    }
+
+    /// Returns how long work that fell `due` has waited, from the first turn that could do it.
+    pub(crate) fn waited(&self, due: ClockTime) -> Duration {
+        let (now, (fell_asleep, woke)) = (self.moment.now, self.last_gap);
+        now.since(if due > self.before {
+            now
+        } else if due > fell_asleep {
+            due.max(woke)
+        } else {
+            due
+        })
     }
 
     /// Returns the last stalls, newest first.

@@ -157,6 +157,8 @@ pub enum Transport {
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
     pub(crate) deferred_flush: bool,
+    pub(crate) strict_budget: bool,
+    pub(crate) reserved_connections: u32,
     pub(crate) flow_control: bool,
     pub(crate) window_bytes_max: Option<u32>,
     pub(crate) window_budget_bytes: u64,
@@ -170,6 +172,8 @@ impl Default for Tuning {
         Self {
             transport: Transport::default(),
             deferred_flush: false,
+            strict_budget: false,
+            reserved_connections: 0,
             flow_control: true,
             window_bytes_max: None,
             window_budget_bytes: 256 << 20,
@@ -190,6 +194,7 @@ impl Tuning {
         )?;
         let tls_time_max = self.tls_time_max.as_nanos().try_into().unwrap_or(u64::MAX);
         bound("tls_time_max", tls_time_max, 100_000..=100_000_000)?;
+        bound("reserve_connections", self.reserved_connections.into(), 0..=1_000_000)?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
 

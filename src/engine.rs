@@ -16,10 +16,10 @@ use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
-use crate::protocol::closing::{confirmed_close, host_state};
-use crate::protocol::fanout::publishing;
+use crate::protocol::closing::host_state;
+use crate::protocol::flushing;
 use crate::protocol::handshake::monitor;
-use crate::protocol::session::closing;
+use crate::protocol::session::scan as sessions;
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -27,7 +27,7 @@ use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::{Reach, Snapshot, Sockets};
 use crate::state::Core;
-use crate::turn::{self, Buffers, DueReason, NextDue, Report};
+use crate::turn::{self, Budget, DueReason, NextDue, Report};
 
 pub use builder::EngineBuilder;
 
@@ -43,7 +43,7 @@ pub use builder::EngineBuilder;
 /// only joins deferred ones. Such a message never leaves the copy.
 pub struct Engine {
     core: Core,
-    buffers: Buffers,
+
     /// The process that made the engine.
     process: u32,
     /// Whether the last poll failed.
@@ -79,17 +79,14 @@ impl Engine {
         let clock = Clock::start();
         let watch = Watch::start(clock.now().as_clock());
         let io = match tuning.transport {
-            Transport::Libzmq => Io::new(limits)?,
-            Transport::Direct => Io::direct(limits, clock, watch.moment())?,
+            Transport::Libzmq => Io::new(limits, tuning.strict_budget)?,
+            Transport::Direct => Io::direct(limits, tuning.strict_budget, clock, watch.moment())?,
         };
-        let core = Core::new(config, tuning, clock, watch, io);
-        Ok(Self {
-            core,
-            buffers: Buffers::default(),
-            process: process::id(),
-            is_blind: false,
-            polled: (RealTime::START, false),
-        })
+        let mut core = Core::new(config, tuning, clock, watch, io);
+        if core.tuning.reserved_connections > 0 {
+            core.reserve(core.tuning.reserved_connections as usize);
+        }
+        Ok(Self { core, process: process::id(), is_blind: false, polled: (RealTime::START, false) })
     }
 
     /// Returns the transport that the engine was built with.
@@ -184,7 +181,7 @@ impl Engine {
         self.register(|core| session::unregister(core, channel))
     }
 
-    /// Changes the registrations, and makes a turn due. A refusal wakes nobody: the host may try again in each turn.
+    /// Changes the registrations, and makes a turn due. A refusal that has opened no socket wakes nobody.
     fn register<T>(
         &mut self,
         change: impl FnOnce(&mut Core) -> Result<T, RegisterError>,
@@ -200,7 +197,7 @@ impl Engine {
     ///
     /// The engine notifies the peers and ends the requests. The connections are lost as
     /// [`LostReason::Unregistered`](crate::LostReason), each when its peer has taken all records. That needs
-    /// further turns, and takes at most 200 ms, or until the deadline of a host that relocates or drains. The
+    /// further turns. A peer has at most 200 ms, or until the deadline of a host that relocates or drains. The
     /// name can be registered again at once. The sockets close in the background. Until the sockets have
     /// closed, the port is in use, and the file descriptors are open. To listen at the same port again, turn
     /// the engine and try again while the registration fails as [`IoError::AddressInUse`](crate::IoError).
@@ -215,8 +212,8 @@ impl Engine {
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never sleeps. Call it
     /// when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
-    /// [`EngineBuilder::receiving_time_max`] bounds the time for receiving. `docs/loop.md` has the bounds of all
-    /// other work, and the few kinds that have none.
+    /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
+    /// `docs/loop.md` says how closely a turn keeps its budget.
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
         let report = self.run(begun.as_clock(), begun, None, host);
@@ -227,7 +224,7 @@ impl Engine {
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
     /// a single turn takes at most 64 records from a peer. The call never sleeps, and runs at least one turn.
     ///
-    /// Receiving stops at the budget as it does at [`EngineBuilder::receiving_time_max`]. The report counts the records of
+    /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
     /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
     ///
     /// ```
@@ -239,15 +236,16 @@ impl Engine {
     pub fn turn_for<H: Host + ?Sized>(&mut self, budget: Duration, host: &mut H) -> Report {
         let mut begun = self.core.clock.now();
         let end = begun.plus(budget);
-        let (mut records, mut bytes, mut held) = (0_u32, 0, 0_u32);
+        let (mut records, mut bytes, mut held, mut was_overdue) = (0_u32, 0, 0_u32, false);
         loop {
             let last = self.run(begun.as_clock(), begun, Some(end), host);
             (records, bytes, held) =
                 (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
+            was_overdue |= last.was_overdue;
             begun = self.core.clock.now();
             if !last.work_left || last.poll_error.is_some() || begun >= end {
                 self.core.io.show_wakeup();
-                return Report { records, bytes, held, ..last };
+                return Report { records, bytes, held, was_overdue, ..last };
             }
         }
     }
@@ -284,7 +282,7 @@ impl Engine {
             self.poll(Some(Duration::ZERO))
         };
         self.polled.1 = false;
-        let report = turn::run(&mut self.core, &mut self.buffers, now, begun, end, host);
+        let report = turn::run(&mut self.core, now, Budget { begun, end }, host);
         self.core.stats.turns.add(self.core.clock.now().since(begun));
         if report.work_left {
             self.core.io.wake();
@@ -314,7 +312,7 @@ impl Engine {
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         if self.core.sending.is_deferred {
-            self.flush();
+            flushing::flush_open(self.core());
         }
         let due = turn::next_due_between_turns(self.core());
         if matches!(due, Some((_, DueReason::WorkLeft))) && !self.is_blind && !self.core.io.is_watched() {
@@ -393,25 +391,26 @@ impl Engine {
     /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
     fn stop_within<H: Host + ?Sized>(&mut self, time: Duration, host: &mut H) {
         let core = self.core();
+        // This call blocks, so it has no budget to keep.
+        (core.tuning.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
         let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;
-        host_state::finish_stops(core);
+        host_state::finish_stops(core, now);
         while self.core.host.undone.is_some() && !std::thread::panicking() {
             let begun = self.core.clock.now();
             let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = turn::run(&mut self.core, &mut self.buffers, now, begun, Some(end), host);
+            let _ = turn::run(&mut self.core, now, Budget { begun, end: Some(end) }, host);
         }
-        confirmed_close::advance(&mut self.core, until);
-        closing::stop(&mut self.core, now);
-        publishing::finish(&mut self.core, until);
+        sessions::stop(&mut self.core, now);
+        host_state::finish_stops(&mut self.core, until);
         // The publishers that are left have the deadline of a drain, and go on in later turns.
         self.core.ends.publishers.clear();
-        host_state::finish_stops(&mut self.core);
+        host_state::finish_stops(&mut self.core, until);
         monitor::drain_events(&mut self.core);
         turn::deliver_to_the_last(&mut self.core, host);
     }

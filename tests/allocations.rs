@@ -221,12 +221,16 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
         stream
     };
     let [_first, (_second, each)] = [0..PEERS, PEERS..2 * PEERS].map(|crowd| {
-        let streams: Vec<_> = crowd.clone().map(dial).collect();
+        let mut streams = Vec::with_capacity(PEERS);
         let counted = allocation_counter::measure(|| {
-            wait_until("all messages", || {
-                let _ = server.engine.turn_at(server.now, &mut host);
-                host.messages == crowd.end
-            });
+            // A crowd at once would leave any amount of spare buffers, up to what an idle engine may keep.
+            for number in crowd {
+                streams.push(dial(number));
+                wait_until("its message", || {
+                    let _ = server.engine.turn_at(server.now, &mut host);
+                    host.messages > number
+                });
+            }
             // Spare buffers go after two idle seconds.
             for _ in 0..3 {
                 server.now += s(1);

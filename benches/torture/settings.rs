@@ -17,7 +17,7 @@ pub const NAME: &str = "torture.test";
 pub const TOPICS: [&str; 3] = ["a", "b", "unwanted"];
 
 /// Each of these is left at its default two times in three.
-const CHOICES: [(&str, &[u32]); 15] = [
+const CHOICES: [(&str, &[u32]); 16] = [
     ("--window-bytes", &[64 << 10, 100_000, 256 << 10, 4 << 20]),
     ("--window-budget-bytes", &[0, 200_000, 2 << 20]),
     ("--queue-frames", &[2, 3, 16, 1000]),
@@ -28,6 +28,7 @@ const CHOICES: [(&str, &[u32]); 15] = [
     ("--share-us", &[50, 10_000]),
     ("--receiving-us", &[100, 100_000]),
     ("--deferred-flush", &[1]),
+    ("--strict-budget", &[1]),
     ("--deferred-confirmations", &[1]),
     ("--deferred-replies", &[1]),
     ("--calls-per-outbox", &[1, 3]),
@@ -87,7 +88,7 @@ pub fn engine() -> Engine {
     let micros = |flag| option(flag).map(Duration::from_micros);
     let transport = if is_on("--direct") { Transport::Direct } else { Transport::Libzmq };
     let builder = set!(
-        EngineBuilder::new().transport(transport).deferred_flush(is_on("--deferred-flush")),
+        EngineBuilder::new().transport(transport).deferred_flush(is_on("--deferred-flush")).strict_budget(is_on("--strict-budget")),
         window_bytes_max: option("--window-bytes"),
         window_budget_bytes: option("--window-budget-bytes"),
         queue_frames_max: option("--queue-frames"),

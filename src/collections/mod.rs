@@ -1,5 +1,8 @@
 //! Containers that know nothing of their content.
 
 pub(crate) mod histogram;
+pub(crate) mod pool;
 pub(crate) mod route_hash;
 pub(crate) mod slots;
+pub(crate) mod timer_heap;
+pub(crate) mod worklist;

@@ -60,11 +60,13 @@ pub(crate) struct Slots<T> {
     slab: Slab<(NonZeroU32, T)>,
     /// The generation of the next insertion.
     next: NonZeroU32,
+    /// No index so far was this high.
+    end: u32,
 }
 
 impl<T> Slots<T> {
     pub(crate) const fn new() -> Self {
-        Self { slab: Slab::new(), next: NonZeroU32::MIN }
+        Self { slab: Slab::new(), next: NonZeroU32::MIN, end: 0 }
     }
 
     /// Adds a value. The caller must hold at most 2^32 values.
@@ -72,6 +74,7 @@ impl<T> Slots<T> {
         let generation = self.next;
         self.next = generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
         let index = self.slab.insert((generation, value));
+        self.end = self.end.max(to_index(index + 1));
         Key { generation, index: to_index(index) }
     }
 
@@ -123,6 +126,15 @@ impl<T> Slots<T> {
 
     pub(crate) fn len(&self) -> usize {
         self.slab.len()
+    }
+
+    /// Returns a number above every index.
+    pub(crate) fn end(&self) -> u32 {
+        self.end
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.slab.reserve(count);
     }
 
     /// Removes the value that is at `index` now.

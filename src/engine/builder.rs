@@ -61,7 +61,8 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the longest time that one turn spends on receiving. Default 2 ms, 100 µs to 100 ms.
+    /// Sets the budget of [`Engine::turn`]: its time for receiving, for the host's handlers and for the engine's own work.
+    /// Default 2 ms, 100 µs to 100 ms.
     ///
     /// A larger value spreads the fixed cost of a turn over more records. A smaller value returns to the
     /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
@@ -230,6 +231,39 @@ impl EngineBuilder {
         self
     }
 
+    /// Puts writing under the budget of a turn, too, and keeps that budget to within one small step. Default false.
+    ///
+    /// A call that reaches many peers takes effect at once, writes to a few of them, and leaves the rest to the turns. Such
+    /// calls are a drain, a new state, weight or list, [`Engine::push_many`] and [`Engine::publish`], and so are the calls of
+    /// one outbox, or all deferred ones. The order on each connection stays, and [`Engine::flush`] writes everything.
+    ///
+    /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes a few steps
+    /// in each turn even if the budget is spent. `docs/loop.md` has the promise.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let mut engine = wakeful::EngineBuilder::new().strict_budget(true).reserve_connections(500).build()?;
+    /// let report = engine.turn_for(Duration::from_micros(200), &mut wakeful::Inbox::default());
+    /// assert!(!report.was_overdue);
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    pub fn strict_budget(mut self, is_strict: bool) -> Self {
+        self.tuning.strict_budget = is_strict;
+        self
+    }
+
+    /// Makes room for this many connections, subscribers and sessions when the engine is built, so that no turn pauses while
+    /// a table grows. Default 0, at most 1,000,000. It is no limit, and the memory becomes resident only when it is used.
+    ///
+    /// Any count above 0 also makes room for `requests_max` and `replies_max`, up to a million each. And it makes the kernel's
+    /// table of file descriptors grow now: the engine holds this many copies of one descriptor for a moment, or as many as the
+    /// process may have. Otherwise `accept` sleeps for some 10 ms whenever that table doubles, if the process has a second
+    /// thread.
+    pub fn reserve_connections(mut self, count: u32) -> Self {
+        self.tuning.reserved_connections = count;
+        self
+    }
+
     /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
     /// time is seen without the delay of a wake-up. The price is a busy processor.
     pub fn spin_time_max(mut self, time: Duration) -> Self {
@@ -255,11 +289,11 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets how long one turn works on handshakes of TLS. Default 2 ms; 100 µs to 100 ms. A step that has begun is
-    /// finished, and takes about as long as one signature.
+    /// Sets the longest time that one turn works on handshakes of TLS. While any wait, it is added to the budget of
+    /// [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step that has begun is finished, and
+    /// takes about as long as one signature.
     ///
-    /// If a turn has left handshakes waiting, the next gets a tenth of the time between the two, if that is more.
-    /// [`Engine::turn_for`] gives handshakes at most half of its remaining budget in each turn.
+    /// Unless the budget is strict, a turn after one that has left work gets a tenth of the time between the two, if that is more.
     #[cfg(feature = "tls")]
     pub fn tls_time_max(mut self, time: Duration) -> Self {
         self.tuning.tls_time_max = time;

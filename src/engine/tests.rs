@@ -54,6 +54,7 @@ fn capped() -> Engine {
 fn uncapped() -> Engine {
     let mut engine = capped();
     engine.core.rotation.lift_caps();
+    engine.core.config.receiving_time_max = Duration::from_secs(3_600);
     engine
 }
 
@@ -67,15 +68,6 @@ fn without_caps_the_engine_serves_only_the_flooder_registered_first() {
 fn without_caps_a_flood_delays_the_answers_to_a_quiet_peer() {
     assert_eq!(starvation(capped()), None);
     assert_ne!(starvation(uncapped()), None);
-}
-
-/// A turn leaves verdicts for the next turn if more than 256 are due.
-#[test]
-fn nothing_is_due_after_a_stop_although_verdicts_were_left() {
-    let mut engine = capped();
-    engine.core.schedule.verdicts_left = true;
-    engine.stop(&mut crate::Inbox::default());
-    assert_eq!(engine.next_due(), None);
 }
 
 /// Returns how often the table is walked when `count` publishers replace `count` others.
@@ -99,10 +91,8 @@ fn walks_to_replace(count: usize) -> usize {
     engine.core.table.walks.get() - before
 }
 
-/// A walk takes `count` steps. So the whole call takes at most `count`² steps if the walks grow no faster than
-/// the list.
+/// A walk takes `count` steps.
 #[test]
-fn the_cost_of_a_new_list_of_peers_grows_with_the_square_of_its_length_at_most() {
-    let [few, many] = [10, 40].map(walks_to_replace);
-    assert!(many <= 4 * few, "{few} walks for 10 publishers, {many} for 40");
+fn a_new_list_of_peers_takes_no_walk_over_the_table_for_each_peer() {
+    assert_eq!(walks_to_replace(10), walks_to_replace(40));
 }

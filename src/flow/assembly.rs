@@ -1,9 +1,17 @@
 //! Puts a large record together from its pieces.
 
+use crate::collections::pool::Pool;
+
+/// So few bytes may move at once when their buffer grows.
+const MOVED_AT_ONCE_MAX: usize = 128 << 10;
+
 /// A record of which some pieces have arrived, in its packed form.
 #[derive(Debug)]
 pub(crate) struct Assembly {
     bytes: Vec<u8>,
+    /// The next buffer. From when `bytes` is half full, each piece moves twice its size there. So the move is complete
+    /// when `bytes` is full, and no step pays for the whole record.
+    larger: Vec<u8>,
     missing: usize,
     pub(crate) is_request: bool,
 }
@@ -11,14 +19,15 @@ pub(crate) struct Assembly {
 impl Assembly {
     /// Begins with the first piece. `missing` is the announced size of the parts. Memory grows only as they
     /// arrive.
-    pub(crate) fn begin(mut buffer: Vec<u8>, preamble: &[u8], missing: usize, is_request: bool) -> Self {
-        buffer.extend_from_slice(preamble);
-        Self { bytes: buffer, missing, is_request }
+    pub(crate) fn begin(preamble: &[u8], missing: usize, is_request: bool, pool: &mut Pool) -> Self {
+        let mut bytes = pool.take_for(missing.saturating_add(preamble.len()));
+        bytes.extend_from_slice(preamble);
+        Self { bytes, larger: Vec::new(), missing, is_request }
     }
 
     /// Adds a piece. Returns false if it is empty, goes beyond the announced size, or finds no memory.
-    pub(crate) fn add(&mut self, piece: &[u8]) -> bool {
-        let fits = (1..=self.missing).contains(&piece.len()) && self.bytes.try_reserve(piece.len()).is_ok();
+    pub(crate) fn add(&mut self, piece: &[u8], pool: &mut Pool) -> bool {
+        let fits = (1..=self.missing).contains(&piece.len()) && self.make_room(piece.len(), pool).is_some();
         if fits {
             self.bytes.extend_from_slice(piece);
             self.missing -= piece.len();
@@ -26,11 +35,73 @@ impl Assembly {
         fits
     }
 
+    fn make_room(&mut self, piece: usize, pool: &mut Pool) -> Option<()> {
+        let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
+        let (needed, whole) = (length + piece, length + self.missing);
+        if capacity >= whole || needed <= capacity / 2 {
+            return Some(());
+        }
+        // The sizes are the whole, a quarter of it, and so on. So the last move is as short as it can be.
+        let mut size = whole;
+        while size / 4 >= 2 * needed {
+            size /= 4;
+        }
+        if length <= MOVED_AT_ONCE_MAX && self.larger.capacity() == 0 {
+            return self.bytes.try_reserve_exact(size - length).ok();
+        }
+        if self.larger.capacity() < needed {
+            self.larger.try_reserve_exact(size - self.larger.len()).ok()?;
+        }
+        let moved = if needed > capacity { length } else { length.min(self.larger.len() + 2 * piece) };
+        self.larger.extend_from_slice(&self.bytes[self.larger.len()..moved]);
+        if moved == length {
+            pool.give_back(std::mem::replace(&mut self.bytes, std::mem::take(&mut self.larger)));
+        }
+        Some(())
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         self.missing == 0
     }
 
-    pub(crate) fn into_bytes(self) -> Vec<u8> {
+    /// Returns what has arrived.
+    pub(crate) fn into_bytes(self, pool: &mut Pool) -> Vec<u8> {
+        pool.give_back(self.larger);
         self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Assembly, MOVED_AT_ONCE_MAX};
+    use crate::collections::pool::Pool;
+    use crate::model::with_seeds;
+
+    #[test]
+    fn a_record_stays_whole_and_each_piece_moves_and_reserves_only_a_multiple_of_what_has_come() {
+        with_seeds(12, |dice, _| {
+            let (mut pool, whole) = (Pool::default(), 1 + dice.size(&[300 << 10, 1 << 20, 6 << 20]));
+            pool.give_back(Vec::with_capacity(dice.pick(&[0, 100, 300 << 10])));
+            let (mut assembly, mut expected) =
+                (Assembly::begin(b"head", whole, false, &mut pool), b"head".to_vec());
+            while !assembly.is_complete() {
+                let bytes = (1 + dice.size(&[16 << 10, 64 << 10, 224 << 10])).min(assembly.missing);
+                let (piece, before) = (
+                    dice.text(bytes),
+                    (assembly.bytes.len(), assembly.larger.len(), assembly.bytes.capacity()),
+                );
+                assert!(assembly.add(piece, &mut pool));
+                expected.extend_from_slice(piece);
+                let moved =
+                    if assembly.bytes.capacity() == before.2 { assembly.larger.len() } else { before.0 }
+                        - before.1;
+                assert!(moved <= MOVED_AT_ONCE_MAX.max(2 * bytes), "{moved} for {bytes}");
+                assert!(
+                    assembly.larger.capacity().max(assembly.bytes.capacity())
+                        <= (300 << 10).max(8 * expected.len())
+                );
+            }
+            assert!(assembly.into_bytes(&mut pool) == expected);
+        });
     }
 }

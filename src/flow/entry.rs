@@ -22,6 +22,8 @@ pub(crate) enum Outgoing<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     NoSlot,
+    /// The step has written enough. The payload leaves with the next flush.
+    Later,
     Lost,
 }
 
@@ -93,16 +95,19 @@ impl Entry {
         &self.bytes[self.at..]
     }
 
-    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit.
+    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit. Under credit, a record of more
+    /// than `piece_bytes_max` leaves in pieces.
     pub(super) fn send(
         &mut self,
         credit: Option<&Credit>,
+        piece_bytes_max: usize,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
         let (mut end, mut records) = (self.bytes.len(), self.records);
         if let Some(credit) = credit {
             let cost = frame_cost(end - self.at, records);
-            let is_in_pieces = !self.is_pack && self.at > FIRST_AT;
+            let is_in_pieces =
+                !self.is_pack && (self.at > FIRST_AT || end - self.at > piece_bytes_max.saturating_mul(2));
             if is_in_pieces || cost > credit.frame_cost_max() {
                 // A large part of a pack leaves at once, because unused credit is missing on a long link.
                 let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
@@ -110,7 +115,7 @@ impl Entry {
                     return Ok(None);
                 }
                 if !self.is_pack {
-                    return self.send_piece(credit, transmit);
+                    return self.send_piece(credit, piece_bytes_max, transmit);
                 }
                 (end, records) = self.fitting(credit.frame_cost_max());
             }
@@ -136,6 +141,7 @@ impl Entry {
     fn send_piece(
         &mut self,
         credit: &Credit,
+        bytes_max: usize,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
         let piece_cost = |bytes: usize| credit::cost(PIECE_HEAD.len() + bytes, 1) + FRAME_CHARGE;
@@ -145,7 +151,7 @@ impl Entry {
         } else {
             let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
             let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
-            rest.len().min((quarter - piece_cost(0)) as usize)
+            rest.len().min(bytes_max).min((quarter - piece_cost(0)) as usize)
         };
         if piece_cost(bytes) > credit.available() {
             return Ok(None);

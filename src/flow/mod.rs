@@ -4,7 +4,7 @@
 
 mod assembly;
 mod budget;
-mod buffers;
+
 mod ceiling;
 mod control;
 mod credit;
@@ -20,7 +20,6 @@ pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
     assembly::Assembly,
     budget::{Budget, Tenure},
-    buffers::Buffers,
     ceiling::Steps,
     control::{Control, Controls},
     entry::{Outgoing, Refusal},

@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
-use super::buffers::Buffers;
 use super::control::{Control, Controls};
 use super::credit::Credit;
 use super::entry::{Entry, Load, Outgoing, Refusal, frame_cost};
+use crate::collections::pool::Pool;
 use crate::wire::Correlation;
 use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 use crate::wire::pack::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
@@ -43,6 +43,8 @@ pub(crate) struct SendQueue {
     bytes_max: u64,
     /// The largest pack to send; 0 if the peer takes none.
     pack_bytes_max: u32,
+    /// Under credit: the largest pack or piece that this engine wants to write at once.
+    frame_bytes_max: u32,
     credit: Option<Credit>,
     is_stuck: bool,
 }
@@ -59,6 +61,7 @@ impl Default for SendQueue {
             bytes: 0,
             bytes_max: u64::MAX,
             pack_bytes_max: 0,
+            frame_bytes_max: u32::MAX,
             credit: None,
             is_stuck: false,
         }
@@ -87,6 +90,11 @@ impl SendQueue {
             self.capacity.small *= REPLY_RECORDS_FACTOR as u32;
             self.capacity.small_bytes *= REPLY_BYTES_FACTOR as u32;
         }
+    }
+
+    /// Cuts the payload of a queue under credit into frames of about this size.
+    pub(crate) fn limit_frames(&mut self, bytes_max: u32) {
+        (self.frame_bytes_max, self.pack_bytes_max) = (bytes_max, self.pack_bytes_max.min(bytes_max));
     }
 
     /// Bounds the queue in bytes. Small records count only their own bytes, so that they get in behind an upload.
@@ -123,6 +131,18 @@ impl SendQueue {
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         !(self.takes_small() && self.takes_large())
+    }
+
+    /// Returns whether the payload has reached the bound in bytes, and may find a slot.
+    #[inline]
+    pub(crate) fn is_at_bound(&self) -> bool {
+        self.bytes >= self.bytes_max && !self.is_stuck
+    }
+
+    /// Returns whether the payload is still below that bound with a record of this packed size.
+    #[inline]
+    pub(crate) fn stays_below_bound(&self, packed: usize) -> bool {
+        self.bytes + (packed as u64) < self.bytes_max
     }
 
     #[inline]
@@ -193,16 +213,9 @@ impl SendQueue {
 
     /// Copies a record of this packed size into the queue. `serial` counts the records of the lane.
     #[inline]
-    pub(crate) fn push(
-        &mut self,
-        serial: u64,
-        head: &[u8],
-        parts: &[&[u8]],
-        packed: usize,
-        buffers: &mut Buffers,
-    ) {
+    pub(crate) fn push(&mut self, serial: u64, head: &[u8], parts: &[&[u8]], packed: usize, pool: &mut Pool) {
         if !self.joins(packed) {
-            let mut bytes = buffers.take_for(FIRST_AT + packed);
+            let mut bytes = pool.take_for(FIRST_AT + packed);
             bytes.reserve_exact(FIRST_AT + packed);
             self.entries.push_back(Entry::new(bytes, serial, self.packs(packed)));
         }
@@ -210,7 +223,7 @@ impl SendQueue {
     }
 
     /// Removes a request, unless it has begun to leave. Returns whether it did.
-    pub(crate) fn withdraw(&mut self, serial: u64, correlation: Correlation, buffers: &mut Buffers) -> bool {
+    pub(crate) fn withdraw(&mut self, serial: u64, correlation: Correlation, pool: &mut Pool) -> bool {
         let Some(at) = self.entries.partition_point(|entry| entry.serial <= serial).checked_sub(1) else {
             return false;
         };
@@ -220,7 +233,7 @@ impl SendQueue {
         self.entries[at].load.take(load);
         self.load.take(load);
         self.bytes -= packed as u64;
-        self.remove_if_empty(at, buffers);
+        self.remove_if_empty(at, pool);
         true
     }
 
@@ -245,7 +258,10 @@ impl SendQueue {
     ) -> Result<bool, TransportLost> {
         let cost = frame_cost(packed, 1);
         let is_next = !self.has_payload() && !self.is_stuck && !self.controls.contains(Control::Closing);
-        if !is_next || self.credit.is_some_and(|credit| cost > credit.frame_cost_max()) {
+        if !is_next
+            || packed / 2 > self.frame_bytes_max as usize
+            || self.credit.is_some_and(|credit| cost > credit.frame_cost_max())
+        {
             return Ok(false);
         }
         self.settle(transmit())?;
@@ -256,27 +272,27 @@ impl SendQueue {
     }
 
     /// Sends what can leave, except the `deferred` control records.
-    pub(crate) fn flush(
+    pub(crate) fn flush<T: AsMut<Pool>>(
         &mut self,
         deferred: Controls,
-        buffers: &mut Buffers,
-        mut transmit: impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+        transport: &mut T,
+        mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
         // Older payload goes before a new control record, but payload beyond the limit only after its notice.
         let is_payload_first = !self.is_stuck && !self.controls.contains(Control::Closing);
         let mut send = || {
             if is_payload_first {
-                self.send_payload(buffers, &mut transmit)?;
+                self.send_payload(transport, &mut transmit)?;
             }
             while let Some(kind) = self.controls.first(deferred) {
                 if kind == Control::Release {
                     // A sender with waiting payload needs all its credit.
                     let spare =
                         self.credit.filter(|_| !self.has_payload()).map_or(0, |credit| credit.spare());
-                    transmit(Outgoing::Release(spare))?;
+                    transmit(transport, Outgoing::Release(spare))?;
                     self.spend(spare);
                 } else {
-                    transmit(Outgoing::Control(kind))?;
+                    transmit(transport, Outgoing::Control(kind))?;
                 }
                 self.controls.remove(kind);
                 if kind == Control::Greeting {
@@ -284,20 +300,23 @@ impl SendQueue {
                     self.controls.remove(Control::Update);
                 }
             }
-            if is_payload_first { Ok(()) } else { self.send_payload(buffers, &mut transmit) }
+            if is_payload_first { Ok(()) } else { self.send_payload(transport, &mut transmit) }
         };
         let result = send();
         self.settle(result)
     }
 
     /// Drops the payload that waits. It is never sent.
-    pub(crate) fn drop_payload(&mut self) {
-        (self.entries, self.load, self.bytes) = (VecDeque::new(), Load::default(), 0);
+    pub(crate) fn drop_payload(&mut self, pool: &mut Pool) {
+        for entry in std::mem::take(&mut self.entries) {
+            pool.give_back(entry.bytes);
+        }
+        (self.load, self.bytes) = (Load::default(), 0);
     }
 
     /// Drops everything that waits.
     pub(crate) fn clear(&mut self) {
-        self.drop_payload();
+        (self.entries, self.load, self.bytes) = (VecDeque::new(), Load::default(), 0);
         (self.controls, self.is_stuck) = (Controls::default(), false);
     }
 
@@ -312,29 +331,32 @@ impl SendQueue {
         }
     }
 
-    fn send_payload(
+    fn send_payload<T: AsMut<Pool>>(
         &mut self,
-        buffers: &mut Buffers,
-        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+        transport: &mut T,
+        transmit: &mut impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         while let Some(entry) = self.entries.front_mut() {
             let before = entry.rest().len();
-            let Some(cost) = entry.send(self.credit.as_ref(), transmit)? else { break };
+            let sent = entry.send(self.credit.as_ref(), self.frame_bytes_max as usize, &mut |frame| {
+                transmit(transport, frame)
+            });
+            let Some(cost) = (if sent == Err(Refusal::Later) { None } else { sent? }) else { break };
             self.bytes -= (before - entry.rest().len()) as u64;
-            self.remove_if_empty(0, buffers);
+            self.remove_if_empty(0, transport.as_mut());
             self.spend(cost);
         }
         Ok(())
     }
 
     #[inline]
-    fn remove_if_empty(&mut self, at: usize, buffers: &mut Buffers) {
+    fn remove_if_empty(&mut self, at: usize, pool: &mut Pool) {
         if !self.entries[at].rest().is_empty() {
             return;
         }
         if let Some(entry) = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) } {
             self.load.take(entry.load);
-            buffers.give_back(entry.bytes);
+            pool.give_back(entry.bytes);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::clock::{ClockTime, Watch};
+use crate::collections::pool::Pool;
 use crate::model::with_seeds;
 use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
 use crate::wire::{Correlation, pack};
@@ -48,7 +49,7 @@ fn use_up(window: &mut Window, budget: &mut Budget) {
 
 struct Link {
     queue: SendQueue,
-    buffers: Buffers,
+    pool: Pool,
     window: Window,
     budget: Budget,
     watch: Watch,
@@ -73,7 +74,7 @@ impl Link {
         }
         Self {
             queue,
-            buffers: Buffers::default(),
+            pool: Pool::default(),
             window: window(crate::config::WINDOW_TCP_DEFAULT),
             budget: Budget::new(BUDGET),
             watch: Watch::start(ClockTime::START),
@@ -105,7 +106,7 @@ impl Link {
             Ok(())
         };
         if self.queue.packs(packed) || !self.queue.pass(packed, transmit).unwrap() {
-            self.queue.push(self.accepted, head, &slices, packed, &mut self.buffers);
+            self.queue.push(self.accepted, head, &slices, packed, &mut self.pool);
         }
         self.expected.push_back((head.to_vec(), parts));
     }
@@ -117,7 +118,7 @@ impl Link {
             return;
         };
         let serial = u64::from_be_bytes(*serial);
-        if self.queue.withdraw(serial, Correlation::new(serial).unwrap(), &mut self.buffers) {
+        if self.queue.withdraw(serial, Correlation::new(serial).unwrap(), &mut self.pool) {
             self.expected.remove(at);
         }
     }
@@ -125,7 +126,7 @@ impl Link {
     fn flush(&mut self) {
         let mut waiting = if self.queue.is_stuck() { self.queue.controls } else { Controls::default() };
         self.queue
-            .flush(Controls::default(), &mut self.buffers, |outgoing| {
+            .flush(Controls::default(), &mut self.pool, |_, outgoing| {
                 self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
                 match outgoing {
                     Outgoing::Control(kind) => {
@@ -158,18 +159,18 @@ impl Link {
         for (mut head, mut parts) in frame {
             if head == PIECE_HEAD {
                 match &mut self.assembly {
-                    Some(assembly) => assert!(assembly.add(&parts[0])),
+                    Some(assembly) => assert!(assembly.add(&parts[0], &mut self.pool)),
                     None => {
                         self.assembly = Some(Assembly::begin(
-                            Vec::new(),
                             &parts[0],
                             pack::read_preamble(&parts[0]).unwrap().2,
                             false,
+                            &mut self.pool,
                         ));
                     }
                 }
                 let Some(whole) = self.assembly.take_if(|it| it.is_complete()) else { continue };
-                let bytes = whole.into_bytes();
+                let bytes = whole.into_bytes(&mut self.pool);
                 let record = pack::cut(&bytes, 0).unwrap();
                 (head, parts) = (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect());
             }
@@ -287,7 +288,7 @@ fn a_queue_reports_a_lost_transport_to_its_caller() {
     let mut link = Link::new(true);
     link.send(vec![vec![1]]);
     assert_eq!(
-        link.queue.flush(Controls::default(), &mut link.buffers, |_| Err(Refusal::Lost)),
+        link.queue.flush(Controls::default(), &mut link.pool, |_, _| Err(Refusal::Lost)),
         Err(TransportLost)
     );
 }
@@ -393,19 +394,4 @@ fn a_ceiling_counts_as_the_limit_only_if_the_link_has_room() {
         link.flood(20_000, bytes_a_milli, round_trip.into(), 4_000);
         assert_eq!(link.window.is_limited, is_limited, "{bytes_a_milli} KB/s, {round_trip} ms");
     }
-}
-
-#[test]
-fn buffers_that_were_not_needed_between_two_trims_are_freed() {
-    let mut buffers = Buffers::default();
-    for bytes in [1 << 20, 2 << 20, 100] {
-        buffers.give_back(Vec::with_capacity(bytes));
-    }
-    buffers.trim();
-    let needed = buffers.take_for(1 << 20);
-    assert_eq!(needed.capacity(), 2 << 20);
-    buffers.give_back(needed);
-    buffers.trim();
-    assert!(buffers.has_excess());
-    assert_eq!([1 << 20, 1 << 20, 0].map(|bytes| buffers.take_for(bytes).capacity()), [2 << 20, 0, 0]);
 }

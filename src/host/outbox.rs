@@ -2,10 +2,9 @@
 
 use super::Answerable;
 use crate::error::SendError;
-use crate::protocol::closing::{confirmed_close, drain, half_close, host_state};
-use crate::protocol::fanout::publishing;
 use crate::protocol::receiving::intake;
-use crate::protocol::transfer::{confirmation, writable};
+use crate::protocol::tasks;
+use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing, session};
 use crate::requests::incoming::ReplyError;
 use crate::state::Core;
@@ -63,12 +62,9 @@ impl<'a> Outbox<'a> {
             intake::catch_up(self.core);
         }
         writable::emit_channels(self.core);
+        self.core.schedule.note_events(self.core.events.len());
         // A wake-up that nobody watches is free, and the check for input is a system call.
-        if !self.core.io.is_watched()
-            || self.core.has_pending_work()
-            || self.core.io.has_work()
-            || is_due_sooner(self.core)
-        {
+        if !self.core.io.is_watched() || is_due_sooner(self.core) {
             self.core.io.wake();
         }
     }
@@ -87,19 +83,8 @@ impl Drop for Outbox<'_> {
 }
 
 /// Returns whether a call between turns has made the next turn due earlier than the host knows.
-fn is_due_sooner(core: &Core) -> bool {
-    let due = [
-        core.requests.earliest(),
-        core.timers.retry_at(),
-        half_close::look_at(core),
-        flushing::retry_at(core),
-        confirmation::due_at(&core.sending),
-        host_state::leaves_at(core),
-        confirmed_close::due_at(&core.ends, &core.watch),
-        publishing::ends_at(&core.ends),
-        drain::due_at(core),
-        session::timers::due_at(core),
-    ];
-    let due = due.into_iter().flatten().min();
-    due.is_some_and(|due| core.schedule.reported.is_none_or(|told| due < told))
+fn is_due_sooner(core: &mut Core) -> bool {
+    tasks::next_due(core).is_some_and(|(due, _)| {
+        due <= core.watch.moment().now || core.schedule.reported.is_none_or(|told| due < told)
+    })
 }

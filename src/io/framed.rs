@@ -3,33 +3,29 @@
 
 use std::sync::Arc;
 
-use super::block::Block;
 use super::parts::{Frames, Parts};
+use crate::collections::pool::{Pool, ReadBuffer};
 use crate::wire::zmtp::{self, Message};
 
 /// Bytes that fill less than this part of a buffer are copied before they wait, so that they keep no large buffer
 /// alive.
 pub(super) const BUFFER_PARTS: usize = 4;
-/// The most memory for a copy that stays allocated for the next one.
-const OWN_BYTES_MAX: usize = 64 << 10;
-
-/// Bytes that were read from a socket. The socket's lane writes to them only while no record shares them.
-pub(super) type Buffer = Arc<Block>;
 
 #[derive(Debug, Default)]
 pub(super) struct Framed {
     /// The read buffer, in which the record begins at `at`. Without one, the record is in `own`.
-    buffer: Option<Buffer>,
+    buffer: Option<ReadBuffer>,
     at: usize,
-    own: Block,
+    own: Vec<u8>,
     pub(super) message: Message,
 }
 
 impl Framed {
     /// Makes the message at this place the record.
     #[inline]
-    pub(super) fn share(&mut self, buffer: &Buffer, at: usize, message: Message) {
+    pub(super) fn share(&mut self, buffer: &ReadBuffer, at: usize, message: Message, pool: &mut Pool) {
         if !self.buffer.as_ref().is_some_and(|shared| Arc::ptr_eq(shared, buffer)) {
+            self.clear(pool);
             self.buffer = Some(buffer.clone());
         }
         (self.at, self.message) = (at, message);
@@ -37,7 +33,7 @@ impl Framed {
 
     #[inline]
     fn bytes(&self) -> &[u8] {
-        &self.buffer.as_deref().unwrap_or(&self.own)[self.at..][..self.message.encoded]
+        &self.buffer.as_ref().map_or(&self.own, |buffer| buffer)[self.at..][..self.message.encoded]
     }
 
     /// Returns the head and the parts.
@@ -55,24 +51,23 @@ impl Framed {
     }
 
     /// Copies the record out of the read buffer, unless it fills a good part of it.
-    pub(super) fn set_aside(&mut self) {
+    pub(super) fn set_aside(&mut self, pool: &mut Pool) {
         let Self { buffer, at, own, message } = self;
         if let Some(buffer) = buffer.take_if(|buffer| message.encoded < buffer.len() / BUFFER_PARTS) {
-            own.clear();
+            *own = pool.take_exact(message.encoded);
             own.extend_from_slice(&buffer[std::mem::take(at)..][..message.encoded]);
+            pool.give_back_read(buffer);
         }
     }
 
     #[inline]
-    pub(super) fn own_bytes(&self) -> usize {
-        self.own.capacity()
-    }
-
-    #[inline]
-    pub(super) fn clear(&mut self) {
-        (self.buffer, self.at, self.message) = (None, 0, Message::default());
-        if self.own.capacity() > 2 * OWN_BYTES_MAX {
-            self.own = Block::default();
+    pub(super) fn clear(&mut self, pool: &mut Pool) {
+        (self.at, self.message) = (0, Message::default());
+        if let Some(buffer) = self.buffer.take() {
+            pool.give_back_read(buffer);
+        }
+        if self.own.capacity() > 0 {
+            pool.give_back(std::mem::take(&mut self.own));
         }
     }
 }

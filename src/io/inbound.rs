@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::calls::retry;
 use super::framed::Framed;
 use super::parts::{Frames, Parts};
+use crate::collections::pool::Pool;
 use crate::keys::PublicKey;
 use crate::wire::pack::{self, Packed};
 use crate::wire::zmtp;
@@ -98,6 +99,8 @@ pub(crate) enum Reading {
     /// No new record came. The socket delivered further frames of an earlier record that has too many frames,
     /// and the engine discarded them.
     PassedOver,
+    /// A step is over, and the next record is not whole yet.
+    Unfinished,
     /// Nothing was left to read.
     Nothing,
 }
@@ -224,9 +227,9 @@ impl Inbound {
     }
 
     /// Replaces the content by a copy of the records that are left in `other`.
-    pub(crate) fn copy_from(&mut self, other: &Self) {
+    pub(crate) fn copy_from(&mut self, other: &Self, pool: &mut Pool) {
         self.clear();
-        self.copies.reserve_exact(COPIES_BYTES.max(pack::FIRST_AT + other.left().bytes as usize));
+        self.copies = pool.take_exact(COPIES_BYTES.max(pack::FIRST_AT + other.left().bytes as usize));
         self.copies.extend_from_slice(&pack::BEGINNING);
         self.rest = Some(Rest { at: pack::FIRST_AT, records: 0, bytes: 0 });
         self.append(other);
@@ -251,24 +254,18 @@ impl Inbound {
     }
 
     /// Prepares a handled record for reuse: frees its frames if they have more than `bytes_max` bytes.
-    pub(crate) fn recycle(&mut self, bytes_max: usize) {
+    pub(crate) fn recycle(&mut self, bytes_max: usize, pool: &mut Pool) {
         self.begin(self.routed);
         self.forget_rest(bytes_max);
-        self.copies.shrink_to(COPIES_BYTES);
-        self.release();
-    }
-
-    /// Returns the memory that it keeps for the copy of a record of the direct transport.
-    #[inline]
-    pub(super) fn own_bytes(&self) -> usize {
-        self.framed.as_ref().map_or(0, |framed| framed.own_bytes())
+        pool.give_back(std::mem::take(&mut self.copies));
+        self.release(pool);
     }
 
     /// Lets go of the read buffer of the direct transport.
     #[inline]
-    pub(super) fn release(&mut self) {
+    pub(super) fn release(&mut self, pool: &mut Pool) {
         if let Some(framed) = &mut self.framed {
-            framed.clear();
+            framed.clear(pool);
         }
     }
 
@@ -280,10 +277,10 @@ impl Inbound {
     }
 
     /// Prepares the record for a hold.
-    pub(super) fn set_aside(&mut self, bytes_max: usize) {
+    pub(super) fn set_aside(&mut self, bytes_max: usize, pool: &mut Pool) {
         self.forget_rest(bytes_max);
         if let Some(framed) = &mut self.framed {
-            framed.set_aside();
+            framed.set_aside(pool);
         }
     }
 
@@ -331,7 +328,6 @@ impl Inbound {
     pub(crate) fn clear(&mut self) {
         self.messages.clear();
         self.begin(self.routed);
-        self.release();
     }
 
     /// Frees the messages of earlier records if they have more than `bytes_max` bytes. Call this before a

@@ -16,8 +16,8 @@ use crate::logs::{self, About, Level, anonymous};
 
 /// File descriptors that must stay free for the host when a lane is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
-/// The most wake-ups that one call of the system returns. After a full batch, [`Poller::wait`] calls it again.
-const EVENTS_PER_LOOK: usize = 256;
+/// The most wake-ups that one call of the system returns, and the same under a strict budget.
+const EVENTS_PER_POLL: [usize; 2] = [256, 64];
 const WAKER: Token = Token(usize::MAX);
 
 /// Ends an engine's [`wait`](crate::Engine::wait) from any thread. [`Engine::waker`](crate::Engine::waker) makes one.
@@ -58,9 +58,12 @@ enum Wakeup {
     Delivered,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Poller {
     poll: mio::Poll,
     wakeups: mio::Events,
+    /// The last poll has returned as many wake-ups as it can, so others may wait.
+    has_more: bool,
     signal: Arc<Signal>,
     wakeup: Wakeup,
     /// The engine has used the waker, and the poller has not reported it yet.
@@ -74,12 +77,13 @@ pub(super) struct Poller {
 }
 
 impl Poller {
-    pub(super) fn new() -> Result<Self, IoError> {
+    pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
         let poll = mio::Poll::new()?;
         let waker = mio::Waker::new(poll.registry(), WAKER)?;
         Ok(Self {
             poll,
-            wakeups: mio::Events::with_capacity(EVENTS_PER_LOOK),
+            wakeups: mio::Events::with_capacity(EVENTS_PER_POLL[usize::from(is_strict)]),
+            has_more: false,
             signal: Arc::new(Signal { waker, is_raised: AtomicBool::new(false) }),
             wakeup: Wakeup::Delivered,
             awake: false,
@@ -98,35 +102,42 @@ impl Poller {
     #[inline]
     pub(super) fn wait(
         &mut self,
-        mut timeout: Option<Duration>,
-        mut woken: impl FnMut(&Registry, &Event),
+        timeout: Option<Duration>,
+        mut woken: impl FnMut(&Event),
     ) -> Result<(), IoError> {
+        let had_more = std::mem::take(&mut self.has_more);
         if self.is_abandoned {
             return Ok(());
         }
         self.awake = self.awake && self.is_watched();
-        loop {
-            match self.poll.poll(&mut self.wakeups, timeout) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
-                polled => polled?,
-            }
-            let mut woke = 0;
-            for wakeup in &self.wakeups {
-                if wakeup.token() == WAKER {
-                    self.awake = false;
-                    if self.signal.is_raised.swap(false, Ordering::AcqRel) {
-                        self.wakeup = Wakeup::Found;
-                    }
-                } else {
-                    woken(self.poll.registry(), wakeup);
-                }
-                woke += 1;
-            }
-            if woke < EVENTS_PER_LOOK {
+        match self.poll.poll(&mut self.wakeups, timeout) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {
+                self.has_more = had_more;
                 return Ok(());
             }
-            timeout = Some(Duration::ZERO);
+            polled => polled?,
         }
+        let mut woke = 0;
+        for wakeup in &self.wakeups {
+            if wakeup.token() == WAKER {
+                self.awake = false;
+                if self.signal.is_raised.swap(false, Ordering::AcqRel) {
+                    self.wakeup = Wakeup::Found;
+                }
+            } else {
+                woken(wakeup);
+            }
+            woke += 1;
+        }
+        self.has_more = woke >= self.wakeups.capacity();
+        // The engine's own wake-up may be among those that wait. A host's edge-triggered poller needs a new one.
+        self.awake &= !self.has_more;
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn has_more(&self) -> bool {
+        self.has_more
     }
 
     #[inline]
@@ -209,4 +220,11 @@ pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
         }
     }
     true
+}
+
+/// Makes the kernel's table of file descriptors take `count` more, as far as the process may have them. In a process with
+/// threads, the call that makes it grow sleeps for some milliseconds.
+pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
+    let copies = (0..count).map_while(|_| registry.as_fd().try_clone_to_owned().ok());
+    drop(copies.collect::<Vec<_>>());
 }

@@ -33,8 +33,6 @@ const NO_SIGNAL: i32 = if cfg!(any(target_os = "linux", target_os = "android")) 
 /// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
 const EXHAUSTED: [i32; 4] =
     [12, 23, 24, if cfg!(any(target_os = "linux", target_os = "android")) { 105 } else { 55 }];
-/// After so many other errors of `accept` in a row, the fault is taken to be the listener's.
-const ACCEPT_ERRORS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(crate) enum Listener {
@@ -77,16 +75,16 @@ impl From<Family> for Stream {
     }
 }
 
-/// The result of one attempt to accept. `A` is the address of the other end.
-pub(crate) enum Accept<A = SocketAddr> {
-    Stream(Stream, A),
+/// Why an attempt to accept has brought no connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unaccepted {
     /// No connection waits.
     Empty,
     /// This connection has ended already. Others may wait.
     Gone,
     /// The process or the system lacks file descriptors or memory.
     Exhausted,
-    /// Every attempt fails for another reason. The listener must rest.
+    /// The attempt has failed for another reason.
     Failing,
 }
 
@@ -111,13 +109,14 @@ impl Listener {
         }
     }
 
-    pub(super) fn accept(&self) -> Accept<Option<SocketAddr>> {
-        accept_with(|| match self {
+    pub(super) fn accept(&self) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
+        match self {
             Self::Tcp(listener) => {
                 listener.accept().map(|(stream, remote)| (Family::Tcp(stream).into(), Some(remote)))
             }
             Self::Unix(listener) => listener.accept().map(|(stream, _)| (Family::Unix(stream).into(), None)),
-        })
+        }
+        .map_err(|error| unaccepted(&error))
     }
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
@@ -410,20 +409,14 @@ fn for_both_versions(at: SocketAddr) -> io::Result<TcpListener> {
     Ok(TcpListener::from_std(socket.into()))
 }
 
-/// Linux reports the network error of a waiting connection as an error of `accept`. The next one may be sound.
-fn accept_with<A>(mut accept: impl FnMut() -> io::Result<(Stream, A)>) -> Accept<A> {
-    for _ in 0..ACCEPT_ERRORS_MAX {
-        match accept() {
-            Ok((stream, remote)) => return Accept::Stream(stream, remote),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Accept::Empty,
-            Err(error) if error.raw_os_error().is_some_and(|it| EXHAUSTED.contains(&it)) => {
-                return Accept::Exhausted;
-            }
-            Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Accept::Gone,
-            Err(_) => {}
-        }
+/// Says what an error of `accept` means.
+fn unaccepted(error: &io::Error) -> Unaccepted {
+    match error.kind() {
+        ErrorKind::WouldBlock => Unaccepted::Empty,
+        ErrorKind::ConnectionAborted => Unaccepted::Gone,
+        _ if error.raw_os_error().is_some_and(|it| EXHAUSTED.contains(&it)) => Unaccepted::Exhausted,
+        _ => Unaccepted::Failing,
     }
-    Accept::Failing
 }
 
 fn interest(wants_room: bool) -> Interest {
@@ -467,19 +460,13 @@ mod tests {
         }
     }
 
-    fn after(errors: impl IntoIterator<Item = Errno>) -> Accept<()> {
-        let mut errors = errors.into_iter();
-        accept_with(|| Err(errors.next().unwrap_or(Errno::AGAIN).into()))
-    }
-
     #[test]
     fn only_a_lack_of_descriptors_or_memory_is_exhaustion() {
         for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM] {
-            assert!(matches!(after([errno]), Accept::Exhausted), "{errno}");
+            assert_eq!(unaccepted(&errno.into()), Unaccepted::Exhausted, "{errno}");
         }
         for errno in [Errno::PROTO, Errno::NETDOWN, Errno::HOSTUNREACH, Errno::PERM, Errno::INTR] {
-            assert!(matches!(after([errno; 3]), Accept::Empty), "{errno}");
-            assert!(matches!(after(std::iter::repeat(errno)), Accept::Failing), "{errno}");
+            assert_eq!(unaccepted(&errno.into()), Unaccepted::Failing, "{errno}");
         }
     }
 }

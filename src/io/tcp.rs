@@ -4,53 +4,53 @@
 use std::io;
 use std::net::SocketAddr;
 
-use mio::{Registry, Token};
+use mio::Token;
 
+use super::acceptor::Owner;
 use super::error::IoError;
-pub(crate) use super::stream::{Accept, Listener, Stream};
+use super::shared::Shared;
+use super::stream::Listener;
+pub(crate) use super::stream::{Stream, Unaccepted};
+use crate::clock::ClockTime;
+use crate::collections::slots::Key;
 
 /// The poller tokens of these sockets. Those of lanes lie below, and the few others above.
 const FIRST_TOKEN: usize = 1 << (usize::BITS - 2);
 
 /// What the poller reports of a socket. The number is the one that the socket was opened with.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Wakeup {
-    Listener(u32),
-    Stream { number: u32, is_readable: bool, has_ended: bool },
+pub(crate) struct Wakeup {
+    pub(crate) number: u32,
+    pub(crate) is_readable: bool,
+    pub(crate) has_ended: bool,
 }
 
 impl Wakeup {
     pub(super) fn of(event: &mio::event::Event) -> Option<Self> {
-        let token = event.token().0.checked_sub(FIRST_TOKEN).filter(|token| *token < FIRST_TOKEN)?;
-        let (number, has_ended) = ((token >> 1) as u32, event.is_read_closed() || event.is_error());
-        Some(if token & 1 == 1 {
-            Self::Listener(number)
-        } else {
-            Self::Stream { number, is_readable: event.is_readable() || has_ended, has_ended }
-        })
+        let number = event.token().0.checked_sub(FIRST_TOKEN).filter(|token| *token < FIRST_TOKEN)? as u32;
+        let has_ended = event.is_read_closed() || event.is_error();
+        Some(Self { number, is_readable: event.is_readable() || has_ended, has_ended })
     }
 }
 
 /// The right to open and close sockets in the poller.
-pub(crate) struct Tcp<'a>(pub(super) &'a Registry);
+pub(crate) struct Tcp<'a>(pub(super) &'a mut Shared);
 
 impl Tcp<'_> {
-    pub(crate) fn listen(&self, at: SocketAddr, number: u32) -> Result<(Listener, SocketAddr), IoError> {
-        let (mut listener, bound) = Listener::at_port(at)?;
-        listener.watch(self.0, Token(FIRST_TOKEN | (number as usize) << 1 | 1))?;
-        Ok((listener, bound))
+    /// Listens for the listener of sessions with this key. Returns the key among the acceptors, and the address.
+    pub(crate) fn listen(&mut self, at: SocketAddr, origin: Key) -> Result<(Key, SocketAddr), IoError> {
+        let (listener, bound) = Listener::at_port(at)?;
+        Ok((self.0.acceptors.add(self.0.poller.registry(), listener, Owner::Sessions(origin))?, bound))
     }
 
-    pub(crate) fn accept(&self, listener: &Listener, number: u32) -> Accept {
-        match listener.accept() {
-            Accept::Stream(stream, Some(remote)) => {
-                self.watch(stream, number).map_or(Accept::Gone, |stream| Accept::Stream(stream, remote))
-            }
-            Accept::Stream(_, None) | Accept::Gone => Accept::Gone,
-            Accept::Empty => Accept::Empty,
-            Accept::Exhausted => Accept::Exhausted,
-            Accept::Failing => Accept::Failing,
-        }
+    pub(crate) fn accept(
+        &mut self,
+        listener: Key,
+        number: u32,
+        now: ClockTime,
+    ) -> Result<(Stream, SocketAddr), Unaccepted> {
+        let (stream, remote) = self.0.acceptors.accept(listener, now)?;
+        self.watch(stream, number).ok().zip(remote).ok_or(Unaccepted::Gone)
     }
 
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
@@ -59,15 +59,15 @@ impl Tcp<'_> {
     }
 
     fn watch(&self, mut stream: Stream, number: u32) -> io::Result<Stream> {
-        stream.watch(self.0, Token(FIRST_TOKEN | (number as usize) << 1), true)?;
+        stream.watch(self.0.registry(), Token(FIRST_TOKEN | number as usize), true)?;
         Ok(stream)
     }
 
     pub(crate) fn close(&self, stream: Stream) {
-        stream.close(self.0);
+        stream.close(self.0.registry());
     }
 
-    pub(crate) fn close_listener(&self, listener: Listener) {
-        listener.close(self.0);
+    pub(crate) fn close_listener(&mut self, listener: Key) {
+        self.0.acceptors.close(self.0.poller.registry(), listener);
     }
 }

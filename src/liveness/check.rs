@@ -6,12 +6,13 @@ use std::num::NonZeroU32;
 use super::ring::Links;
 use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
+use std::time::Duration;
 
 /// A verdict needs this many probes without an answer (contract §2). `Liveness::next_lacking` sends an extra probe
 /// for a skipped grid point. That probe counts, too. An extra probe of `Liveness::probe_now` does not count.
 pub(super) const PROBES_BEFORE_VERDICT: u8 = (PEER_DEADLINE.as_secs() / CHECK_INTERVAL.as_secs()) as u8;
 // A check fits one cache line.
-const _: () = assert!(size_of::<Check>() == 64);
+const _: () = assert!(size_of::<Check>() <= 64);
 
 /// The state of a connection's outstanding probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +45,6 @@ pub(super) enum Duty {
 /// The state of a check.
 #[derive(Debug)]
 pub(super) struct Check {
-    /// The next grid point. Unused if the check sends nothing.
-    pub(super) due: ClockTime,
     /// The earliest watched time at which this check can get a verdict.
     pub(super) deadline: WatchTime,
     /// The time at which the wait for the next look started. Set after a look that found no evidence. The
@@ -53,7 +52,9 @@ pub(super) struct Check {
     pub(super) suspected: Option<ClockTime>,
     /// The mark of a look that has begun and is incomplete.
     pub(super) look: Option<NonZeroU32>,
-    pub(super) links: [Links; 2],
+    pub(super) links: Links,
+    /// How long the first unanswered probe waited for this engine's budget. The peer gets that much more time.
+    pub(super) delay: Duration,
     pub(super) generation: u32,
     /// The number of this check's newest probe id. Each new id gets the next number.
     pub(super) sequence: u32,
@@ -96,9 +97,9 @@ impl Check {
         self.id()
     }
 
-    /// Closes the interval that ends at the grid point `self.due`, and counts what happened to its probe. If
+    /// Closes the interval that ends at the grid point `point`, and counts what happened to its probe. If
     /// the host must be warned, returns how many probes were missed.
-    pub(super) fn close_point(&mut self, watching_since: ClockTime) -> Option<u8> {
+    pub(super) fn close_point(&mut self, point: ClockTime, watching_since: ClockTime) -> Option<u8> {
         match self.duty {
             Duty::Probe(Probe::Owed { .. } | Probe::Handed { .. }) => {
                 self.probed = self.probed.saturating_add(1);
@@ -106,7 +107,8 @@ impl Check {
                 None
             }
             Duty::Probe(Probe::Taken { at_once: true })
-                if watching_since.plus(CHECK_INTERVAL) <= self.due =>
+                if watching_since.plus(CHECK_INTERVAL) <= point
+                    && (self.probed > 1 || self.delay < SECOND_LOOK) =>
             {
                 self.missed = self.missed.saturating_add(1);
                 (self.missed < PROBES_BEFORE_VERDICT).then_some(self.missed)
@@ -142,7 +144,8 @@ impl Check {
     }
 
     pub(super) fn may_be_judged(&self, watched: WatchTime) -> bool {
-        watched >= self.deadline && (self.duty == Duty::Hear || self.probed >= PROBES_BEFORE_VERDICT)
+        watched >= self.deadline.plus(self.delay)
+            && (self.duty == Duty::Hear || self.probed >= PROBES_BEFORE_VERDICT)
     }
 
     pub(super) fn silence(&self, look: Look) -> Silence {

@@ -10,8 +10,7 @@
 //! * a publisher of this engine that sends beacons.
 //!
 //! Sending follows clock time. A check that sends probes or beacons sends one every 5 s from its start. These
-//! times are its grid points. All such checks are in a ring, the grid, in the order of their next grid point.
-//! The head of the ring is the check that sends next. After it has sent, it becomes the tail.
+//! times are its grid points. All such checks are in a heap, the grid, by their next grid point.
 //!
 //! Judging follows watched time. Every deadline is "watched + 15 s", so checks expire in the order in which
 //! they were armed. The ring `armed` has that order, so it is a queue of deadlines.
@@ -42,8 +41,9 @@ use std::time::Duration;
 use slab::Slab;
 
 use crate::clock::{ClockTime, Moment, WATCH_AGAIN, WATCH_STEP};
+use crate::collections::timer_heap::TimerHeap;
 use check::{Check, Duty, PROBES_BEFORE_VERDICT, Probe};
-use ring::{Axis, CheckRing, Links};
+use ring::{CheckRing, Links};
 
 /// The interval of probes on every connection, and of beacons from every publisher: 5 s of clock time. No
 /// setting changes it (contract §2).
@@ -56,11 +56,9 @@ pub const SECOND_LOOK: Duration = Duration::from_millis(50);
 /// A connection is late when at most this much watched time is left until its deadline. Its last evidence is
 /// then at least 6 s old: an interval and a watch step. So an answer or a beacon is missing.
 const LATE: Duration = Duration::from_secs(9);
-/// A turn can always send this many due probes and beacons. The rest may wait for the next turn.
-pub(crate) const PROBES_PER_TURN_MIN: usize = 64;
-/// A turn passes at most this many verdicts. The rest waits for the next turn.
-pub(crate) const VERDICTS_PER_TURN_MAX: usize = 256;
 
+/// To find the time of the next look, so many checks whose looks could not be completed are passed over.
+const PASSED_MAX: usize = 16;
 /// How many looks a verdict needs if some of the time between them was unwatched.
 const LOOKS_ACROSS_GAPS: u8 = 3;
 /// The highest generation of a check. It is not the generation of a peer's process. This limit keeps every
@@ -181,33 +179,21 @@ pub(crate) enum Why {
     Watch,
 }
 
-/// A turn's walk round the grid.
-#[derive(Debug)]
-pub(crate) struct DueRound {
-    moment: Moment,
-    left: usize,
-}
-
 /// All checks of one engine.
 #[derive(Debug)]
 pub(crate) struct Liveness {
     checks: Slab<Check>,
     generation: u32,
-    /// Checks that send probes or beacons, in the order of `due`. The head is next.
-    grid: CheckRing,
-    /// New checks. Their first probe or beacon goes out when they begin. When a new check begins, other
-    /// checks may already be due. The new check joins the grid after all of those have sent.
-    fresh: CheckRing,
+    /// The next grid point of each check that sends probes or beacons, and its generation, which puts older checks first.
+    grid: TimerHeap<(ClockTime, u32)>,
     /// Checks with a deadline that are not suspects, in the order of `deadline`.
     armed: CheckRing,
     /// Suspects, in the order of `suspected`.
     suspects: CheckRing,
-    /// Whether the grid is out of order. This begins when a probe or beacon is 5 s late or more. It ends when
-    /// the engine has gone through the whole grid once.
-    disordered: bool,
+    /// The check that the pass of looks comes to next: first the suspects, then the others.
+    cursor: Option<u32>,
     /// Checks that had too few probes at their deadline. Each gets an extra probe outside the grid.
     lacking: Vec<CheckKey>,
-    scratch: Vec<u32>,
 }
 
 impl Liveness {
@@ -215,18 +201,22 @@ impl Liveness {
         Self {
             checks: Slab::new(),
             generation: 0,
-            grid: CheckRing::new(Axis::Probes),
-            fresh: CheckRing::new(Axis::Probes),
-            armed: CheckRing::new(Axis::Deadlines),
-            suspects: CheckRing::new(Axis::Deadlines),
-            disordered: false,
+            grid: TimerHeap::new(),
+            armed: CheckRing::EMPTY,
+            suspects: CheckRing::EMPTY,
+            cursor: None,
             lacking: Vec::new(),
-            scratch: Vec::new(),
         }
     }
 
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.checks.reserve(count);
+        self.grid.reserve(count);
+    }
+
     /// Returns how many checks exist.
-    pub(crate) fn len(&self) -> usize {
+    #[cfg(test)]
+    fn len(&self) -> usize {
         self.checks.len()
     }
 
@@ -235,7 +225,6 @@ impl Liveness {
     pub(crate) fn begin(&mut self, owner: u32, moment: &Moment) -> (CheckKey, u64) {
         let key = self.insert(owner, Duty::Probe(Probe::Answered), moment);
         let id = self.checks[key.index as usize].probe();
-        self.fresh.join(&mut self.checks, key.index);
         self.armed.join(&mut self.checks, key.index);
         (key, id)
     }
@@ -250,9 +239,7 @@ impl Liveness {
     /// Adds a check for a publisher that this engine opened. The check's grid points count from now. The
     /// caller must send the first beacon at once.
     pub(crate) fn beacon(&mut self, owner: u32, moment: &Moment) -> CheckKey {
-        let key = self.insert(owner, Duty::Beacon, moment);
-        self.fresh.join(&mut self.checks, key.index);
-        key
+        self.insert(owner, Duty::Beacon, moment)
     }
 
     /// Ends a check. Returns whether it still existed.
@@ -330,6 +317,7 @@ impl Liveness {
         check.probed = 0;
         check.missed = 0;
         check.refused = false;
+        check.delay = Duration::ZERO;
         self.rearm(key.index, moment);
         true
     }
@@ -341,46 +329,35 @@ impl Liveness {
         }
     }
 
-    /// Begins the turn's probes and beacons: all that are due by `moment.now`, up to a limit. The limit grows
-    /// with the time since the last turn, so every check can still send every 5 s.
-    pub(crate) fn begin_due(&mut self, moment: &Moment) -> DueRound {
-        self.admit_fresh();
-        let Some(late) = self.grid.head().and_then(|head| moment.now.past(self.checks[head as usize].due))
-        else {
-            return DueRound { moment: *moment, left: 0 };
-        };
-        if late >= CHECK_INTERVAL {
-            // The whole grid is due. Missed points are skipped, and that breaks the order. The end of this
-            // round restores it.
-            self.disordered = true;
-        }
-        let left = if self.disordered { self.len() } else { asks_per_turn(self.len(), moment.gap) };
-        DueRound { moment: *moment, left }
+    /// Returns the earliest grid point.
+    #[inline]
+    pub(crate) fn probes_at(&self) -> Option<ClockTime> {
+        self.grid.first().map(|((at, _), _)| at)
     }
 
-    /// Returns the next probe or beacon to send, or `None` when the round is over.
-    pub(crate) fn next_due(&mut self, round: &mut DueRound) -> Option<Due> {
-        let Moment { now, watching_since, .. } = round.moment;
-        self.admit_fresh();
-        let Some(head) = self.grid.head() else { return self.next_lacking(&round.moment) };
-        let check = &mut self.checks[head as usize];
-        if check.due > now || round.left == 0 {
-            if self.disordered {
-                self.restore_order();
-            }
-            return self.next_lacking(&round.moment);
-        }
-        round.left -= 1;
-        self.grid.rotate(&self.checks);
-        let check = &mut self.checks[head as usize];
-        let missed = check.close_point(watching_since);
-        check.due = next_point(check.due, now);
-        let owner = check.owner;
+    /// Returns whether [`Liveness::next_due`] may have a probe or a beacon.
+    #[inline]
+    pub(crate) fn has_due(&self, now: ClockTime) -> bool {
+        self.probes_at().is_some_and(|at| at <= now) || !self.lacking.is_empty()
+    }
+
+    /// Returns the next probe or beacon to send. The earliest grid point has `waited` so long since the first turn that
+    /// could have sent its probe.
+    pub(crate) fn next_due(&mut self, moment: &Moment, waited: Duration) -> Option<Due> {
+        let Some(((point, generation), index)) = self.grid.first().filter(|((at, _), _)| *at <= moment.now)
+        else {
+            return self.next_lacking(moment);
+        };
+        self.grid.set(index, (next_point(point, moment.now), generation));
+        let check = &mut self.checks[index as usize];
+        let (missed, owner) = (check.close_point(point, moment.watching_since), check.owner);
         if check.duty == Duty::Beacon {
             return Some(Due::Beacon { owner });
         }
-        let key = CheckKey { index: head, generation: check.generation };
-        Some(Due::Probe { key, owner, id: check.probe(), missed })
+        if check.probed == 0 {
+            check.delay = waited.min(WATCH_STEP);
+        }
+        Some(Due::Probe { key: CheckKey { index, generation }, owner, id: check.probe(), missed })
     }
 
     /// Returns the next extra probe outside the grid. The wait for the next look starts again, so the peer
@@ -388,7 +365,7 @@ impl Liveness {
     fn next_lacking(&mut self, moment: &Moment) -> Option<Due> {
         while let Some(key) = self.lacking.pop() {
             let Some(check) = self.find_mut(key) else { continue };
-            if check.due <= moment.now || !check.lacks_probe(moment) {
+            if !check.lacks_probe(moment) {
                 continue;
             }
             let (owner, id) = (check.owner, check.probe());
@@ -405,26 +382,72 @@ impl Liveness {
         None
     }
 
-    /// Looks at the lanes of all checks whose evidence is missing. A first look makes a suspect, a second
-    /// look a verdict. Returns whether more verdicts wait for the next turn.
+    /// Begins a pass of looks at the lanes of all checks whose evidence is missing, unless one is under way. Call this once
+    /// in each turn, after the probes.
+    #[inline]
+    pub(crate) fn begin_looks(&mut self, moment: &Moment) {
+        if self.cursor.is_none() {
+            self.go_to(self.suspects.head(), moment);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_looking(&self) -> bool {
+        self.cursor.is_some()
+    }
+
+    /// Takes the next look of the pass. A first look makes a suspect, a second look a verdict.
     ///
-    /// Call this once per turn, after the probes were sent. `look` gets the owner. If an earlier look has
-    /// begun and is not complete, `look` also gets the number from its [`Look::Begun`].
+    /// `look` gets the owner. If an earlier look has begun and is not complete, `look` also gets the number from its
+    /// [`Look::Begun`].
     pub(crate) fn judge(
         &mut self,
         moment: &Moment,
         look: impl Fn(u32, Option<NonZeroU32>) -> Look,
-        verdicts: &mut Vec<Verdict>,
-    ) -> bool {
-        let more = self.look_again(moment, &look, verdicts);
-        self.look_first(moment, &look);
-        more
+    ) -> Option<Verdict> {
+        // Answers and ends may have moved the cursor to a check that needs no look.
+        self.go_to(self.cursor, moment);
+        let index = self.cursor?;
+        self.cursor = self.behind(index);
+        let check = &mut self.checks[index as usize];
+        let seen = check.look(&look)?;
+        if let Some(suspected) = check.suspected {
+            return self.look_again(index, seen, suspected, moment);
+        }
+        check.looks = 1;
+        self.suspect(index, moment);
+        self.note_lacking(index, moment);
+        None
+    }
+
+    /// Sets the cursor to a check. Each ring is in the order of time, so the first check that needs no look ends it.
+    #[inline]
+    fn go_to(&mut self, index: Option<u32>, moment: &Moment) {
+        let is_recent = |index: &u32| {
+            self.checks[*index as usize].suspected.is_some_and(|at| moment.now.since(at) < SECOND_LOOK)
+        };
+        let index = index.filter(|index| !is_recent(index)).or(self.armed.head());
+        self.cursor = index.filter(|index| self.checks[*index as usize].is_near_deadline(moment));
+    }
+
+    /// Returns the check that a pass comes to after this one.
+    fn behind(&self, index: u32) -> Option<u32> {
+        match self.checks[index as usize].suspected {
+            Some(_) => self.suspects.after(&self.checks, index).or(self.armed.head()),
+            None => self.armed.after(&self.checks, index),
+        }
+    }
+
+    fn leave_ring(&mut self, index: u32) {
+        if self.cursor == Some(index) {
+            self.cursor = self.behind(index);
+        }
+        ring::leave([&mut self.armed, &mut self.suspects], &mut self.checks, index);
     }
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` if there is nothing to send
     /// and no peer to judge.
     pub(crate) fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let probe = |ring: &CheckRing| ring.head().map(|head| (self.checks[head as usize].due, Why::Probe));
         let look = |at: ClockTime| {
             let again = moment.now.plus(WATCH_AGAIN);
             if at <= again { (at, Why::Look) } else { (again, Why::Watch) }
@@ -434,65 +457,34 @@ impl Liveness {
             _ => one.or(other),
         };
         let looks = earlier(self.first_look(moment).map(look), self.second_look(moment).map(look));
-        earlier(earlier(probe(&self.grid), probe(&self.fresh)), looks)
+        earlier(self.probes_at().map(|at| (at, Why::Probe)), looks)
     }
 
-    /// Does the turn's second looks. Returns whether more verdicts wait for the next turn.
+    /// Draws the conclusion from a complete look at a suspect.
     fn look_again(
         &mut self,
+        index: u32,
+        seen: Look,
+        suspected: ClockTime,
         moment: &Moment,
-        look: &impl Fn(u32, Option<NonZeroU32>) -> Look,
-        verdicts: &mut Vec<Verdict>,
-    ) -> bool {
-        let most = verdicts.len() + VERDICTS_PER_TURN_MAX;
-        let mut next = self.suspects.head();
-        while let Some(index) = next {
-            let check = &mut self.checks[index as usize];
-            let suspected = check.suspected.unwrap_or(moment.now);
-            if moment.now.since(suspected) < SECOND_LOOK {
-                return false;
-            }
-            let unwatched = suspected < moment.watching_since;
-            next = self.suspects.after(&self.checks, index);
-            let check = &mut self.checks[index as usize];
-            let Some(seen) = check.look(look) else { continue };
-            let looks = if unwatched { check.looks + 1 } else { LOOKS_ACROSS_GAPS };
-            if looks >= LOOKS_ACROSS_GAPS && check.may_be_judged(moment.watched) {
-                if verdicts.len() == most {
-                    return true;
-                }
-                verdicts.push(Verdict { owner: check.owner, silence: check.silence(seen) });
-                self.remove(index);
-                continue;
-            }
-            self.note_lacking(index, moment);
-            if unwatched {
-                // Unwatched time lies between the two looks. The whole process may have been stopped then,
-                // and libzmq's I/O thread may still have the answer. So the wait for the next look starts
-                // again. This happens a limited number of times, so that a host with only slow turns gets its
-                // verdicts, too.
-                self.checks[index as usize].looks = looks.min(LOOKS_ACROSS_GAPS);
-                self.suspect(index, moment);
-            }
+    ) -> Option<Verdict> {
+        let (check, unwatched) = (&self.checks[index as usize], suspected < moment.watching_since);
+        let looks = if unwatched { check.looks + 1 } else { LOOKS_ACROSS_GAPS };
+        if looks >= LOOKS_ACROSS_GAPS && check.may_be_judged(moment.watched) {
+            let verdict = Verdict { owner: check.owner, silence: check.silence(seen) };
+            self.remove(index);
+            return Some(verdict);
         }
-        false
-    }
-
-    /// Does the turn's first looks.
-    fn look_first(&mut self, moment: &Moment, look: &impl Fn(u32, Option<NonZeroU32>) -> Look) {
-        let mut next = self.armed.head();
-        while let Some(index) = next {
-            next = self.armed.after(&self.checks, index);
-            let check = &mut self.checks[index as usize];
-            if !check.is_near_deadline(moment) {
-                return;
-            }
-            if check.look(look).is_some() {
-                check.looks = 1;
-                self.suspect(index, moment);
-                self.note_lacking(index, moment);
-            }
+        self.note_lacking(index, moment);
+        if unwatched {
+            // Unwatched time lies between the two looks. The whole process may have been stopped then,
+            // and libzmq's I/O thread may still have the answer. So the wait for the next look starts
+            // again. This happens a limited number of times, so that a host with only slow turns gets its
+            // verdicts, too.
+            self.checks[index as usize].looks = looks.min(LOOKS_ACROSS_GAPS);
+            self.suspect(index, moment);
         }
+        None
     }
 
     fn note_lacking(&mut self, index: u32, moment: &Moment) {
@@ -504,83 +496,51 @@ impl Liveness {
 
     /// Makes a check a suspect after a look without evidence. The wait for the next look starts now.
     fn suspect(&mut self, index: u32, moment: &Moment) {
+        self.leave_ring(index);
         self.checks[index as usize].suspected = Some(moment.now);
-        ring::leave([&mut self.armed, &mut self.suspects], &mut self.checks, index);
         self.suspects.join(&mut self.checks, index);
     }
 
     /// Returns when the next first look is possible, if all time until then is watched.
     fn first_look(&self, moment: &Moment) -> Option<ClockTime> {
-        let mut next = self.armed.head();
-        let mut passed = None;
-        while let Some(index) = next {
-            let until = self.checks[index as usize].deadline.since(moment.watched.plus(SECOND_LOOK));
-            if !until.is_zero() {
-                return Some(moment.now.plus(until.min(passed.unwrap_or(until))));
-            }
-            // The engine has not completed a first look at this check's lane: try again soon.
-            passed = Some(SECOND_LOOK);
-            next = self.armed.after(&self.checks, index);
-        }
-        passed.map(|span| moment.now.plus(span))
+        self.next_look(&self.armed, moment, |check| check.deadline.since(moment.watched.plus(SECOND_LOOK)))
     }
 
     /// Returns when the next second look is possible, if all time until then is watched.
     fn second_look(&self, moment: &Moment) -> Option<ClockTime> {
-        let mut next = self.suspects.head();
-        let mut passed = None;
-        while let Some(index) = next {
-            let check = &self.checks[index as usize];
-            let looked = check.suspected.map_or(Duration::ZERO, |at| moment.now.since(at));
-            // When this wait ends, the deadline has passed, too, because a first look comes at most
-            // `SECOND_LOOK` before the deadline.
-            let until = SECOND_LOOK.saturating_sub(looked);
-            if !until.is_zero() {
-                return Some(moment.now.plus(until.min(passed.unwrap_or(until))));
-            }
-            // The engine has not completed a second look at this check's lane, or has not sent the check's
-            // third probe yet, or the turn has reached its limit of verdicts: try again soon.
-            passed = Some(SECOND_LOOK);
-            next = self.suspects.after(&self.checks, index);
-        }
-        passed.map(|span| moment.now.plus(span))
+        // When this wait ends, the deadline has passed, too, because a first look comes at most `SECOND_LOOK` before it.
+        let looked = |check: &Check| check.suspected.map_or(Duration::ZERO, |at| moment.now.since(at));
+        self.next_look(&self.suspects, moment, |check| SECOND_LOOK.saturating_sub(looked(check)))
     }
 
-    /// Moves new checks to the tail of the grid. When a new check begins, other checks may be due. The new
-    /// check waits until all of those have sent, and then moves. This keeps the grid in order.
-    fn admit_fresh(&mut self) {
-        while let Some(index) = self.fresh.head() {
-            let began_before_cursor = self.grid.head().is_none_or(|head| {
-                self.checks[index as usize].due < self.checks[head as usize].due.plus(CHECK_INTERVAL)
-            });
-            if !began_before_cursor && !self.disordered {
-                return;
-            }
-            ring::leave([&mut self.fresh], &mut self.checks, index);
-            self.grid.join(&mut self.checks, index);
+    /// Returns when the first check of a ring needs a look. `until` returns how long that is for one check.
+    #[inline]
+    fn next_look(
+        &self,
+        ring: &CheckRing,
+        moment: &Moment,
+        until: impl Fn(&Check) -> Duration,
+    ) -> Option<ClockTime> {
+        let first = ring.head()?;
+        let mut wait = until(&self.checks[first as usize]);
+        if wait.is_zero() {
+            // Its look is not complete, or its third probe has not left yet: try again soon.
+            let others =
+                std::iter::successors(Some(first), |index| ring.after(&self.checks, *index)).take(PASSED_MAX);
+            let next = others.map(|index| until(&self.checks[index as usize])).find(|wait| !wait.is_zero());
+            wait = next.map_or(SECOND_LOOK, |next| next.min(SECOND_LOOK));
         }
-    }
-
-    /// Sorts the grid by grid points again, after the engine has gone through the whole grid once.
-    fn restore_order(&mut self) {
-        let mut members = std::mem::take(&mut self.scratch);
-        self.grid.take(&mut self.checks, &mut members);
-        members.sort_by_key(|&index| self.checks[index as usize].due);
-        for index in members.drain(..) {
-            self.grid.join(&mut self.checks, index);
-        }
-        self.scratch = members;
-        self.disordered = false;
+        Some(moment.now.plus(wait))
     }
 
     fn insert(&mut self, owner: u32, duty: Duty, moment: &Moment) -> CheckKey {
         self.generation = if self.generation == GENERATION_MAX { 1 } else { self.generation + 1 };
         let index = self.checks.insert(Check {
-            due: moment.now.plus(CHECK_INTERVAL),
             deadline: moment.watched.plus(PEER_DEADLINE),
             suspected: None,
             look: None,
-            links: [Links::LOOSE; 2],
+            links: Links::LOOSE,
+            delay: Duration::ZERO,
             generation: self.generation,
             sequence: 0,
             owner,
@@ -590,6 +550,9 @@ impl Liveness {
             refused: false,
             looks: 0,
         });
+        if duty != Duty::Hear {
+            self.grid.set(index as u32, (moment.now.plus(CHECK_INTERVAL), self.generation));
+        }
         CheckKey { index: index as u32, generation: self.generation }
     }
 
@@ -620,23 +583,22 @@ impl Liveness {
                 .map(|index| &self.checks[index as usize])
                 .collect::<Vec<_>>()
         };
-        let (grid, fresh) = (walk(&self.grid), walk(&self.fresh));
+
         let (armed, suspects) = (walk(&self.armed), walk(&self.suspects));
-        assert!(self.disordered || grid.is_sorted_by_key(|check| check.due));
-        assert!(fresh.is_sorted_by_key(|check| check.due));
+
         assert!(armed.is_sorted_by_key(|check| check.deadline));
         assert!(suspects.is_sorted_by_key(|check| check.suspected));
         assert!(armed.iter().all(|check| check.suspected.is_none()));
         assert!(suspects.iter().all(|check| check.suspected.is_some()));
         let count =
             |wants: fn(Duty) -> bool| self.checks.iter().filter(|(_, check)| wants(check.duty)).count();
-        assert_eq!(grid.len() + fresh.len(), count(|duty| duty != Duty::Hear));
+        assert_eq!(self.grid.len(), count(|duty| duty != Duty::Hear));
         assert_eq!(armed.len() + suspects.len(), count(|duty| duty != Duty::Beacon));
     }
 
     /// Handles evidence: restarts the deadline and clears a suspicion.
     fn rearm(&mut self, index: u32, moment: &Moment) {
-        ring::leave([&mut self.armed, &mut self.suspects], &mut self.checks, index);
+        self.leave_ring(index);
         let check = &mut self.checks[index as usize];
         check.deadline = moment.watched.plus(PEER_DEADLINE);
         check.suspected = None;
@@ -646,19 +608,10 @@ impl Liveness {
     }
 
     fn remove(&mut self, index: u32) {
-        ring::leave([&mut self.grid, &mut self.fresh], &mut self.checks, index);
-        ring::leave([&mut self.armed, &mut self.suspects], &mut self.checks, index);
+        self.grid.remove(index);
+        self.leave_ring(index);
         self.checks.remove(index as usize);
     }
-}
-
-/// Returns how many probes and beacons one turn may send. `gap` is the time since the last turn. After a gap
-/// of 1 s, a turn may send for just over a fifth of all checks, rounded up. It may always send
-/// [`PROBES_PER_TURN_MIN`].
-fn asks_per_turn(checks: usize, gap: Duration) -> usize {
-    let whole = CHECK_INTERVAL.as_micros() as u64;
-    let gap = (gap.as_micros() as u64 + 1).min(whole);
-    PROBES_PER_TURN_MIN.max((checks as u64 * gap).div_ceil(whole) as usize)
 }
 
 /// Returns the first grid point after `now`. `due` is a grid point of the same check. Missed points are

@@ -65,8 +65,7 @@ impl Rig {
     /// Does the due work of a turn at the current moment.
     fn work(&mut self, takes: impl Fn(u32) -> bool, look: impl Fn(u32) -> Look) -> Did {
         let mut did = Did::default();
-        let mut round = self.liveness.begin_due(&self.moment);
-        while let Some(due) = self.liveness.next_due(&mut round) {
+        while let Some(due) = self.liveness.next_due(&self.moment, Duration::ZERO) {
             match due {
                 Due::Beacon { owner } => did.beacons.push(owner),
                 Due::Probe { key, owner, id, missed } => {
@@ -80,11 +79,20 @@ impl Rig {
                 }
             }
         }
-        let mut verdicts = Vec::new();
-        self.liveness.judge(&self.moment, |owner, _| look(owner), &mut verdicts);
+        let verdicts = self.judge(|owner, _| look(owner));
         did.verdicts = verdicts.iter().map(|verdict| (verdict.owner, verdict.silence)).collect();
         self.liveness.verify();
         did
+    }
+
+    /// Takes a whole pass of looks.
+    fn judge(&mut self, look: impl Fn(u32, Option<NonZeroU32>) -> Look) -> Vec<Verdict> {
+        let mut verdicts = Vec::new();
+        self.liveness.begin_looks(&self.moment);
+        while self.liveness.is_looking() {
+            verdicts.extend(self.liveness.judge(&self.moment, &look));
+        }
+        verdicts
     }
 
     /// Runs a turn after `gap` in which the transport takes every probe and every lane is read until empty.
@@ -211,22 +219,13 @@ fn a_queued_probe_that_was_sent_as_an_extra_probe_can_be_answered() {
 }
 
 #[test]
-fn refused_probes_come_once_per_grid_point_in_batches_of_64() {
+fn refused_probes_come_once_per_grid_point_and_the_oldest_check_first() {
     let mut rig = Rig::new();
-    let crowd = 3 * PROBES_PER_TURN_MIN as u32 + 8;
-    let keys: Vec<_> = (0..crowd).map(|owner| rig.begin(owner).0).collect();
+    let keys: Vec<_> = (0..200).map(|owner| rig.begin(owner).0).collect();
     (0..4).for_each(|_| _ = rig.turn(s(1)));
     rig.pass(s(1));
-    let mut handed = Vec::new();
-    for count in [64, 64, 64, 8, 0] {
-        let did = rig.work(|_| false, |_| Look::Empty);
-        assert_eq!(did.probes.len(), count);
-        handed.extend(did.probes.iter().map(|&(owner, _)| owner));
-        let left = handed.len() < crowd as usize;
-        assert_eq!(rig.liveness.wanted(&rig.moment).unwrap().0 <= rig.moment.now, left);
-        rig.pass(Duration::ZERO);
-    }
-    assert_eq!(handed, (0..crowd).collect::<Vec<_>>());
+    let [first, second] = [(); 2].map(|()| rig.work(|_| false, |_| Look::Empty).probes);
+    assert!(first.iter().map(|&(owner, _)| owner).eq(0..200) && second.is_empty());
     assert!(keys.iter().all(|&key| rig.liveness.owed(key).is_some()));
 }
 
@@ -241,7 +240,7 @@ fn probe_ids_stay_valid_and_distinct_when_their_counters_wrap() {
 
     rig.liveness.checks[first.index as usize].sequence = u32::MAX;
     assert!(rig.answer(first, first.id_of(u32::MAX)));
-    let again = rig.turn(s(5)).probes[1].1;
+    let (_, again) = rig.turn(s(5)).probes.into_iter().find(|(owner, _)| *owner == 2).unwrap();
     assert_eq!(again, first.id_of(1), "a sequence is never zero");
 }
 
@@ -326,9 +325,8 @@ fn a_look_that_began_before_a_late_third_probe_is_no_evidence() {
     rig.work(|_| false, |_| Look::Begun(mark));
     rig.liveness.taken(key, &rig.moment);
     rig.pass(ms(50));
-    let mut verdicts = Vec::new();
     let look = |_, begun: Option<_>| if begun.is_some() { Look::Empty } else { Look::Begun(mark) };
-    rig.liveness.judge(&rig.moment, look, &mut verdicts);
+    let verdicts = rig.judge(look);
     assert!(verdicts.is_empty(), "the look began again");
 }
 
@@ -598,16 +596,11 @@ fn a_look_over_many_turns_keeps_its_mark_until_an_ack_resets_it() {
     let number = |number| NonZeroU32::new(number).unwrap();
     let judge = |rig: &mut Rig, expected, look| {
         rig.pass(ms(980));
-        let mut verdicts = Vec::new();
-        rig.liveness.judge(
-            &rig.moment,
-            |_, begun| {
-                assert_eq!(begun, expected);
-                look
-            },
-            &mut verdicts,
-        );
-        verdicts.len()
+        rig.judge(|_, begun| {
+            assert_eq!(begun, expected);
+            look
+        })
+        .len()
     };
     assert_eq!(judge(&mut rig, None, Look::Begun(number(7))), 0);
     assert_eq!(judge(&mut rig, Some(number(7)), Look::Begun(number(7))), 0);
@@ -652,17 +645,37 @@ fn an_unanswered_probe_repeats_its_id_and_a_new_connection_gets_a_new_id() {
 }
 
 #[test]
-fn verdicts_beyond_the_limit_of_a_turn_wait_for_the_next_turn() {
+fn a_pass_of_looks_goes_on_where_it_stopped_whatever_ends_or_answers_meanwhile() {
     let mut rig = Rig::new();
-    let many = VERDICTS_PER_TURN_MAX as u32 + 10;
-    (0..many).for_each(|owner| _ = rig.begin(owner));
+    let keys: Vec<_> = (0..9).map(|owner| rig.begin(owner)).collect();
     (0..15).for_each(|_| _ = rig.turn(s(1)));
     rig.pass(s(1));
-    let mut verdicts = Vec::new();
-    assert!(rig.liveness.judge(&rig.moment, |_, _| Look::Empty, &mut verdicts));
-    assert_eq!(verdicts.len(), VERDICTS_PER_TURN_MAX);
-    assert!(!rig.liveness.judge(&rig.moment, |_, _| Look::Empty, &mut verdicts));
-    assert_eq!(verdicts.len(), many as usize);
+    rig.liveness.begin_looks(&rig.moment);
+    let mut judged = Vec::new();
+    while let Some(Verdict { owner, .. }) = rig.liveness.judge(&rig.moment, |_, _| Look::Empty) {
+        judged.push(owner);
+        let [(ends, _), (answers, id)] = [1, 2].map(|next| keys[(owner + next) as usize]);
+        assert!(rig.liveness.end(ends) && rig.answer(answers, id));
+        rig.pass(ms(1));
+        rig.liveness.begin_looks(&rig.moment);
+    }
+    assert_eq!((judged, rig.liveness.is_looking()), (vec![0, 3, 6], false));
+}
+
+#[test]
+fn a_peer_gets_the_time_back_that_its_probe_has_waited_for_the_budget() {
+    let mut rig = Rig::new();
+    let (key, id) = rig.begin(1);
+    rig.answer(key, id);
+    rig.follow(ms(4_999));
+    rig.pass(ms(5_400).saturating_sub(rig.moment.now.since(ClockTime::START)) - ms(500));
+    rig.pass(ms(500));
+    assert!(matches!(rig.liveness.next_due(&rig.moment, ms(400)), Some(Due::Probe { .. })));
+    rig.liveness.taken(key, &rig.moment);
+    let story = rig.follow(s(60));
+    assert!(story[0].1.warnings.is_empty(), "that probe has not had a whole interval");
+    let (after, last) = story.last().unwrap();
+    assert_eq!((*after, last.verdicts.len()), (s(10), 1));
 }
 
 #[test]
@@ -699,64 +712,6 @@ fn beacons_follow_a_5_s_grid_and_are_never_judged() {
     assert!(rig.turn(s(60)).beacons == vec![9], "one beacon after 60 s, not twelve");
     assert!(rig.liveness.end(key));
     assert_eq!(rig.liveness.wanted(&rig.moment), None);
-}
-
-#[test]
-fn a_turn_one_second_after_the_last_may_probe_just_over_a_fifth_of_all_peers() {
-    assert_eq!(
-        [s(1), ms(16), s(5), s(60)].map(|gap| asks_per_turn(10_000, gap)),
-        [2_001, 64, 10_000, 10_000]
-    );
-}
-
-#[test]
-fn the_limit_of_probes_per_turn_does_not_slow_the_grid() {
-    let mut rig = Rig::new();
-    let crowd = 500;
-    let keys: Vec<_> = (0..crowd).map(|owner| rig.begin(owner)).collect();
-    for &(key, id) in &keys {
-        rig.answer(key, id);
-    }
-    let mut probed = vec![0u32; crowd as usize];
-    let mut most = 0;
-    let mut outstanding = Vec::new();
-    for _ in 0..3_002 {
-        let did = rig.turn(ms(5));
-        most = most.max(did.probes.len());
-        for &(owner, _) in &did.probes {
-            probed[owner as usize] += 1;
-        }
-        outstanding.extend(did.probes);
-        for (owner, id) in outstanding.drain(..) {
-            rig.liveness.answer(keys[owner as usize].0, id, &rig.moment);
-        }
-    }
-    assert!(most <= PROBES_PER_TURN_MIN, "{most}");
-    assert!(
-        probed.iter().all(|&times| times == 2 || times == 3),
-        "500 probes of one grid point are sent 64 per turn"
-    );
-    assert_eq!(rig.liveness.len(), crowd as usize);
-}
-
-#[test]
-fn many_connections_due_together_are_all_probed_within_one_interval() {
-    // In a gap of 100 ms, 128.6 probes become due on average. This is not a whole number, and it exceeds the
-    // minimum.
-    let crowd = 6_430;
-    let mut rig = Rig::new();
-    (0..crowd).for_each(|owner| _ = rig.begin(owner));
-    rig.turn(s(1));
-    rig.pass(ms(3_900));
-    for _ in 0..2 {
-        let mut probed = vec![0; crowd as usize];
-        for _ in 0..50 {
-            let did = rig.turn(ms(100));
-            assert!(did.probes.len() <= crowd as usize / 50 + 1);
-            did.probes.iter().for_each(|&(owner, _)| probed[owner as usize] += 1);
-        }
-        assert!(probed.iter().all(|&times| times == 1));
-    }
 }
 
 #[test]

@@ -169,6 +169,13 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     engine(
         counter(
+            "wakeful_turns_overdue",
+            "Turns that exceeded their budget, because work for peers had waited too long",
+        ),
+        |all, emit| count(emit, all.snapshot.counters.turns_overdue),
+    ),
+    engine(
+        counter(
             "wakeful_stalls",
             "Turns that came later than the engine wanted, and more than 1 s after the turn before",
         ),

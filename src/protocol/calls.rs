@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::lifecycle;
+use super::notices;
 use super::transfer::writable::has_room;
 use super::transfer::{egress, writable};
 use crate::error::{NoRoute, SendError};
@@ -52,7 +53,11 @@ pub(crate) fn join_message(
     let bytes = size(&record, parts);
     let index = pick(core, to, parts, bytes, 0)?;
     let packed = pack::packed_bytes(bytes, parts.len());
-    if !core.table.get(index).is_some_and(|it| it.queue.joins(packed) && it.queue.has_room(packed)) {
+    if core.ends.scan.is_under_way()
+        || !core.table.get(index).is_some_and(|it| {
+            it.queue.joins(packed) && it.queue.has_room(packed) && it.queue.stays_below_bound(packed)
+        })
+    {
         return Ok(Some(index));
     }
     send_payload(core, index, &record, parts, bytes, false).map(|()| None)
@@ -344,6 +349,10 @@ fn send_payload(
     bytes: usize,
     is_in_handler: bool,
 ) -> Result<(), SendError> {
+    // An update goes before the records of later calls.
+    if core.ends.scan.is_under_way() {
+        notices::follow(core, index);
+    }
     let mut connection = core.table.get_mut(index).ok_or(LOST)?;
     check_size(connection, bytes)?;
     let packed = pack::packed_bytes(bytes, parts.len());
@@ -374,6 +383,10 @@ fn send_payload(
     connection.sent.count(bytes);
     if connection.numbers(record) {
         connection.ledger.accept(record);
+    }
+    // Otherwise an open pack would refuse the rest of a burst, although it could leave.
+    if connection.queue.is_at_bound() {
+        lifecycle::flush(core, index);
     }
     Ok(())
 }

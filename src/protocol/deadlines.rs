@@ -44,19 +44,21 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     let (has_ended, waiting) = (connection.has_ended(), &mut connection.control.given_up);
     if connection.calls.is_extended && !has_ended {
         if waiting.is_empty() {
-            core.sending.cancelling.push(connection.id);
+            core.sending.cancelling.push_back(connection.id);
         }
         waiting.push_back(entry.to_bytes());
     }
     true
 }
 
-/// Ends the pending requests to one peer, because this host leaves it.
-pub(super) fn end_all(core: &mut Core, index: ConnectionIx, why: Unanswered) {
-    while let Some((request, place)) = core.requests.next_of(index.number()) {
+/// Ends at most so many pending requests to one peer, because this host leaves it. Returns whether none is left.
+pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, most: usize) -> bool {
+    for _ in 0..most {
+        let Some((request, place)) = core.requests.next_of(index.number()) else { break };
         core.end_unanswered(request, index.number(), why);
         withdraw(core, index, request, place);
     }
+    !core.requests.has_any(index.number())
 }
 
 /// Takes an ended request out of the queue, unless it has begun to leave or its peer waits for it. Returns whether
@@ -68,7 +70,7 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Pla
         return false;
     };
     if place.serial <= connection.ledger.announced
-        || !connection.queue.withdraw(place.serial, correlation, &mut core.sending.buffers)
+        || !connection.queue.withdraw(place.serial, correlation, core.io.pool())
     {
         return false;
     }
@@ -83,17 +85,17 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Pla
     true
 }
 
-/// Queues the cancel records. Only a turn does this, so that many cancellations share a frame.
+/// Queues the cancel records of one connection. Only a turn does this, so that many cancellations share a frame.
 pub(crate) fn send_cancels(core: &mut Core) {
-    while let Some(id) = core.sending.cancelling.pop() {
-        let Some(connection) = core.table.find_mut(id) else { continue };
-        // The peer keeps them in ascending order.
-        connection.control.given_up.make_contiguous().sort_unstable();
-        if !connection.control.given_up.is_empty() {
-            connection.queue.controls.insert(Control::Cancel);
-        }
-        egress::flush_soon(&mut core.sending, connection);
+    let Some(connection) = core.sending.cancelling.pop_front().and_then(|id| core.table.find_mut(id)) else {
+        return;
+    };
+    // The peer keeps them in ascending order.
+    connection.control.given_up.make_contiguous().sort_unstable();
+    if !connection.control.given_up.is_empty() {
+        connection.queue.controls.insert(Control::Cancel);
     }
+    egress::flush_soon(&mut core.sending, connection);
 }
 
 /// Handles the body of a cancel record.

@@ -1,4 +1,5 @@
-//! When the send queues are flushed: soon after a record was accepted, and again while they find no slot.
+//! When the send queues are flushed: soon after a record was accepted, and again while they find no slot. Under a strict
+//! budget a flush writes only for one step, and the rest waits for further steps.
 
 use std::time::Duration;
 
@@ -6,7 +7,10 @@ use super::fanout::publishing;
 use super::lifecycle;
 use super::session::output;
 use crate::clock::{ClockTime, RealTime};
+use crate::collections::worklist::SCANNED_MAX;
+use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
+use crate::state::ids::ConnectionIx;
 
 /// How long payload without a slot waits for the next try. Any other call on the lane's socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
@@ -15,78 +19,145 @@ const STUCK_PAUSE: Duration = Duration::from_millis(1);
 /// waits this long, too. The peer may read nothing for many seconds, so these tries are rarer.
 const LONG_PAUSE: Duration = Duration::from_millis(50);
 
-/// Flushes every queue that has got a record or credit since its last flush.
+/// Flushes the queues that have got a record or credit since the last flush.
 #[inline]
 pub(crate) fn flush_open(core: &mut Core) {
-    let mut at = 0;
-    while let Some(&index) = core.sending.open.get(at) {
-        at += 1;
-        let Some(connection) = core.table.get_mut(index) else { continue };
-        connection.listed.open = false;
-        if connection.listed.stuck && connection.queue.is_stuck() && connection.queue.controls.is_empty() {
-            // A refused send costs a copy of the whole pack. `flush_stuck` tries again, once for many calls.
-            core.sending.is_starved = true;
-            continue;
-        }
+    core.sending.is_deferred = false;
+    if has_open(core) {
+        flush_new(core);
+    }
+}
+
+fn flush_new(core: &mut Core) {
+    let quota = core.io.shared.quota();
+    while let Some(index) = core.io.shared.allows(quota).then(|| core.sending.open.pop_new()).flatten() {
+        flush_listed(core, index);
+    }
+    core.sending.open.begin_pass();
+    output::flush_new(core, quota);
+    publishing::send_batches(core);
+    core.io.flush_new(quota);
+}
+
+#[inline]
+fn flush_listed(core: &mut Core, index: ConnectionIx) {
+    core.io.shared.count_work(LOOK_BYTES);
+    let Some(connection) = core.table.get_mut(index) else { return };
+    connection.listed.open = false;
+    if connection.listed.stuck && connection.queue.is_stuck() && connection.queue.controls.is_empty() {
+        // A refused send costs a copy of the whole pack. `retry_stuck` tries again, once for many calls.
+        core.sending.is_starved = true;
+    } else {
         lifecycle::flush(core, index);
     }
-    core.sending.open.clear();
-    core.sending.is_deferred = false;
-    output::flush_all(core);
-    publishing::flush(core);
 }
 
 /// Returns whether [`flush_open`] has anything to do.
 #[inline]
 pub(crate) fn has_open(core: &Core) -> bool {
-    !(core.sending.open.is_empty() && core.sending.batches.is_empty() && core.sessions.unflushed.is_empty())
-        || core.io.has_unflushed()
+    core.sending.open.new_entries() + core.sessions.unflushed.new_entries() > 0
+        || !core.sending.batches.is_empty()
+        || core.io.has_new_output()
 }
 
-/// Flushes the open queues if the last flush was at least `share_time_max` before `now`. The engine calls this
-/// while it receives. Handlers send while a whole lane is served, and their first record must not wait until
-/// the lane is done.
+/// Returns whether [`flush_waiting`] has anything to do.
 #[inline]
-pub(crate) fn flush_in_time(core: &mut Core, now: RealTime) {
-    if has_open(core) && now.since(core.sending.flushed_at) >= core.config.share_time_max {
-        flush_open(core);
-        core.sending.flushed_at = now;
+pub(crate) fn has_waiting(core: &Core) -> bool {
+    !(core.sending.open.is_empty() && core.sending.batches.is_empty() && core.sessions.unflushed.is_empty())
+        || core.io.has_output()
+}
+
+/// Flushes the queues that have waited longest. Connections, sessions and publishers take turns to go first.
+pub(crate) fn flush_waiting(core: &mut Core) {
+    const LISTS: [fn(&mut Core, Quota); 3] = [flush_connections, output::flush_old, flush_lanes];
+    let quota = core.io.shared.quota();
+    core.sending.is_deferred = false;
+    core.sending.next_list = (core.sending.next_list + 1) % LISTS.len();
+    for at in 0..LISTS.len() {
+        LISTS[(core.sending.next_list + at) % LISTS.len()](core, quota);
     }
 }
 
-/// Tries once to flush each queue that found no slot before.
-pub(crate) fn flush_stuck(core: &mut Core) {
-    if core.sending.stuck.is_empty() {
-        return;
+fn flush_connections(core: &mut Core, quota: Quota) {
+    loop {
+        core.sending.open.begin_pass();
+        let Some(index) = core.io.shared.allows(quota).then(|| core.sending.open.pop()).flatten() else {
+            return;
+        };
+        flush_listed(core, index);
     }
+}
+
+fn flush_lanes(core: &mut Core, quota: Quota) {
+    publishing::send_batches(core);
+    core.io.flush_old(quota);
+}
+
+/// Returns whether queues are open, and the last flush was at least `share_time_max` before `now`. The engine
+/// asks this while it receives. Handlers send while a whole lane is served, and their first record must not wait
+/// until the lane is done.
+#[inline]
+pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
+    now.since(core.sending.flushed_at) >= core.config.share_time_max && has_open(core)
+}
+
+/// Begins a pass that tries each queue once that found no slot before, unless one is under way.
+#[inline]
+pub(crate) fn begin_retries(core: &mut Core) {
+    if !core.sending.stuck.is_in_pass() {
+        core.io.forget_new_room();
+        core.sending.stuck.begin_pass();
+    }
+}
+
+/// Takes a step of that pass.
+pub(crate) fn retry_stuck(core: &mut Core) {
     core.sending.moved_at.get_or_insert(core.watch.moment().now);
-    let mut stuck = std::mem::take(&mut core.sending.stuck);
-    let mut refreshed = None;
-    stuck.retain(|&id| {
+    let (quota, mut refreshed) = (core.io.shared.quota(), None);
+    while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.stuck.pop()).flatten() {
+        core.io.shared.count_work(LOOK_BYTES);
         let Some(lane) = core.table.find(id).and_then(|each| Some(core.table.lane(each.lane)?.id)) else {
-            return false;
+            continue;
         };
         // A send learns of free slots only now and then, and a query of the socket's events always does.
         if refreshed.replace(lane) != Some(lane) {
             core.io.refresh(lane);
         }
-        lifecycle::flush(core, id.index());
-        core.table.find_mut(id).is_some_and(|connection| {
+        if !(core.io.shared.is_strict() && core.io.is_full(lane)) {
+            lifecycle::flush(core, id.index());
+        }
+        if let Some(connection) = core.table.find_mut(id) {
             connection.listed.stuck = connection.queue.is_stuck();
-            connection.listed.stuck
-        })
-    });
-    stuck.append(&mut core.sending.stuck);
-    core.sending.stuck = stuck;
+            if connection.listed.stuck {
+                core.sending.stuck.push(id);
+            }
+        }
+    }
+}
+
+/// Begins such a pass, and takes its first step. Unless the budget is strict, that is the whole pass.
+pub(crate) fn flush_stuck(core: &mut Core) {
+    core.sending.stuck.begin_pass();
+    if core.sending.stuck.is_in_pass() {
+        retry_stuck(core);
+    }
 }
 
 /// Returns when to retry the queues that found no slot, in clock time.
+#[inline]
 pub(crate) fn retry_at(core: &Core) -> Option<ClockTime> {
     let (now, stuck) = (core.watch.moment().now, &core.sending.stuck);
     if stuck.is_empty() {
         return None;
     }
+    if stuck.is_in_pass() || core.io.has_new_room() {
+        return Some(now);
+    }
     let is_moving = core.sending.moved_at.is_none_or(|at| now.since(at) < LONG_PAUSE)
-        && stuck.iter().filter_map(|&id| core.table.find(id)).any(|each| each.queue.has_payload());
+        && stuck
+            .iter()
+            .take(SCANNED_MAX)
+            .filter_map(|&id| core.table.find(id))
+            .any(|each| each.queue.has_payload());
     Some(now.plus(if is_moving { STUCK_PAUSE } else { LONG_PAUSE }))
 }

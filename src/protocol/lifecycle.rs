@@ -28,6 +28,12 @@ use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
 /// It equals the peer deadline.
 pub(super) const STANDING_LANE_PATIENCE: Duration = PEER_DEADLINE;
+
+/// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread
+/// reports the end before it hands over the last records. The kernel can preempt the thread between these two
+/// steps. With four busy loops on two processors, a pause of 5 ms lost the last records in 16 of 160 runs of
+/// one test. A pause of 25 ms lost none in 80 runs.
+pub(super) const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(25);
 /// The least clock time between two rejects to the same connection.
 pub(crate) const REJECT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -330,6 +336,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     egress::let_requests_pass(core, index);
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
+    let soon = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
     // libzmq holds at most `queue_frames_max` frames of a connection. The rest is a margin.
     let frames_left =
         if core.io.queues_frames() { 2 * u32::from(core.config.queue_frames_max) } else { u32::MAX };
@@ -343,6 +350,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
         confirmation::forget(&mut core.topologies, connection);
         connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until, frames_left)));
         core.ends.half_closed.push(each);
+        core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));
         core.ends.touch(connection);
         egress::emit_writable(core, each);
     }

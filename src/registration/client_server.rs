@@ -27,6 +27,7 @@ use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
 use crate::wire::{AdmissionBody, Identity, PairLane, Service};
+use std::collections::HashMap;
 
 /// The weight of a server until another weight is known.
 const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
@@ -345,11 +346,12 @@ pub(crate) fn set_servers(
     if endpoints.is_empty() {
         return Err(RegisterError::NoEndpoint { channel: channel.clone() });
     }
-    let expected = |endpoint: &Endpoint| {
-        let mut intents = core.table.intents().filter(|(_, intent)| is_wanted_by(index, intent));
-        let before = intents.find(|(_, intent)| intent.endpoint.is_at(endpoint));
-        before.map(|(_, intent)| intent.expected.clone()).unwrap_or_default()
-    };
+    let before = core.table.intents().map(|(_, intent)| intent).filter(|intent| is_wanted_by(index, intent));
+    let before: HashMap<&str, &Expected> = before
+        .filter(|it| it.expected != Expected::default())
+        .map(|it| (it.endpoint.as_str(), &it.expected))
+        .collect();
+    let expected = |endpoint: &Endpoint| before.get(endpoint.as_str()).copied().cloned().unwrap_or_default();
     let wanted: Vec<Wanted> =
         endpoints.iter().map(|endpoint| (endpoint.clone(), expected(endpoint))).collect();
     intents::check_once(&core.topologies.get(index).name, &wanted)?;

@@ -11,7 +11,7 @@ use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::logs::{About, Level, anonymous};
 use crate::name::ChannelName;
-use crate::protocol::session::{accepting, closing, draining};
+use crate::protocol::session::{accepting, scan};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
 use crate::state::host::HostStatus;
@@ -228,8 +228,11 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
     let (socket, bound) = core
         .io
         .tcp()
-        .listen(address, core.sessions.origins.next_key().index())
+        .listen(address, core.sessions.origins.next_key())
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
+    if tls.is_some() {
+        core.io.shared.acceptors.secure(socket);
+    }
     add(core, channel, (scheme, bound), Role::Listener(Port::new(socket)), &limits, tls);
     Ok(BindEndpoint::at(scheme, bound))
 }
@@ -252,7 +255,7 @@ pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), Regis
 
 pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    if !closing::unregister(core, |origin| origin.channel == *channel) {
+    if !scan::unregister(core, |origin| origin.channel == *channel) {
         return Err(RegisterError::UnknownChannel { channel: channel.clone() });
     }
     core.log(About::Topology, Level::Info, anonymous!("sessions {}: unregistered", channel));
@@ -267,13 +270,13 @@ pub(crate) fn drain(
 ) -> Result<(), RegisterError> {
     core.host.check_running()?;
     let is_chosen = |it: &Origin| it.channel == *channel && it.is_listener();
-    let found = core.sessions.origins.iter().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
+    let found = core.sessions.registered().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
     let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     core.sessions.origins[key.index()].is_draining = true;
     core.sessions.drains.retain(|(each, _)| *each != key);
     core.sessions.drains.push((key, until));
     accepting::wake_listeners(core);
-    draining::begin(&mut core.sessions);
+    core.sessions.begin_scan();
     core.log(About::Topology, Level::Info, anonymous!("sessions {}: the listener drains", channel));
     Ok(())
 }
@@ -298,6 +301,7 @@ fn add(
         limits: Arc::new(*limits),
         open: 0,
         queue_memory: 0,
+        is_removed: false,
         is_due: false,
         totals,
         is_draining: false,
@@ -309,7 +313,7 @@ fn add(
 #[cfg(feature = "tls")]
 pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    let named = || core.sessions.origins.iter().filter(|(_, it)| it.channel == *channel);
+    let named = || core.sessions.registered().filter(|(_, it)| it.channel == *channel);
     named().next().ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     let mut keys = Vec::new();
     for (key, origin) in named().filter(|(_, it)| it.tls.is_some()) {
@@ -347,7 +351,7 @@ fn check(
     listens: bool,
 ) -> Result<(), RegisterError> {
     host.check_running()?;
-    if sessions.origins.iter().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
+    if sessions.registered().any(|(_, it)| it.channel == *channel && it.is_listener() == listens) {
         let channel = channel.clone();
         return Err(if listens {
             RegisterError::SecondServer { channel }

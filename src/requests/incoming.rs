@@ -64,6 +64,10 @@ impl Replies {
         Self { pending: Pending::new(most, Quota::ThirdOfFree), engine, in_handler: None }
     }
 
+    pub(crate) fn reserve(&mut self, requests: usize, owners: usize) {
+        self.pending.reserve(requests, owners);
+    }
+
     /// Adds a request from connection `owner`.
     pub(crate) fn open(&mut self, owner: u32, correlation: u64) -> Result<ReplyToken, Full> {
         let key = self.pending.add(owner, (correlation, None))?;
@@ -135,6 +139,11 @@ impl Replies {
     /// afterwards.
     pub(crate) fn forget(&mut self, owner: u32) {
         while self.pending.pop(owner).is_some() {}
+    }
+
+    /// Ends at most so many of them. Returns whether none is left.
+    pub(crate) fn forget_some(&mut self, owner: u32, most: usize) -> bool {
+        !(0..most).all(|_| self.pending.pop(owner).is_some()) || !self.has_any(owner)
     }
 
     pub(crate) fn len(&self) -> usize {

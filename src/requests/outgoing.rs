@@ -4,17 +4,11 @@
 //! This module says which requests have ended. It sees only the number and the connection of a reply. It
 //! sends nothing. No request is ever sent again.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
 use super::Full;
 use super::pending::{Pending, Quota};
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key};
-
-/// The heap may hold deadlines of ended requests: as many as there are pending requests, and this many more.
-/// Above that, one pass removes all deadlines of ended requests.
-const DEAD_DEADLINES_MAX: usize = 64;
+use crate::collections::timer_heap::TimerHeap;
 
 /// The id of one request of this engine. It stays valid after the request has completed.
 ///
@@ -51,23 +45,27 @@ pub(crate) struct Place {
 pub(crate) struct Requests {
     /// The value is the place of the request, and its deadline.
     pending: Pending<(Place, ClockTime)>,
-    /// The deadline of each pending request, the earliest on top. Deadlines of ended requests can remain
-    /// below the top.
-    deadlines: BinaryHeap<Reverse<(ClockTime, Key)>>,
+    /// The deadline of each pending request. Of equal ones, the older request comes first.
+    deadlines: TimerHeap<(ClockTime, Key)>,
     engine: EngineNumber,
 }
 
 impl Requests {
     /// Allows `most` pending requests at a time.
     pub(crate) const fn new(most: u32, engine: EngineNumber) -> Self {
-        Self { pending: Pending::new(most, Quota::All), deadlines: BinaryHeap::new(), engine }
+        Self { pending: Pending::new(most, Quota::All), deadlines: TimerHeap::new(), engine }
+    }
+
+    pub(crate) fn reserve(&mut self, requests: usize, owners: usize) {
+        self.pending.reserve(requests, owners);
+        self.deadlines.reserve(requests);
     }
 
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
         let key = self.pending.add(owner, (Place::default(), deadline))?;
-        self.deadlines.push(Reverse((deadline, key)));
+        self.deadlines.set(key.index(), (deadline, key));
         Ok(self.id(key))
     }
 
@@ -100,7 +98,7 @@ impl Requests {
 
     /// Ends the request with the earliest deadline, even if that deadline has not passed. Shutdown uses this.
     pub(crate) fn next(&mut self) -> Option<(RequestId, u32)> {
-        let &Reverse((_, key)) = self.deadlines.peek()?;
+        let ((_, key), _) = self.deadlines.first()?;
         self.end(key).map(|owner| (self.id(key), owner))
     }
 
@@ -108,7 +106,7 @@ impl Requests {
     /// number `owner`.
     pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Place)> {
         let (key, (place, _)) = self.pending.pop(owner)?;
-        self.tidy();
+        self.deadlines.remove(key.index());
         Some((self.id(key), place))
     }
 
@@ -118,7 +116,7 @@ impl Requests {
 
     /// Returns the earliest deadline of all pending requests.
     pub(crate) fn earliest(&self) -> Option<ClockTime> {
-        self.deadlines.peek().map(|Reverse((deadline, _))| *deadline)
+        self.deadlines.first().map(|((deadline, _), _)| deadline)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -169,7 +167,7 @@ impl Requests {
 
     /// Returns the request with the earliest deadline, if that has passed. The request stays pending.
     pub(crate) fn expired(&self, now: ClockTime) -> Option<RequestId> {
-        self.deadlines.peek().filter(|first| first.0.0 <= now).map(|first| self.id(first.0.1))
+        self.deadlines.first().filter(|first| first.0.0 <= now).map(|first| self.id(first.0.1))
     }
 
     /// Returns whether no further request can begin.
@@ -180,20 +178,8 @@ impl Requests {
     /// Ends a request, and returns its connection.
     fn end(&mut self, key: Key) -> Option<u32> {
         let (owner, _) = self.pending.remove(key)?;
-        self.tidy();
+        self.deadlines.remove(key.index());
         Some(owner)
-    }
-
-    /// Removes deadlines of ended requests: always from the top of the heap, and everywhere once there are
-    /// too many.
-    fn tidy(&mut self) {
-        let Self { pending, deadlines, .. } = self;
-        if deadlines.len() > 2 * pending.len() + DEAD_DEADLINES_MAX {
-            deadlines.retain(|Reverse((_, key))| pending.contains(*key));
-        }
-        while deadlines.peek().is_some_and(|Reverse((_, key))| !pending.contains(*key)) {
-            deadlines.pop();
-        }
     }
 }
 

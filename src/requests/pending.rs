@@ -53,6 +53,12 @@ impl<T> Pending<T> {
         Self { slots: Slots::new(), chains: Vec::new(), most, quota }
     }
 
+    /// Makes room for so many entries, and so many owners.
+    pub(super) fn reserve(&mut self, entries: usize, owners: usize) {
+        self.slots.reserve(entries);
+        self.chains.reserve(owners);
+    }
+
     /// Adds an entry as the newest of `owner`.
     pub(super) fn add(&mut self, owner: u32, value: T) -> Result<Key, Full> {
         let at = owner as usize;
@@ -83,10 +89,6 @@ impl<T> Pending<T> {
     /// Returns the owner and the value of an entry that is still pending.
     pub(super) fn get(&self, key: Key) -> Option<(u32, &T)> {
         self.slots.get(key).map(|entry| (entry.owner, &entry.value))
-    }
-
-    pub(super) fn contains(&self, key: Key) -> bool {
-        self.slots.contains(key)
     }
 
     pub(super) fn count(&self, owner: u32) -> u32 {

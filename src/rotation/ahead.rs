@@ -1,13 +1,12 @@
-//! Reading ahead: a second pass over the lanes that have peers with credit and are still readable. It runs no
+//! Reading ahead: a pass over the lanes that have peers with credit or a handshake, and are still readable. It runs no
 //! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
 //! however slow the handlers are.
 
 use std::time::Duration;
 
-use super::lane::Stop;
 use super::serve::{ServedLane, Serving};
 use super::{AccountKey, LaneKey, Rotation};
-use crate::clock::RealTime;
+use crate::clock::{ClockTime, RealTime};
 
 impl<R> Rotation<R> {
     /// Sets whether credit bounds the hold of this peer.
@@ -15,16 +14,15 @@ impl<R> Rotation<R> {
         let Some(peer) = self.peers.get_mut(key.0) else { return };
         let (lane, before) = (&mut self.lanes[peer.lane], peer.limited_load());
         lane.credited = lane.credited + u32::from(has_credit) - u32::from(peer.has_credit);
-        peer.has_credit = has_credit;
+        (peer.has_credit, lane.is_opening) = (has_credit, false);
         lane.rebook(before, peer.limited_load(), self.hold_limits);
         let index = peer.lane;
         self.settle(index);
     }
 
-    /// Leaves half of the rotation's time for a pass before it. Returns the end of the whole time.
-    pub(crate) fn halve_time(&mut self) -> RealTime {
-        let half = self.now().plus(self.turn_end.since(self.now()) / 2);
-        std::mem::replace(&mut self.turn_end, half)
+    /// Returns the middle of the rotation's time, until which a pass may come before it, and its end.
+    pub(crate) fn halve_time(&self) -> (RealTime, RealTime) {
+        (self.now().plus(self.turn_end.since(self.now()) / 2), self.turn_end)
     }
 
     /// Gives the rotation the rest of its time. It serves at least one lane.
@@ -32,34 +30,77 @@ impl<R> Rotation<R> {
         self.turn_end = end.max(self.now().plus(Duration::from_nanos(1)));
     }
 
-    /// Begins the pass. It has the rest of the rotation's time, and at least the time until `end`.
-    pub(crate) fn begin_ahead(&mut self, end: RealTime) {
-        self.ahead.clear();
-        let Some(head) = self.ready.head() else { return };
-        self.turn_end = self.turn_end.max(end);
-        let mut index = head;
-        loop {
-            let lane = &self.lanes[index];
-            if lane.credited > 0 && lane.readable && lane.stop != Some(Stop::PassedOver) {
-                self.ahead.extend(self.lanes.key_at(index).map(LaneKey));
-            }
-            index = lane.link.next();
-            if index == head {
-                break;
-            }
-        }
-        self.ahead.reverse();
+    /// Lets a dedicated lane be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
+    pub(crate) fn expect_greeting(&mut self, lane: LaneKey) {
+        self.lanes[lane.index()].is_opening = true;
     }
 
-    /// Returns the next lane to read while [`may_read`](Self::may_read) allows it.
+    /// Notes that the connection of this peer has ended behind its unread input.
+    pub(crate) fn note_ending(&mut self, peer: AccountKey) {
+        if let Some(lane) = self.peer(peer).map(|peer| peer.lane) {
+            self.lanes[lane].is_ending = self.lanes[lane].is_dedicated();
+        }
+    }
+
+    /// Passes over the next lane of the pass if its connection has ended: no peer waits for its reading. Returns whether it has.
+    pub(crate) fn skip_ending(&mut self) -> bool {
+        let Some(index) = self.unread.head().filter(|index| self.lanes[*index].is_ending) else {
+            return false;
+        };
+        self.lanes[index].ahead = self.ahead;
+        self.pass_over_ahead();
+        true
+    }
+
+    /// Returns whether a lane waits to be read ahead.
+    #[inline]
+    pub(crate) fn has_unread(&self) -> bool {
+        self.unread.head().is_some()
+    }
+
+    /// Returns since when the next lane of the pass has waited, and how many peers with credit it has.
+    pub(crate) fn next_unread(&self) -> Option<(ClockTime, u32)> {
+        let lane =
+            self.unread.head().map(|index| &self.lanes[index]).filter(|lane| lane.ahead != self.ahead)?;
+        Some((lane.unread_since, lane.credited))
+    }
+
+    /// Begins a pass at `now` that lasts until `end`.
+    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime) {
+        self.ahead += 1;
+        self.extend_ahead(now, end, 0);
+    }
+
+    /// Lets the pass go on from `now` until `end`, and in its next lane for at least so many `reads`.
+    pub(crate) fn extend_ahead(&mut self, now: RealTime, end: RealTime, reads: u32) {
+        self.meter.begin(now);
+        (self.turn_end, self.reads_min) = (end, reads);
+    }
+
+    /// Lets the lane that was read last wait behind all others, although it still has input.
+    pub(crate) fn pass_over_ahead(&mut self) {
+        let Some(index) = self.unread.head().filter(|index| self.lanes[*index].ahead == self.ahead) else {
+            return;
+        };
+        self.lanes[index].unread_since = self.polled_at;
+        self.unread.start_after(&mut self.lanes, index);
+    }
+
+    /// Returns the next lane to read while [`may_read`](Self::may_read) allows it. If the time ends within a lane, the next
+    /// pass goes on there.
     pub(crate) fn next_ahead(&mut self) -> Option<ServedLane> {
         self.serving = None;
         while self.meter.now() < self.turn_end {
-            let key = self.ahead.pop()?;
-            if let Some(lane) = self.lanes.get_mut(key.0).filter(|lane| lane.must_not_read().is_none()) {
+            self.pass_over_ahead();
+            let index = self.unread.head()?;
+            let lane = &mut self.lanes[index];
+            if std::mem::replace(&mut lane.ahead, self.ahead) == self.ahead {
+                return None;
+            }
+            if lane.must_not_read().is_none() {
                 (lane.stop, lane.was_too_late) = (None, false);
-                self.serving = Some(Serving::ahead(key.index()));
-                return Some(ServedLane { lane: key, owner: lane.owner });
+                self.serving = Some(Serving::ahead(index));
+                return Some(ServedLane { owner: lane.owner, lane: LaneKey(self.lanes.key_at(index)?) });
             }
         }
         None

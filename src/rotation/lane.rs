@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use super::peer::Cap;
 use super::ring::{Link, Linked, NONE, Ring};
 use super::{HoldLimits, Load};
+use crate::clock::ClockTime;
 
 /// Why the engine stopped serving a lane in a rotation. Each turn makes one rotation: one pass over the lanes
 /// that have work.
@@ -72,6 +73,7 @@ pub(super) enum Holding {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct LaneAccount {
     pub(super) owner: u32,
     pub(super) kind: Kind,
@@ -79,6 +81,14 @@ pub(super) struct LaneAccount {
     pub(super) readable: bool,
     /// Links the lanes that have work.
     pub(super) link: Link,
+    /// Links the lanes that are read ahead, since when this one has waited for that, and the last pass that took it.
+    pub(super) unread: Link,
+    pub(super) unread_since: ClockTime,
+    pub(super) ahead: u64,
+    /// Whether its one peer has not said yet whether it has credit.
+    pub(super) is_opening: bool,
+    /// Whether its unread input is the last.
+    pub(super) is_ending: bool,
     /// The last rotation that served it.
     pub(super) served: u64,
     /// The last rotation that served it while the host was not paused.
@@ -111,6 +121,11 @@ impl LaneAccount {
             kind,
             readable: false,
             link: Link::OUT,
+            unread: Link::OUT,
+            unread_since: ClockTime::START,
+            ahead: 0,
+            is_opening: false,
+            is_ending: false,
             served: 0,
             unpaused: 0,
             stop: None,
@@ -173,6 +188,11 @@ impl LaneAccount {
         }
     }
 
+    /// Returns whether reading ahead may find control records here.
+    pub(super) fn wants_reading_ahead(&self) -> bool {
+        self.readable && (self.credited > 0 || self.is_opening) && !self.is_pause_full()
+    }
+
     /// Returns why the lane must not be read now, if there is a reason.
     ///
     /// A lane is not read while a hold is full. But during a pause, holds grow far above the limits of a
@@ -226,5 +246,11 @@ impl LaneAccount {
 impl Linked for LaneAccount {
     fn link(&mut self) -> &mut Link {
         &mut self.link
+    }
+}
+
+impl Linked<1> for LaneAccount {
+    fn link(&mut self) -> &mut Link {
+        &mut self.unread
     }
 }

@@ -54,6 +54,7 @@ mod caps;
 mod lane;
 mod meter;
 mod peer;
+mod report;
 mod ring;
 mod serve;
 #[cfg(test)]
@@ -66,7 +67,8 @@ pub(crate) use self::{
     },
     lane::{LookMark, Looked},
     peer::AccountCounters,
-    serve::{Held, Offer, RotationEnd, RotationReport, ServedLane},
+    report::{RotationEnd, RotationReport},
+    serve::{Held, Offer, ServedLane},
 };
 #[cfg(test)]
 pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
@@ -76,7 +78,7 @@ use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
 use self::ring::Ring;
 use self::serve::{InHand, Serving};
-use crate::clock::RealTime;
+use crate::clock::{ClockTime, RealTime};
 use crate::collections::slots::{Key, Slots};
 
 /// How many emptied holds keep their storage for the next peer. Reuse means that a peer that is capped in
@@ -130,8 +132,15 @@ pub(crate) struct Rotation<R> {
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
     spares: Vec<Box<Hold<R>>>,
     report: RotationReport,
-    /// The lanes that are left to read ahead, the next one last.
-    ahead: Vec<LaneKey>,
+    /// The lanes to read ahead, the longest wait first, and the number of the pass over them.
+    unread: Ring<1>,
+    ahead: u64,
+    /// The time does not end the service of a lane before so many further reads.
+    reads_min: u32,
+    /// Since when the input that is marked now may have waited for a turn's budget.
+    polled_at: ClockTime,
+    /// Whether lanes may have input that is not marked yet.
+    is_blind: bool,
 }
 
 impl<R> Rotation<R> {
@@ -151,7 +160,11 @@ impl<R> Rotation<R> {
             metered: None,
             spares: Vec::new(),
             report: RotationReport::default(),
-            ahead: Vec::new(),
+            unread: Ring::EMPTY,
+            ahead: 0,
+            reads_min: 0,
+            polled_at: ClockTime::START,
+            is_blind: false,
         }
     }
 
@@ -192,6 +205,9 @@ impl<R> Rotation<R> {
         }
         if self.lanes[key.index()].link.is_in() {
             self.ready.remove(&mut self.lanes, key.index());
+        }
+        if self.lanes[key.index()].unread.is_in() {
+            self.unread.remove(&mut self.lanes, key.index());
         }
         let lane = self.lanes.remove(key.0)?;
         match lane.kind {
@@ -244,6 +260,23 @@ impl<R> Rotation<R> {
         self.set_readable(lane, true);
     }
 
+    /// Notes a poll, before its lanes are marked. It has begun at `since`, maybe in an earlier turn.
+    #[inline]
+    pub(crate) fn begin_poll(&mut self, since: ClockTime) {
+        self.polled_at = self.polled_at.max(since);
+    }
+
+    /// Notes whether the poll has found all lanes with input.
+    #[inline]
+    pub(crate) fn polled(&mut self, is_complete: bool) {
+        self.is_blind = !is_complete;
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.lanes.reserve(count);
+        self.peers.reserve(count);
+    }
+
     /// Pauses a lane, because the host is paused. Held records stay held. The lane is still read until all
     /// its holds together reach `limits`. The caller decides which records may be handled despite the pause.
     pub(crate) fn pause(&mut self, lane: LaneKey, limits: HoldLimits) {
@@ -283,12 +316,13 @@ impl<R> Rotation<R> {
     /// was read until empty, or when every peer behind it had its chance. If records of a peer without credit
     /// are held, the look is complete when this rotation has served any record of this peer.
     ///
-    /// A lane that is not marked as readable counts as empty. This method does not check whether the lane was
-    /// polled or is paused. The caller must check both.
+    /// A lane that is not marked as readable counts as empty, unless the last [poll](Self::polled) was cut short. The
+    /// caller must check whether the lane is paused.
     pub(crate) fn look(&self, peer: AccountKey, begun: Option<LookMark>) -> Option<Looked> {
         let peer = self.peer(peer)?;
         let lane = &self.lanes[peer.lane];
         Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
+            _ if self.is_blind && !lane.readable => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
             None => lane.looked(self.number, begun),
             Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
             Some(_) => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
@@ -380,12 +414,21 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Adds the lane to the ready set or removes it, according to its current state.
+    /// Adds the lane to the ready set and to the lanes to read ahead, or removes it, according to its current state.
     fn settle(&mut self, index: u32) {
         let lane = &self.lanes[index];
         match (lane.wants_service(), lane.link.is_in()) {
             (true, false) => self.ready.push(&mut self.lanes, index),
             (false, true) => self.ready.remove(&mut self.lanes, index),
+            _ => {}
+        }
+        let lane = &mut self.lanes[index];
+        match (lane.wants_reading_ahead(), lane.unread.is_in()) {
+            (true, false) => {
+                lane.unread_since = self.polled_at;
+                self.unread.push(&mut self.lanes, index);
+            }
+            (false, true) => self.unread.remove(&mut self.lanes, index),
             _ => {}
         }
     }

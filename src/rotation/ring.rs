@@ -23,27 +23,23 @@ impl Link {
         self.next != NONE
     }
 
-    pub(super) fn next(self) -> u32 {
-        self.next
-    }
-
     #[cfg(test)]
     pub(super) fn ends(self) -> (u32, u32) {
         (self.prev, self.next)
     }
 }
 
-/// An entry that has a place in one ring.
-pub(super) trait Linked {
+/// An entry with a link for the rings of the kind `N`.
+pub(super) trait Linked<const N: u8 = 0> {
     fn link(&mut self) -> &mut Link;
 }
 
 #[derive(Debug)]
-pub(super) struct Ring {
+pub(super) struct Ring<const N: u8 = 0> {
     head: u32,
 }
 
-impl Ring {
+impl<const N: u8> Ring<N> {
     pub(super) const EMPTY: Self = Self { head: NONE };
 
     /// Returns the next entry.
@@ -52,30 +48,30 @@ impl Ring {
     }
 
     /// Adds an entry at the tail. It must not be in a ring.
-    pub(super) fn push<T: Linked>(&mut self, entries: &mut Slots<T>, index: u32) {
-        debug_assert!(!link(entries, index).is_in());
+    pub(super) fn push<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
+        debug_assert!(!link::<N, T>(entries, index).is_in());
         if self.head == NONE {
             self.head = index;
-            *link(entries, index) = Link { prev: index, next: index };
+            *link::<N, T>(entries, index) = Link { prev: index, next: index };
             return;
         }
         let head = self.head;
-        let tail = link(entries, head).prev;
-        *link(entries, index) = Link { prev: tail, next: head };
-        link(entries, tail).next = index;
-        link(entries, head).prev = index;
+        let tail = link::<N, T>(entries, head).prev;
+        *link::<N, T>(entries, index) = Link { prev: tail, next: head };
+        link::<N, T>(entries, tail).next = index;
+        link::<N, T>(entries, head).prev = index;
     }
 
     /// Removes an entry of this ring. If it was the head, its successor becomes the head.
-    pub(super) fn remove<T: Linked>(&mut self, entries: &mut Slots<T>, index: u32) {
-        let Link { prev, next } = std::mem::replace(link(entries, index), Link::OUT);
+    pub(super) fn remove<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
+        let Link { prev, next } = std::mem::replace(link::<N, T>(entries, index), Link::OUT);
         debug_assert!(next != NONE);
         if next == index {
             self.head = NONE;
             return;
         }
-        link(entries, prev).next = next;
-        link(entries, next).prev = prev;
+        link::<N, T>(entries, prev).next = next;
+        link::<N, T>(entries, next).prev = prev;
         if self.head == index {
             self.head = next;
         }
@@ -87,11 +83,11 @@ impl Ring {
     }
 
     /// Makes this entry the tail and its successor the head.
-    pub(super) fn start_after<T: Linked>(&mut self, entries: &mut Slots<T>, index: u32) {
-        self.head = link(entries, index).next;
+    pub(super) fn start_after<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
+        self.head = link::<N, T>(entries, index).next;
     }
 }
 
-fn link<T: Linked>(entries: &mut Slots<T>, index: u32) -> &mut Link {
+fn link<const N: u8, T: Linked<N>>(entries: &mut Slots<T>, index: u32) -> &mut Link {
     entries[index].link()
 }

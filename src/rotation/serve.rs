@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use super::lane::{Holding, Stop};
 use super::peer::{Cap, Cost, PeerAccount};
+use super::report::RotationReport;
 use super::ring::NONE;
 use super::{AccountKey, LaneKey, Load, Rotation};
 use crate::clock::RealTime;
 use crate::collections::slots::Slots;
+
+/// The service of a lane ends after so many steps without a whole record.
+const PARTS_MAX: u8 = 16;
 
 /// A lane whose service begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,33 +52,6 @@ pub(crate) enum Offer {
     Gone,
 }
 
-/// How a rotation ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum RotationEnd {
-    /// No lane is left to serve. Paused lanes may still have input or held records that must wait.
-    #[default]
-    Empty,
-    /// Every ready lane was served, and some have more input.
-    Round,
-    /// The turn's time for receiving was used up.
-    TurnTime,
-}
-
-/// The results of a rotation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct RotationReport {
-    /// Lanes served.
-    pub(crate) lanes: u32,
-    /// Records handled.
-    pub(crate) records: u32,
-    /// Bytes of the records handled.
-    pub(crate) bytes: u64,
-    /// Records put into holds.
-    pub(crate) held: u32,
-    /// Why the rotation ended.
-    pub(crate) end: RotationEnd,
-}
-
 /// The lane being served. Peers are plain indexes here. If a peer is removed during the service and another
 /// reuses its index, the new peer is mistaken for the old one. That costs the new peer at most its place in
 /// one round.
@@ -103,6 +80,8 @@ pub(super) struct Serving {
     has_several_readers: bool,
     /// Whether the lane is read ahead: records for the host are only held.
     is_ahead: bool,
+    /// How many steps in a row have brought only a part of a record.
+    parts: u8,
 }
 
 impl Serving {
@@ -119,6 +98,7 @@ impl Serving {
             reads: 0,
             has_several_readers: false,
             is_ahead: false,
+            parts: 0,
         }
     }
 
@@ -130,7 +110,7 @@ impl Serving {
         if self.reads == 0 {
             self.first_reader = index;
         }
-        self.reads += 1;
+        (self.reads, self.parts) = (self.reads + 1, 0);
         self.has_several_readers |= index != self.first_reader;
     }
 
@@ -155,7 +135,7 @@ pub(super) struct InHand {
 impl<R> Rotation<R> {
     /// Begins the turn's only rotation. The turn's time for receiving starts now.
     pub(crate) fn begin(&mut self, now: RealTime) {
-        self.number += 1;
+        (self.number, self.reads_min) = (self.number + 1, 0);
         self.meter.begin(now);
         self.turn_end = self.meter.now().plus(self.caps.turn_time);
         self.serving = None;
@@ -475,6 +455,21 @@ impl<R> Rotation<R> {
         self.stop(Stop::PassedOver);
     }
 
+    /// Notes a step that has read only a part of a large record. The clock is read after it.
+    pub(crate) fn note_part(&mut self) {
+        let Some(serving) = &mut self.serving else { return };
+        serving.parts += 1;
+        self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+        if serving.parts >= PARTS_MAX {
+            self.stop(Stop::PassedOver);
+        }
+    }
+
+    /// Takes a reading of the clock beside the steps, because the caller has done other work.
+    pub(crate) fn note_time(&mut self, now: RealTime) {
+        self.charge_time(now);
+    }
+
     /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
     /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
     /// charges no time yet.
@@ -482,6 +477,7 @@ impl<R> Rotation<R> {
         if let Some(key) = self.lent.take() {
             self.remove_lent(key);
         }
+        self.reads_min = self.reads_min.saturating_sub(1);
         self.step(now);
     }
 
@@ -506,18 +502,6 @@ impl<R> Rotation<R> {
     #[inline]
     pub(crate) fn now(&self) -> RealTime {
         self.meter.now()
-    }
-
-    /// Returns what the rotation did and why it ended.
-    pub(crate) fn report(&self) -> RotationReport {
-        let end = if self.ready.head().is_none() {
-            RotationEnd::Empty
-        } else if self.meter.now() >= self.turn_end {
-            RotationEnd::TurnTime
-        } else {
-            RotationEnd::Round
-        };
-        RotationReport { end, ..self.report }
     }
 
     /// Charges a record that is about to be handled.
@@ -558,7 +542,7 @@ impl<R> Rotation<R> {
         if let Some((index, cap)) = spent {
             self.stop_spent(index, cap);
         }
-        if self.meter.now() >= self.turn_end {
+        if self.meter.now() >= self.turn_end && self.reads_min == 0 {
             self.stop(Stop::TurnTime);
         }
     }

@@ -378,7 +378,7 @@ fn a_look_continues_if_the_fair_queue_serves_one_peer_twice_before_another() {
 fn a_look_ends_even_if_every_record_comes_from_an_unknown_peer() {
     let mut lane = LaneAccount::new(0, Kind::Shared);
     lane.readable = true;
-    let mut ready = Ring::EMPTY;
+    let mut ready: Ring = Ring::EMPTY;
     let mut lanes = Slots::new();
     let index = lanes.insert(lane).index();
     ready.push(&mut lanes, index);

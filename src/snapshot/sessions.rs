@@ -62,7 +62,7 @@ impl Snapshot {
     pub(super) fn take_sessions(&mut self, core: &Core, limit: usize) {
         let moment = core.watch.moment();
         self.session_groups.clear();
-        self.session_groups.extend(core.sessions.origins.iter().map(|(_, origin)| {
+        self.session_groups.extend(core.sessions.registered().map(|(_, origin)| {
             let totals = &origin.totals;
             let [received, sent] =
                 [totals.received, totals.sent].map(|it| Volume { records: it.records, bytes: it.bytes });
@@ -94,8 +94,12 @@ impl Snapshot {
                 received: Volume { records: counted.served, bytes: counted.bytes },
             })
         }));
-        self.left_out.sessions =
-            self.session_groups.iter().map(|group| group.open).sum::<usize>() - self.sessions.len();
+        self.left_out.sessions = self
+            .session_groups
+            .iter()
+            .map(|group| group.open)
+            .sum::<usize>()
+            .saturating_sub(self.sessions.len());
     }
 }
 

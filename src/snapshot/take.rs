@@ -33,6 +33,11 @@ impl Snapshot {
     /// Copies the engine's present state. The lists `intents`, `nodes`, `connections` and `sources` get at
     /// most `limit` entries each.
     pub(crate) fn take(&mut self, core: &Core, limit: usize) {
+        self.take_with(core, limit, |_, _| {});
+    }
+
+    /// Does the same, and passes each connection to `visit`, with the position of its topology in the list.
+    pub(crate) fn take_with(&mut self, core: &Core, limit: usize, visit: impl FnMut(usize, &Connection)) {
         let watch = &core.watch;
         let now = watch.moment().now;
         self.host = core.host.state;
@@ -57,7 +62,7 @@ impl Snapshot {
         self.take_meshes(core, limit);
         self.begin_topologies(core);
         self.take_intents(core, limit);
-        self.take_connections(core, limit);
+        self.take_connections(core, limit, visit);
         self.finish_topologies(core);
         self.take_sessions(core, limit);
         self.take_subscribers(core, limit);
@@ -118,7 +123,7 @@ impl Snapshot {
     }
 
     /// Returns the position of a topology in the list; `None` for a topology that was unregistered.
-    pub(crate) fn place_of(&self, topology: TopologyIx) -> Option<usize> {
+    pub(super) fn place_of(&self, topology: TopologyIx) -> Option<usize> {
         self.tallies.binary_search_by_key(&topology, |tally| tally.index).ok()
     }
 
@@ -153,11 +158,12 @@ impl Snapshot {
     }
 
     /// Lists and counts all connections in one pass over the table.
-    fn take_connections(&mut self, core: &Core, limit: usize) {
+    fn take_connections(&mut self, core: &Core, limit: usize, mut visit: impl FnMut(usize, &Connection)) {
         self.sources.clear();
         (self.fenced_open, self.unadmitted) = (0, 0);
         let mut listed = 0;
         for (_, connection) in core.table.iter() {
+            let place = self.place_of(connection.topology).inspect(|place| visit(*place, connection));
             self.fenced_open += usize::from(connection.phase() == Phase::Fenced);
             self.unadmitted += usize::from(is_unadmitted(connection));
             let Some(state) = state_of(connection) else { continue };
@@ -166,7 +172,7 @@ impl Snapshot {
             }
             let standing = standing(&core.liveness, &core.watch, connection);
             if state == RouteState::Ready && connection.pair_lane == PairLane::Application {
-                if let Some((topology, _)) = self.topology(connection.topology) {
+                if let Some(topology) = place.map(|place| &mut self.topologies[place]) {
                     topology.ready += 1;
                     topology.late += usize::from(standing.is_some_and(Standing::is_late));
                 }

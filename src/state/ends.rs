@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::connection::Connection;
+use super::ids::IntentIx;
 use super::ids::{ConnectionIx, LaneIx, TopologyIx};
 use super::peer::ConnectionId;
+use super::peer::LostReason;
 use crate::clock::{ClockTime, WatchTime};
+use crate::collections::worklist::{Scan, ScanEnd, Worklist};
 use crate::io::LaneId;
 
 #[derive(Debug, Default)]
@@ -16,23 +19,49 @@ pub(crate) struct Ends {
     /// Connections that may still bring calls from before this host's notice, with the time of the next look.
     pub(crate) last_calls: Agenda<WatchTime>,
     /// Lanes of both kinds on which something has happened since the last look.
-    pub(crate) touched: Vec<ConnectionId>,
+    pub(crate) touched: Worklist<ConnectionId>,
     /// Ended connections whose last records are still being read.
-    pub(crate) half_closed: Vec<ConnectionIx>,
+    pub(crate) half_closed: Worklist<ConnectionIx>,
+    /// When the first of them needs a look, and the first that a pause holds back.
+    pub(crate) half_closed_at: Option<ClockTime>,
+    pub(crate) held_back_at: Option<ClockTime>,
+    /// The scan that brings each connection up to date with its topology and its intent.
+    pub(crate) scan: Scan,
+    /// Where it has done so for all topologies that stop.
+    pub(crate) stops_scanned: ScanEnd,
+    /// Intents whose dial waits for the close of an earlier lane.
+    pub(crate) awaiting_close: BTreeSet<IntentIx>,
     /// Ended connections that the sweep has not closed yet.
     pub(crate) closing: VecDeque<ConnectionIx>,
     /// Registrations that the host drains, until it has heard that they are done.
     pub(crate) draining: Vec<TopologyIx>,
-    /// Topologies that have stopped, with the listening lanes that close after their last confirmed close.
-    pub(crate) stopping: Vec<(TopologyIx, [Option<LaneIx>; 2])>,
-    /// The lanes of publishers that have stopped and still send their last records, with their deadlines.
-    pub(crate) publishers: Vec<(LaneId, ClockTime)>,
+    pub(crate) stopping: Vec<Stopping>,
+    /// The lanes of publishers that have stopped and still send their last records, with their deadlines. `None` once
+    /// that has passed.
+    pub(crate) publishers: Vec<(LaneId, Option<ClockTime>)>,
+}
+
+/// A topology that has stopped.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stopping {
+    pub(crate) topology: TopologyIx,
+    /// Why its connections end, and when at the latest.
+    pub(crate) reason: LostReason,
+    pub(crate) until: ClockTime,
+    /// The listening lanes, which close after the last confirmed close.
+    pub(crate) lanes: [Option<LaneIx>; 2],
+    /// Whether that is over, and the connections that are left at these lanes are being removed.
+    pub(crate) is_confirmed: bool,
 }
 
 impl Ends {
+    pub(crate) fn stopping(&self, topology: TopologyIx) -> Option<Stopping> {
+        self.stopping.iter().find(|it| it.topology == topology).copied()
+    }
+
     /// Waits for no connection any more.
     pub(crate) fn forget_all(&mut self) {
-        (self.confirming, self.last_calls, self.touched, self.half_closed) = Default::default();
+        (self.confirming, self.last_calls, self.touched, self.half_closed, self.scan) = Default::default();
     }
 
     /// Call this after each change that can end a wait: a record, a flush, the end of a request or of the transport.
@@ -90,11 +119,14 @@ impl<T: Copy + Ord> Agenda<T> {
         self.0.values().filter_map(|entries| Some(entries.first()?.0)).min()
     }
 
-    pub(crate) fn due(&self, now: T) -> impl Iterator<Item = ConnectionId> {
-        self.0
-            .values()
-            .flat_map(move |entries| entries.iter().take_while(move |it| it.0 <= now))
-            .map(|it| it.1)
+    /// Returns a connection whose time has come.
+    #[inline]
+    pub(crate) fn due(&self, now: T) -> Option<ConnectionId> {
+        self.0.values().find_map(|entries| entries.first().filter(|it| it.0 <= now)).map(|it| it.1)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = ConnectionId> {
+        self.0.values().flatten().map(|(_, id)| *id)
     }
 
     pub(crate) fn of(&self, topology: TopologyIx) -> impl Iterator<Item = ConnectionId> {

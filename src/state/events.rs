@@ -89,10 +89,15 @@ pub(crate) enum HostEvent {
 pub(crate) enum SessionNews {
     Opened(Arc<Session>),
     Writable(Arc<Session>),
+    /// The requests that the session still has end just before the host gets this.
     Closed(Arc<Session>, SessionEnd, Cow<'static, str>),
     Ended(RequestId, Unanswered),
+
     Failed(ChannelName, Failure),
-    Drained { channel: ChannelName, is_complete: bool },
+    Drained {
+        channel: ChannelName,
+        is_complete: bool,
+    },
 }
 
 /// The requests that a host has not finished.
@@ -206,6 +211,8 @@ pub struct Counters {
     /// Accepted connections that were closed in their handshake to make room for newer ones, because their dialler did
     /// not go on. Those of sessions count, too.
     pub evictions: u64,
+    /// Turns that went beyond their budget, because a probe, a ping, a verdict or a peer's input had waited too long.
+    pub turns_overdue: u64,
 }
 
 impl Counters {

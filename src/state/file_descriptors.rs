@@ -69,10 +69,15 @@ impl FileDescriptors {
         (self.exhausted.is_some() || self.used || self.missed).then(|| self.looked.plus(LOOK_INTERVAL))
     }
 
+    #[inline]
+    pub(crate) fn may_look(&self, now: ClockTime) -> bool {
+        now >= self.looked.plus(LOOK_INTERVAL)
+    }
+
     /// If the last check was at least 500 ms ago, checks the supply and returns a change. `has` says whether
     /// a given number of descriptors is free.
     pub(crate) fn look(&mut self, now: ClockTime, has: impl Fn(usize) -> bool) -> Option<Supply> {
-        if now.since(self.looked) < LOOK_INTERVAL {
+        if !self.may_look(now) {
             return None;
         }
         let is_missed = std::mem::take(&mut self.missed);

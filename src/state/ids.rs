@@ -56,7 +56,7 @@ index! {
 }
 
 place! { LaneIx TopologyIx IntentIx MemberIx }
-number! { ConnectionIx LaneIx TopologyIx }
+number! { ConnectionIx LaneIx TopologyIx IntentIx }
 
 impl LaneIx {
     /// The index of a connection that has no lane.

@@ -1,4 +1,4 @@
-//! The whole state of one engine, except the host and the buffers of the running turn. This module holds data
+//! The whole state of one engine, except the host. This module holds data
 //! and keeps its indexes consistent. It sends no record and decides nothing about a peer; `protocol` does.
 
 pub(crate) mod connection;
@@ -9,6 +9,7 @@ pub(crate) mod file_descriptors;
 pub(crate) mod host;
 pub(crate) mod ids;
 pub(crate) mod peer;
+pub(crate) mod schedule;
 pub(crate) mod session_view;
 pub(crate) mod sessions;
 pub(crate) mod stats;
@@ -33,6 +34,7 @@ use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
 use crate::rng::{Draws, random};
 use crate::rotation::{AccountCounters, Rotation};
+use crate::state::schedule::Schedule;
 use crate::tls::PeerCertificate;
 use crate::wire::{AdmissionBody, HostState};
 use connection::Connection;
@@ -42,21 +44,23 @@ use connection::sending::Sending;
 use dial::backoff::Backoff;
 use dial::descriptor::Wanted;
 use dial::intents::{Intent, IntentPhase, Outage};
-use ends::Ends;
+use ends::{Ends, Stopping};
 use events::{HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
-use host::{Handlers, HostStatus, Leaving};
+use host::{HostStatus, Leaving};
 use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
 use stats::Stats;
 use stats::log_text::{self, Carried};
 use stats::traffic::Sent;
-use table::{Attached, LaneEntry, Table, Traffic};
-use timers::{Schedule, Timers};
+use table::{LaneEntry, Table, Traffic};
+use timers::Timers;
 use topology::{Topologies, Topology};
 
-/// The whole state of one engine, except the host and the buffers of the running turn.
+const RESERVED_REQUESTS_MAX: u32 = 1 << 20;
+
+/// The whole state of one engine, except the host.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
@@ -144,6 +148,33 @@ impl Core {
             tuning,
             config,
         }
+    }
+
+    /// Makes room for this many connections or sessions, and for all requests.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        let [requests, replies] = [self.config.requests_max, self.config.replies_max]
+            .map(|most| most.min(RESERVED_REQUESTS_MAX) as usize);
+        self.io.reserve(count);
+        self.table.reserve(count);
+        self.sessions.reserve(count);
+        self.rotation.reserve(count);
+        self.liveness.reserve(count);
+        self.timers.reserve(count);
+        self.sending.open.reserve(count);
+        self.sending.confirmations.reserve(count);
+        self.events.reserve(count);
+        self.requests.reserve(requests, count);
+        self.sessions.requests.reserve(requests, count);
+        self.replies.reserve(replies, count);
+        self.sessions.replies.reserve(replies, count);
+    }
+
+    /// Does `work` as if writing were not under the budget.
+    pub(crate) fn unbudgeted<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let step_bytes = std::mem::replace(&mut self.io.shared.step_bytes, usize::MAX);
+        let result = work(self);
+        self.io.shared.step_bytes = step_bytes;
+        result
     }
 
     /// Returns the next number of this engine's seeded sequence.
@@ -242,6 +273,7 @@ impl Core {
         if !self.io.queues_frames() {
             connection.queue.widen(self.config.queue_frames_max);
         }
+        connection.notice = self.topologies.get(connection.topology).notices.count;
         self.table.insert(connection)
     }
 
@@ -274,7 +306,7 @@ impl Core {
 
     /// Returns the index for the next topology.
     pub(crate) fn next_topology(&self) -> TopologyIx {
-        self.topologies.next(|index| !self.table.belongs_to(index))
+        self.topologies.next(|index| self.ends.stopping(index).is_none() && !self.table.belongs_to(index))
     }
 
     /// Returns whether an intent must wait while the last connection of `earlier` is closing. This is so if
@@ -295,15 +327,25 @@ impl Core {
     /// unregistered and registered again.
     pub(crate) fn is_closing_where(&self, intent: IntentIx) -> bool {
         let leads_there = |of: IntentIx| self.waits_for(intent, of);
-        let is_lane_closing = |lane: &LaneEntry| matches!(lane.attached, Attached::Closed { intent: Some(of) } if leads_there(of));
+
         let is_ending = |connection: &Connection| {
             // A connection that was taken off a list still serves its peer, and may be taken back.
             let has_stopped = connection.confirmed_close.is_some_and(|it| it.reason != LostReason::Retired);
             (matches!(connection.phase(), Phase::Closing(_)) || has_stopped)
                 && connection.intent().is_some_and(leads_there)
         };
-        self.table.lanes().any(|(_, lane)| is_lane_closing(lane))
-            || self.table.iter().any(|(_, connection)| is_ending(connection))
+        let Ends { closing, confirming, .. } = &self.ends;
+        let ending = closing.iter().copied().chain(confirming.all().map(ConnectionId::index));
+        self.table.closing().any(leads_there)
+            || ending.filter_map(|index| self.table.get(index)).any(is_ending)
+    }
+
+    /// Returns whether the scan has yet to begin the close of connections from before this intent's channel or mesh was
+    /// registered again.
+    pub(crate) fn is_scanning_before(&self, intent: IntentIx) -> bool {
+        let is_earlier =
+            |it: &Stopping| self.topologies.share_name(it.topology, self.table.intent(intent).topology);
+        !self.ends.scan.has_reached(self.ends.stops_scanned) && self.ends.stopping.iter().any(is_earlier)
     }
 
     /// Adds a registered topology at the index that [`Core::next_topology`] returned.
@@ -335,6 +377,9 @@ impl Core {
                 last_end: None,
                 last_end_at: moment.now,
                 was_ready: false,
+                connection: None,
+                open_lanes: 0,
+                closed_lanes: 0,
                 outage: Outage::default(),
             };
             let index = self.table.add_intent(intent, free.next());
@@ -411,19 +456,5 @@ impl Core {
             carried.1.add(&lane.sent, self.watch.moment().now);
         }
         carried
-    }
-
-    /// Returns whether work is left that needs no new input.
-    pub(crate) fn has_pending_work(&self) -> bool {
-        self.rotation.work_left()
-            || self.schedule.verdicts_left
-            || self.sending.is_deferred
-            || !self.sending.cancelling.is_empty()
-            || !self.sessions.draining.is_empty()
-            || !self.sessions.costly.is_empty()
-            || self.host.handlers == Handlers::JustPrepared
-            || !self.events.is_empty()
-            || !self.ends.closing.is_empty()
-            || self.loopback.has_work()
     }
 }

@@ -2,7 +2,7 @@
 //! together with the entry that it points to. [`Table::verify`] checks that the indexes and the entries
 //! agree.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use slab::Slab;
 
@@ -62,6 +62,8 @@ pub(crate) struct Table {
     intents: Vec<Intent>,
     /// The current connection of each peer, by topology and RID.
     peers: HashMap<(TopologyIx, Rid), ConnectionIx>,
+    /// The closed lanes whose last event has not arrived yet.
+    closed: BTreeMap<LaneId, LaneIx>,
     /// How often [`Self::iter`] or [`Self::lanes`] was called.
     #[cfg(test)]
     pub(crate) walks: std::cell::Cell<usize>,
@@ -75,6 +77,7 @@ impl Table {
             lanes: Slab::new(),
             intents: Vec::new(),
             peers: HashMap::new(),
+            closed: BTreeMap::new(),
             #[cfg(test)]
             walks: std::cell::Cell::default(),
         }
@@ -83,6 +86,24 @@ impl Table {
     /// Counts all connections, including ended ones whose transport is still open.
     pub(crate) fn len(&self) -> usize {
         self.connections.len()
+    }
+
+    /// Returns a number above the index of every connection.
+    pub(crate) fn end(&self) -> u32 {
+        self.connections.end()
+    }
+
+    /// Returns whether the host has taken the peer of a connection off its list. The scan may not have come there yet.
+    #[inline]
+    pub(crate) fn is_retired(&self, connection: &Connection) -> bool {
+        connection.intent().is_some_and(|intent| self.intent(intent).phase == IntentPhase::Retired)
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.connections.reserve(count);
+        self.lanes.reserve(count);
+        self.intents.reserve(count);
+        self.peers.reserve(count);
     }
 
     /// Returns every connection, in the order of the slab.
@@ -130,6 +151,12 @@ impl Table {
                 listener.routes.insert(route, index);
             }
         }
+        if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
+            intent.open_lanes += 1;
+            if connection.pair_lane == PairLane::Application {
+                intent.connection = Some(index);
+            }
+        }
         let key = self.connections.insert(connection);
         debug_assert_eq!(key, id.key);
         index
@@ -168,6 +195,10 @@ impl Table {
         self.unlink_pair(index);
         self.bind_fd(index, None);
         let connection = self.connections.remove_at(index.number())?;
+        if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
+            intent.open_lanes -= 1;
+            intent.connection.take_if(|own| *own == index);
+        }
         if let Side::Accepted { route, .. } = &connection.side {
             if let Some(listener) = self.listener_mut(connection.lane) {
                 listener.routes.remove(route);
@@ -274,54 +305,27 @@ impl Table {
         IntentIx::at(self.intents.len() - 1)
     }
 
-    /// Returns the places of the retired intents that have no connection and no closing lane left. This walks
-    /// the whole table, so call it once for all new intents of a list.
+    /// Returns the places of the retired intents that have no connection and no closing lane left.
     pub(crate) fn free_places(&self) -> Vec<IntentIx> {
-        let is_retired = |intent: &Intent| intent.phase == IntentPhase::Retired;
-        let mut is_free: Vec<bool> = self.intents.iter().map(is_retired).collect();
-        let dialled = self.iter().filter_map(|(_, connection)| connection.intent());
-        let closing = self.lanes().filter_map(|(_, lane)| match lane.attached {
+        let is_free = |intent: &Intent| {
+            intent.phase == IntentPhase::Retired && intent.open_lanes + intent.closed_lanes == 0
+        };
+        self.intents().filter(|(_, intent)| is_free(intent)).map(|(index, _)| index).collect()
+    }
+
+    /// Returns the intent of each closed lane whose last event has not arrived yet.
+    pub(crate) fn closing(&self) -> impl Iterator<Item = IntentIx> {
+        self.closed.values().filter_map(|lane| match self.lane(*lane)?.attached {
             Attached::Closed { intent } => intent,
             _ => None,
-        });
-        for busy in dialled.chain(closing) {
-            is_free[busy.place()] = false;
-        }
-        self.intents().map(|(index, _)| index).filter(|index| is_free[index.place()]).collect()
-    }
-
-    /// Returns the connection that was dialled for an intent, until the sweep removes it.
-    pub(crate) fn dialled_for(&self, intent: IntentIx) -> Option<ConnectionIx> {
-        let is_its = |each: &Connection| {
-            each.pair_lane == PairLane::Application
-                && matches!(each.side, Side::Dialled { intent: of } if of == intent)
-        };
-        self.iter().find(|(_, each)| is_its(each)).map(|(index, _)| index)
-    }
-
-    /// Returns a closed lane of an intent, if the lane's last event has not arrived yet.
-    pub(crate) fn closing_of(&self, intent: IntentIx) -> Option<LaneIx> {
-        let is_its =
-            |lane: &LaneEntry| matches!(lane.attached, Attached::Closed { intent: of } if of == Some(intent));
-        self.lanes().find(|(_, lane)| is_its(lane)).map(|(index, _)| index)
+        })
     }
 
     /// Returns whether a topology still has a connection, or a closed lane whose last event has not arrived
     /// yet.
     pub(crate) fn belongs_to(&self, topology: TopologyIx) -> bool {
-        let is_its = |lane: &LaneEntry| matches!(lane.attached, Attached::Closed { intent: Some(of) } if self.intent(of).topology == topology);
         self.iter().any(|(_, connection)| connection.topology == topology)
-            || self.lanes().any(|(_, lane)| is_its(lane))
-    }
-
-    /// Removes all connections of a listening lane, and marks the lane as closed. Returns the lane's keys in
-    /// `io` and in `rotation`.
-    pub(crate) fn close_listener(&mut self, lane: LaneIx) -> Option<(LaneId, LaneKey)> {
-        let accepted: Vec<ConnectionIx> = self.accepted_on(lane).collect();
-        for index in accepted {
-            self.remove(index);
-        }
-        self.close_lane(lane, None)
+            || self.closing().any(|intent| self.intent(intent).topology == topology)
     }
 
     /// Returns every connection that a lane accepted.
@@ -367,16 +371,19 @@ impl Table {
     pub(crate) fn close_lane(&mut self, lane: LaneIx, intent: Option<IntentIx>) -> Option<(LaneId, LaneKey)> {
         let entry = self.lanes.get_mut(lane.place())?;
         entry.attached = Attached::Closed { intent };
+        self.closed.insert(entry.id, lane);
+        if let Some(intent) = intent {
+            self.intents[intent.place()].closed_lanes += 1;
+        }
         Some((entry.id, entry.key))
     }
 
     /// Removes a closed lane after its last event. Returns the intent that it was dialled for.
     pub(crate) fn remove_lane(&mut self, id: LaneId) -> Option<IntentIx> {
-        let (lane, _) = self.lanes.iter().find(|(_, entry)| entry.id == id)?;
-        match self.lanes.remove(lane).attached {
-            Attached::Closed { intent } => intent,
-            _ => None,
-        }
+        let Attached::Closed { intent } = self.lanes.remove(self.closed.remove(&id)?.place()).attached else {
+            return None;
+        };
+        intent.inspect(|intent| self.intents[intent.place()].closed_lanes -= 1)
     }
 
     /// Returns an intent. Intents are never removed, but a new intent can take the place of a retired one.

@@ -9,17 +9,7 @@ use std::time::Duration;
 use super::ids::IntentIx;
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment, WatchTime};
-
-/// What one turn leaves to the next.
-#[derive(Debug, Default)]
-pub(crate) struct Schedule {
-    /// The due time of the next turn, as last reported to the host.
-    pub(crate) reported: Option<ClockTime>,
-    /// The engine expects the next turn by this time. Only a much later turn can be a stall.
-    pub(crate) wanted_at: Option<ClockTime>,
-    /// Whether verdicts are left for the next turn, because one turn gives only a limited number.
-    pub(crate) verdicts_left: bool,
-}
+use crate::collections::worklist::SCANNED_MAX;
 
 /// How long an attempt to connect may take until the connection is ready, in watched time.
 pub(crate) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(20);
@@ -96,7 +86,23 @@ impl Timers {
         })
     }
 
+    #[inline]
+    pub(crate) fn has_late_handshake(&self, watched: WatchTime) -> bool {
+        self.handshakes.front().is_some_and(|(until, _)| *until <= watched)
+    }
+
+    #[inline]
+    pub(crate) fn has_reminder(&self, now: ClockTime) -> bool {
+        self.reminders.front().is_some_and(|(at, _)| *at <= now)
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.retries.reserve(count);
+        self.handshakes.reserve(count);
+    }
+
     /// Returns when the next attempt is due.
+    #[inline]
     pub(crate) fn retry_at(&self) -> Option<ClockTime> {
         let retry = self.retries.peek().map(|&Reverse((at, _))| at);
         let completion = self.completions.front().map(|&(at, _)| at);
@@ -104,14 +110,16 @@ impl Timers {
     }
 
     /// Returns when a handshake needs the next turn. `stands` says whether a connection is still in its
-    /// handshake. Entries of connections that have left their handshake are dropped.
+    /// handshake. Some entries of connections that have left their handshake are dropped.
     pub(crate) fn handshake_at(
         &mut self,
         moment: &Moment,
         stands: impl Fn(ConnectionId) -> bool,
     ) -> Option<ClockTime> {
+        let mut dropped = 0;
         while let Some(&(until, connection)) = self.handshakes.front() {
-            if stands(connection) {
+            dropped += 1;
+            if dropped > SCANNED_MAX || stands(connection) {
                 return Some(moment.watches(until));
             }
             self.handshakes.pop_front();

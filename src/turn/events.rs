@@ -2,8 +2,10 @@
 
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
 use crate::protocol::flushing;
+use crate::protocol::session::closing;
 use crate::state::Core;
 use crate::state::events::HostEvent;
+use crate::state::events::SessionNews;
 
 /// Passes the pending events to the host. If the host's own calls cause further events, the next call of this
 /// function passes them on.
@@ -24,11 +26,26 @@ pub(crate) fn deliver_to_the_last<H: Host + ?Sized>(core: &mut Core, host: &mut 
 
 #[cold]
 fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    for _ in 0..core.events.len() {
-        let Some(news) = core.events.pop_front() else { break };
-        host.on_event(event_of(&news), &mut Outbox::in_turn(core));
+    core.schedule.events_owed = core.events.len();
+    while core.schedule.events_owed > 0 {
+        deliver_next(core, host);
     }
     flushing::flush_open(core);
+}
+
+/// Passes the first event to the host.
+pub(super) fn deliver_next<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+    let closed = match core.events.front() {
+        Some(HostEvent::Session(SessionNews::Closed(session, ..))) => Some(session.id.key),
+        _ => None,
+    };
+    let news = closed.and_then(|key| closing::end_request(core, key)).or_else(|| {
+        core.schedule.events_owed = core.schedule.events_owed.saturating_sub(1);
+        core.events.pop_front()
+    });
+    if let Some(news) = news {
+        host.on_event(event_of(&news), &mut Outbox::in_turn(core));
+    }
 }
 
 fn event_of(news: &HostEvent) -> Event<'_> {

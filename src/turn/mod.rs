@@ -1,29 +1,27 @@
-//! A turn of the engine. Its phases handle monitor events and authentication, records that wait for a slot,
-//! received records, timed work and ended connections, in this order. The host gets waiting events before
-//! each received record, and after the monitor events, the timed work and the ended connections.
+//! A turn of the engine: it takes what the poll has found, runs the tasks within its budget, and then does what is overdue.
 
+mod budget;
 mod events;
+mod overdue;
 mod published;
 mod receive;
 mod sessions;
-mod timers;
 
 use std::time::Instant;
 
-use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP};
+use crate::clock::{ClockTime, LATENESS_ALLOWED, WATCH_STEP};
 use crate::host::Host;
 use crate::io::IoError;
-use crate::liveness::{Verdict, Why};
-use crate::protocol::closing::{confirmed_close, drain, half_close, host_state, teardown};
-use crate::protocol::fanout::publishing;
-use crate::protocol::handshake::{authentication, monitor, newcomers};
-use crate::protocol::transfer::{confirmation, reclaim, writable};
-use crate::protocol::{flushing, session};
+use crate::protocol::closing::scan;
+use crate::protocol::receiving::intake;
+use crate::protocol::tasks;
+use crate::protocol::transfer::writable;
 use crate::rotation::{RotationEnd, RotationReport};
 use crate::state::Core;
-use crate::state::connection::Connection;
 use crate::state::events::{HostEvent, Unfinished};
+pub use crate::state::schedule::DueReason;
 use crate::wire::HostState;
+pub(crate) use budget::Budget;
 pub(crate) use events::deliver_to_the_last;
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
@@ -42,6 +40,9 @@ pub struct Report {
     pub stopped: StopReason,
     /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable.
     pub work_left: bool,
+    /// Whether the turn went beyond its budget, because a probe, a ping, a verdict, a peer's input or the stop at a drain's
+    /// deadline would otherwise have waited for over 500 ms.
+    pub was_overdue: bool,
     /// Set if the system refused to poll. The turn then found new input only on sockets on which the engine
     /// had sent.
     pub poll_error: Option<IoError>,
@@ -74,7 +75,7 @@ pub enum StopReason {
     Empty,
     /// Every lane with work was served once, and some connections have more records.
     Shares,
-    /// The turn's time for receiving was used up.
+    /// The turn's budget was spent.
     TurnTime,
 }
 
@@ -87,56 +88,8 @@ pub struct NextDue {
     pub reason: DueReason,
 }
 
-/// Why a turn is due.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum DueReason {
-    /// Some work is left to do.
-    WorkLeft,
-    /// A probe or a beacon is due.
-    Probe,
-    /// It is time to check the lane of a silent peer for unread records.
-    Look,
-    /// A deadline or a handshake runs in watched time. One turn adds at most [`WATCH_STEP`] of watched time,
-    /// so the next turn must come before [`WATCH_STEP`] has passed.
-    Watch,
-    /// The last records of an ended connection may still arrive.
-    HalfClosed,
-    /// Records for a peer wait for room in its full queue.
-    QueueFull,
-    /// A request times out.
-    TimeOut,
-    /// A connection attempt is due.
-    Retry,
-    /// The process may have free file descriptors again, or may have used up the last ones.
-    Descriptors,
-    /// The host is relocating or draining, and its time to stop has come. Or the drain of one registration is done.
-    Leaving,
-    /// A peer must be told that its messages were handled.
-    Confirmation,
-    /// A connection that this host ends in order has run out of time, or is done.
-    Closing,
-    /// A ping, a dial or a time limit of a STREAM session is due.
-    Session,
-    /// It is time to look for credit and buffers that a burst has left unused.
-    Reclaim,
-}
-
-/// Buffers that every turn reuses.
-#[derive(Debug, Default)]
-pub(crate) struct Buffers {
-    verdicts: Vec<Verdict>,
-}
-
-/// Runs one turn at `now`. The caller has polled since `begun`. Receiving stops at `end` at the latest.
-pub(crate) fn run<H: Host + ?Sized>(
-    core: &mut Core,
-    buffers: &mut Buffers,
-    now: ClockTime,
-    begun: RealTime,
-    end: Option<RealTime>,
-    host: &mut H,
-) -> Report {
+/// Runs one turn at `now`. The caller has polled since the budget began.
+pub(crate) fn run<H: Host + ?Sized>(core: &mut Core, now: ClockTime, budget: Budget, host: &mut H) -> Report {
     let wanted = core.schedule.wanted_at;
     let moment = core.watch.advance(now);
     core.sending.steps.note(moment.gap, || core.io.is_watched());
@@ -146,47 +99,25 @@ pub(crate) fn run<H: Host + ?Sized>(
         let unwatched = core.watch.note_stall();
         core.emit(HostEvent::Stalled { unwatched });
     }
-    if core.sending.is_deferred {
-        flushing::flush_open(core);
+    core.schedule.note_gap(moment.gap);
+    (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
+    core.io.begin_turn(&moment);
+    intake::take_poll(core);
+    scan::open_prepared(core);
+    let mut received = budget::run(core, budget, host);
+    let was_overdue = core.schedule.was_cut && overdue::run(core, host);
+    if was_overdue {
+        core.stats.counters.turns_overdue += 1;
+        received.add(core.rotation.take_report());
     }
-    core.io.handshakes.begin(core.tuning.tls_time_max, moment.gap, end.map(|end| end.since(begun)));
-    core.io.advance(&moment, core.clock, begun);
-    monitor::drain_events(core);
-    newcomers::take_arrivals(core);
-    session::timers::take_wakeups(core);
-    authentication::answer_requests(core);
-    timers::check_file_descriptors(core, &moment);
-    host_state::open_prepared(core);
-    events::deliver(core, host);
-
-    flushing::flush_stuck(core);
-    let received = receive::run(core, begun, end, host);
-
-    timers::probes(core, &moment);
-    timers::verdicts(core, &moment, &mut buffers.verdicts);
-    timers::time_outs(core, &moment);
-    session::timers::run(core);
-    confirmation::send_due(core, moment.now);
-    reclaim::run(core, moment.now);
-    flushing::flush_open(core);
-    confirmed_close::advance(core, moment.now);
-    events::deliver(core, host);
-
-    teardown::sweep(core);
-    drain::report(core);
-    writable::emit_channels(core);
-    events::deliver(core, host);
-    if host_state::stop_if_done(core) {
-        monitor::drain_events(core);
-        deliver_to_the_last(core, host);
-    }
+    overdue::note_beacon(core);
     // The handlers of the last events may have sent, too.
     writable::emit_channels(core);
-    (core.sending.looked_at, core.sending.is_starved) = (begun, false);
+    (core.sending.looked_at, core.sending.is_starved) = (budget.begun, false);
     if cfg!(debug_assertions) {
         core.table.verify();
     }
-    report(core, received)
+    Report { was_overdue, ..report(core, received) }
 }
 
 fn report(core: &mut Core, received: RotationReport) -> Report {
@@ -204,6 +135,7 @@ fn report(core: &mut Core, received: RotationReport) -> Report {
         held: received.held,
         stopped,
         work_left,
+        was_overdue: false,
         poll_error: None,
         next: next.map(|(at, reason)| NextDue { at: core.clock.instant(at), reason }),
         unfinished: core.host.state.is_leaving().then(|| core.unfinished()),
@@ -222,48 +154,9 @@ pub(crate) fn next_due_between_turns(core: &mut Core) -> Option<(ClockTime, DueR
     next
 }
 
-/// Returns when the next turn is due at the latest, and why. This function also checks the sockets for input.
-/// That check can consume the signal of ZeroMQ's edge-triggered file descriptor, which then does not report
-/// that input again. So if the check finds input, the next turn is due now.
+/// Returns when the next turn is due at the latest, and why, and notes that the host knows it.
 pub(crate) fn next_due(core: &mut Core) -> Option<(ClockTime, DueReason)> {
-    let moment = core.watch.moment();
-    let work_left = core.io.has_work() || core.has_pending_work();
-    let is_running = core.host.state != HostState::Stopped;
-    // No timer is left after a stop (contract §7). The last lanes then end in a wait, or when the engine is dropped.
-    let (opening, closing) = (core.io.watch_at(), teardown::lane_closes_at(core).filter(|_| is_running));
-    let table = &core.table;
-    let handshake =
-        core.timers.handshake_at(&moment, |id| table.find(id).is_some_and(Connection::is_opening));
-    let liveness = core.liveness.wanted(&moment).map(|(at, why)| match why {
-        Why::Probe => (at, DueReason::Probe),
-        Why::Look => (at, DueReason::Look),
-        Why::Watch => (at, DueReason::Watch),
-    });
-    // Most of these are `None`. A list of them all would cost several times as much, in every turn.
-    let mut next = liveness;
-    let mut due = |at: Option<ClockTime>, reason| {
-        if let Some(at) = at.filter(|&at| next.is_none_or(|next| (at, reason) < next)) {
-            next = Some((at, reason));
-        }
-    };
-    due(work_left.then_some(moment.now), DueReason::WorkLeft);
-    due(handshake, DueReason::Watch);
-    due(opening, DueReason::Watch);
-    due(closing, DueReason::Closing);
-    due(half_close::look_at(core), DueReason::HalfClosed);
-    due(half_close::held_back_ends_at(core), DueReason::Watch);
-    due(flushing::retry_at(core), DueReason::QueueFull);
-    due(core.requests.earliest(), DueReason::TimeOut);
-    due(core.timers.retry_at(), DueReason::Retry);
-    due(core.file_descriptors.look_at().filter(|_| is_running), DueReason::Descriptors);
-    due(confirmation::due_at(&core.sending), DueReason::Confirmation);
-    due(session::timers::due_at(core), DueReason::Session);
-    due(publishing::settles_at(&core.sending, &core.topologies), DueReason::Probe);
-    due(confirmed_close::due_at(&core.ends, &core.watch), DueReason::Closing);
-    due(publishing::ends_at(&core.ends), DueReason::Closing);
-    due(reclaim::due_at(core), DueReason::Reclaim);
-    due(drain::due_at(core), DueReason::Leaving);
-    due(host_state::leaves_at(core), DueReason::Leaving);
+    let next = tasks::next_due(core);
     core.schedule.reported = next.map(|(at, _)| at);
     next
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::host::{Event, Host, Outbox};
 use crate::io::{Inbound, LaneId, Reading, Received, Records, Rest};
+use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
 use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
@@ -22,6 +23,7 @@ pub(super) fn serve<H: Host + ?Sized>(
     records: &mut Records,
     host: &mut H,
 ) {
+    catch_up(core, index);
     while let Some(held) = core.rotation.next_held() {
         let mut batch = held.record;
         subscribing::note_held_records(core, index);
@@ -30,7 +32,7 @@ pub(super) fn serve<H: Host + ?Sized>(
                 batch.keep(rest);
                 drop(core.rotation.give_back(batch, bytes, load_of(rest)));
             }
-            None => records.give_back(batch),
+            None => records.give_back(batch, core.io.pool()),
         }
         step_done(core);
     }
@@ -38,13 +40,23 @@ pub(super) fn serve<H: Host + ?Sized>(
         match core.io.receive(lane, &mut records.inbound) {
             Reading::Record => handle(core, index, records, host),
             Reading::PassedOver => core.rotation.passed_over(),
+            Reading::Unfinished => core.rotation.note_part(),
             Reading::Nothing => core.rotation.emptied(),
         }
         step_done(core);
     }
 }
 
+/// Ends the connection if its publisher is off the list, and the scan has not come to it yet.
+#[inline]
+fn catch_up(core: &mut Core, index: ConnectionIx) {
+    if core.ends.scan.is_under_way() {
+        scan::catch_up(core, index);
+    }
+}
+
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
+    catch_up(core, index);
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let mut received = records.inbound.look();
     let published = subscribing::take(core, index, &received);
@@ -57,6 +69,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut 
         let _ = core.rotation.offer(account, received.bytes as u64, true);
         // During the waiting events, the host may close this publisher or remove the filter.
         super::events::deliver(core, host);
+        catch_up(core, index);
         if let Some(publisher) = published.and_then(|_| subscribing::wanted(core, index, received.head)) {
             host.on_event(
                 Event::Published { publisher: &publisher, topic: received.head, parts: received.parts },
@@ -70,7 +83,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut 
     let may_go_on = |core: &mut Core, bytes| core.rotation.offer_more(account, bytes, true) == Offer::Deliver;
     if let Some((_, rest)) = deliver_batch(core, index, &records.inbound, host, may_go_on) {
         records.inbound.keep(rest);
-        drop(core.rotation.hold_piece(records.take(), load_of(rest)));
+        drop(core.rotation.hold_piece(records.take(core.io.pool()), load_of(rest)));
     }
 }
 
@@ -87,6 +100,7 @@ fn deliver_batch<H: Host + ?Sized>(
     let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
     loop {
         super::events::deliver(core, host);
+        catch_up(core, index);
         // The answer changes only if the host ends the connection or removes a filter.
         let Some(topology) = core.table.get(index).filter(|it| it.may_deliver()).map(|it| it.topology) else {
             subscribing::report_dropped(core, index, topic, walk.rest().records);

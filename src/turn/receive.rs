@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::clock::RealTime;
-use crate::flow::Assembly;
+
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
 use crate::name::TopologyName;
-use crate::protocol::closing::half_close;
+use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake::{Handler, load_of, pack_step_done, step_done};
 use crate::protocol::receiving::records::Step;
 use crate::protocol::receiving::{intake, records};
@@ -23,8 +23,6 @@ use crate::wire::{Name, Outcome, Record, pack};
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
 const LONG_GAP: Duration = Duration::from_millis(10);
-/// Reading ahead may add this part of the time that the rotation took.
-const AHEAD_PARTS: u32 = 8;
 
 struct ToHost<'a, H: ?Sized>(&'a mut H);
 
@@ -37,52 +35,42 @@ impl<H: Host + ?Sized> Handler for ToHost<'_, H> {
     }
 }
 
-/// Runs the turn's rotation, and returns what it did. The turn's poll came after `begun`. The host's
-/// budget, if it gave one, is spent at `end`.
+/// Runs the turn's rotation from `now` until `end`, and returns what it did. The turn's poll came after `begun`.
 pub(super) fn run<H: Host + ?Sized>(
     core: &mut Core,
     begun: RealTime,
-    end: Option<RealTime>,
+    (now, end): (RealTime, RealTime),
     host: &mut H,
 ) -> RotationReport {
-    intake::mark_readable(core);
-    if !core.rotation.work_left() && !core.loopback.has_work() {
-        half_close::finish_half_closed(core, begun);
-        return RotationReport::default();
-    }
     // The caps use the real clock, even if the host sets the time of the turn. They limit how long the
     // handling really takes.
-    let now = core.clock.now();
-    let own = serve_loopback(core, host);
+    let own = serve_loopback(core, end, host);
     if !core.rotation.work_left() {
-        half_close::finish_half_closed(core, begun);
         return own;
     }
     core.rotation.begin(now);
     if own.records > 0 {
         core.rotation.charge_nobody(core.clock.now());
     }
-    if let Some(end) = end {
-        core.rotation.end_by(end);
-    }
-    let mut records = std::mem::take(&mut core.receiving.records);
+    core.rotation.end_by(end);
     if core.watch.moment().gap.max(begun.since(core.sending.looked_at)) >= LONG_GAP {
-        let end = core.rotation.halve_time();
-        intake::read_ahead(core, &mut records, now);
+        let (half, end) = core.rotation.halve_time();
+        intake::read_ahead(core, now, half);
         core.rotation.restore_time(end);
     }
+    let mut records = std::mem::take(&mut core.receiving.records);
     while let Some(service) = core.rotation.next_lane() {
         core.sending.flushed_at = core.rotation.now();
         serve(core, service, &mut records, host);
-        flushing::flush_open(core);
+        intake::flush(core);
     }
-    let (served, stopped) = (core.rotation.now(), core.rotation.report().end);
-    intake::read_ahead(core, &mut records, served.plus(served.since(now) / AHEAD_PARTS));
     core.receiving.records = records;
-    half_close::finish_half_closed(core, begun);
-    let report = core.rotation.report();
-    let end = if report.end == RotationEnd::Empty { own.end } else { stopped };
-    RotationReport { records: own.records + report.records, bytes: own.bytes + report.bytes, end, ..report }
+    let mut report = core.rotation.take_report();
+    report.add(own);
+    if report.end == RotationEnd::Empty {
+        report.end = own.end;
+    }
+    report
 }
 
 /// Handles records that mesh nodes of this engine sent to themselves, within the caps of one connection.
@@ -90,7 +78,7 @@ pub(super) fn run<H: Host + ?Sized>(
 /// If the host pauses during these records, the next turn handles only replies here if peers have records.
 /// Without this rule, a host that pauses after the first record of every turn might never get a record from a
 /// peer.
-fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationReport {
+fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H) -> RotationReport {
     let mut taken = RotationReport::default();
     let yields = std::mem::take(&mut core.loopback.yields) && core.rotation.work_left();
     if !core.loopback.has_work() {
@@ -98,8 +86,11 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> RotationRe
     }
     let paused_before = core.loopback.paused_nodes();
     let (clock, caps) = (core.clock, core.config.caps());
-    let end = clock.now().plus(caps.time.min(caps.turn_time));
-    while taken.records < COUNT_CAP.into() && taken.bytes < caps.bytes && clock.now() < end {
+    let end = end.min(clock.now().plus(caps.time.min(caps.turn_time)));
+    while taken.records < COUNT_CAP.into()
+        && taken.bytes < caps.bytes
+        && (taken.records == 0 || clock.now() < end)
+    {
         let Some((index, record)) = core.loopback.next(!yields) else { break };
         let received = record.look();
         taken.records += 1;
@@ -162,11 +153,11 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
     loop {
         handle(core, index, &walk.record(), host);
         if !walk.go_on() {
-            return records.give_back(piece);
+            return records.give_back(piece, core.io.pool());
         }
         pack_step_done(core);
         if !serve_like_messages(core, index, &mut walk, host) {
-            return records.give_back(piece);
+            return records.give_back(piece, core.io.pool());
         }
         let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(&walk.record()));
         if must_wait || !core.rotation.may_go_on(walk.record().bytes as u64) {
@@ -234,6 +225,12 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Rec
     // The host gets the waiting events before this record. If it closes this peer during these events, the
     // record is not delivered.
     super::events::deliver(core, host);
+    if core.ends.scan.is_under_way() {
+        // Catching up can cause events, in which the host can change its state again.
+        scan::catch_up(core, index);
+        super::events::deliver(core, host);
+        scan::catch_up(core, index);
+    }
     match records::take(core, index, received) {
         Step::Assembled => handle_assembled(core, index, host),
         step => deliver(core, index, step, received, host),
@@ -244,13 +241,13 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Rec
 #[cold]
 fn handle_assembled<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, host: &mut H) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let Some(bytes) = connection.assembly.take().map(Assembly::into_bytes) else { return };
+    let Some(bytes) = connection.assembly.take().map(|it| it.into_bytes(core.io.pool())) else { return };
     core.rotation.charge_assembled(connection.account, bytes.len() as u64);
     if let Some(received) = pack::cut(&bytes, 0).map(Received::packed) {
         let step = records::dispatch(core, index, &received);
         deliver(core, index, step, &received, host);
     }
-    core.sending.buffers.give_back(bytes);
+    core.io.pool().give_back(bytes);
 }
 
 /// Passes a record to the host, as `step` says.

@@ -7,10 +7,12 @@ use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::receiving::intake::step_done;
 use crate::protocol::session::frames::Step;
+use crate::protocol::session::scan;
 use crate::protocol::session::{calls, closing, frames, handshake, output, securing};
 use crate::requests::deadlines::RequestStatus;
 use crate::state::Core;
 use crate::state::session_view::Session;
+use crate::state::sessions::Sessions;
 use crate::state::sessions::{InputEnd, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
@@ -21,6 +23,7 @@ const READ_BYTES: usize = 16 << 10;
 /// Serves the connection with this index.
 pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H) {
     let Some(key) = core.sessions.links.key_at(index) else { return };
+    catch_up(core, key);
     let mut scratch = std::mem::take(&mut core.sessions.scratch);
     scratch.resize(READ_BYTES, 0);
     while core.rotation.may_read()
@@ -39,13 +42,29 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
     step_done(core);
 }
 
+/// Closes a link whose listener or dialler is gone, if the scan has not come to it yet.
+#[inline]
+fn catch_up(core: &mut Core, key: Key) {
+    let is_removed = |sessions: &Sessions| {
+        sessions
+            .links
+            .get(key)
+            .filter(|link| link.stage != Stage::Closing)
+            .and_then(|link| sessions.origins.get(link.origin))
+            .is_some_and(|it| it.is_removed)
+    };
+    if core.sessions.scan.is_under_way() && is_removed(&core.sessions) {
+        scan::follow(core, key);
+    }
+}
+
 fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
     let (session, mut is_emptied, mut bytes_read) = (session.as_deref(), false, 0);
     while core.rotation.may_read() {
         let used = handle_frames(core, key, session, input.bytes(), host);
-        input.consume(used, &mut core.sessions.buffers);
+        input.consume(used, core.io.pool());
         // The rotation is charged only for whole frames, and one frame can be larger than a share.
         if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
             break;
@@ -65,7 +84,7 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
         let new = &scratch[place];
         let used = if input.is_empty() { handle_frames(core, key, session, new, host) } else { 0 };
         if used < new.len() {
-            input.tail(&mut core.sessions.buffers).extend_from_slice(&new[used..]);
+            input.tail(core.io.pool()).extend_from_slice(&new[used..]);
         }
         if used == 0 {
             core.rotation.note_unknown_sender();
@@ -114,8 +133,9 @@ fn handle_frames<H: Host + ?Sized>(
 ) -> usize {
     let mut used = 0;
     while used < input.len() && core.rotation.may_read() {
-        // The host may close this session during the waiting events.
+        // The host may close this session or its listener during the waiting events.
         super::events::deliver(core, host);
+        catch_up(core, key);
         let Some(link) = core.sessions.links.get(key) else { return input.len() };
         let Some(session) = session.filter(|_| link.session.is_some()) else {
             let _ = core.rotation.offer(link.account, (input.len() - used) as u64, true);

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 mod backpressure;
+mod budget;
 mod calls;
 mod client_server;
 mod contract;

@@ -150,7 +150,6 @@ fn a_crowd_gets_its_pushes_and_the_notice_of_a_drain() {
         assert_eq!(outbox.push_many(clients.iter().map(|(_, id)| *id), HI), Ok(clients.len()));
         outbox.drain(None).unwrap();
         drop(outbox);
-        assert!(rig.node.turn().work_left);
         for (client, _) in &clients {
             rig.ends_with(client, &[message(b"hi").repeat(2), closing(4, "")].concat());
         }

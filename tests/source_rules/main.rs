@@ -22,20 +22,20 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/io",
-        "error calls lane poller budget block parts framed inbound records ipc stream tcp libzmq direct",
+        "error calls lane poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
     ),
     (
         "src/state",
-        "ids peer session_view events host stats connection ends dial table topology sessions timers file_descriptors",
+        "ids schedule peer session_view events host stats connection ends dial table topology sessions timers file_descriptors",
     ),
     (
         "src/protocol",
-        "transfer lifecycle calls deadlines session fanout flushing handshake closing receiving",
+        "transfer lifecycle last_call notices calls deadlines session fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing subscribing"),
     ("src/protocol/handshake", "replacement dialling authentication monitor client_server mesh newcomers"),
-    ("src/protocol/closing", "last_call confirmed_close half_close teardown drain host_state"),
+    ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
     ("src/protocol/receiving", "records intake"),
     ("src/registration", "intents+policy+registry+verify keys+tls client_server mesh fanout session"),
 ];
@@ -116,7 +116,7 @@ fn a_file_of_an_ordered_module_imports_only_from_files_listed_before_it() {
 
 #[test]
 fn the_order_holds_however_a_path_is_written() {
-    const LOWEST: &str = "src/protocol/closing/last_call.rs";
+    const LOWEST: &str = "src/protocol/closing/confirmed_close.rs";
     catches(imports, LOWEST, "use crate::protocol::{closing::drain, lifecycle};");
     catches(imports, LOWEST, "use crate::{protocol::{closing::{drain}}, state::Core};");
     catches(imports, LOWEST, "use super::super::closing::drain;");

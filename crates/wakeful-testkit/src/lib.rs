@@ -217,6 +217,11 @@ impl Node {
         report
     }
 
+    /// Turns the engine once with a budget of zero. No virtual time passes.
+    pub fn least_turn(&mut self) -> Report {
+        self.engine.turn_for(Duration::ZERO, &mut self.inbox)
+    }
+
     /// Turns the engine once, `span` later.
     pub fn pass(&mut self, span: Duration) -> Report {
         self.now += span;

@@ -14,6 +14,8 @@ use wakeful::{Config, Engine, EngineBuilder, Transport};
 use crate::tls::USUAL;
 
 pub const TRANSPORT: &str = "TRANSPORT";
+/// If this variable is set, all engines have a strict budget.
+pub const STRICT: &str = "STRICT_BUDGET";
 pub const BOTH: [Transport; 2] = [Transport::Libzmq, Transport::Direct];
 
 thread_local! {
@@ -63,7 +65,7 @@ pub fn name(transport: Transport) -> &'static str {
 }
 
 pub fn builder(config: Config) -> EngineBuilder {
-    let builder = Engine::builder(config).transport(next());
+    let builder = Engine::builder(config).transport(next()).strict_budget(std::env::var_os(STRICT).is_some());
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }
 

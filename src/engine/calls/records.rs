@@ -6,6 +6,7 @@ use crate::error::{NoRoute, SendError};
 use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
+use crate::protocol::closing::scan;
 use crate::protocol::fanout::publishing;
 use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
@@ -73,7 +74,7 @@ calls!(
     }
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
-    /// [`Event::Completed`](crate::Event::Completed), at the latest after `timeout` of clock time.
+    /// [`Event::Completed`](crate::Event::Completed), at the latest when `timeout` of clock time is over and a turn has time for it.
     ///
     /// # Errors
     ///
@@ -164,9 +165,14 @@ calls!(
 
     /// Sends what the calls so far have left in unfinished packs, as far as flow control allows. Without this call, that
     /// happens soon in a turn, when an outbox is dropped between turns, or as
-    /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says.
+    /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says. Under a
+    /// [strict budget](crate::EngineBuilder::strict_budget), this also writes all that earlier calls have left to the turns.
     pub fn flush(&mut self) {
-        flushing::flush_open(self.lend().core);
+        self.lend().core.unbudgeted(|core| {
+            scan::after_call(core);
+            flushing::flush_waiting(core);
+            (core.schedule.beacon, core.io.shared.has_beacon) = (None, false);
+        });
     }
 
     /// Returns what is known of the messages that this host has sent on all its present connections. This walks

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use crate::error::{RegisterError, StateError};
 use crate::name::{ChannelName, Registration, Weight};
-use crate::protocol::closing::{drain, host_state};
+use crate::protocol::closing::{host_state, scan};
+use crate::protocol::notices;
 use crate::protocol::transfer::pressure;
 use crate::registration;
 use crate::state::events::Pressure;
@@ -45,7 +46,8 @@ calls!(
         let outbox = &mut self.lend();
         host_state::enter(outbox.core, HostState::Serving, None)?;
         if !outbox.between_turns {
-            host_state::open_prepared(outbox.core);
+            scan::open_prepared(outbox.core);
+            scan::after_call(outbox.core);
         }
         Ok(())
     }
@@ -140,7 +142,8 @@ calls!(
         let body = outbox.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
             registration::mesh::own_weights_changed(&mut outbox.core.topologies, index);
-            drain::announce(outbox.core, index);
+            notices::announce(outbox.core, index);
+            scan::after_call(outbox.core);
         }
         true
     }

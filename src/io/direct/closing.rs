@@ -4,15 +4,15 @@
 //! that closes in order writes its rest, shuts down its writing, and discards input until the peer closes, too, or
 //! its time is over.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use mio::Registry;
+use crate::collections::worklist::SCANNED_MAX;
+use crate::io::shared::Shared;
 
 use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage, Writing};
-use super::listener::{Backlog, OPENINGS_MAX};
+use super::listener::{Listener, OPENINGS_MAX, Port};
 use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
@@ -23,14 +23,12 @@ use crate::tls::TlsFailure;
 
 /// The most input that one step of a closing link discards.
 const DISCARDED_BYTES_MAX: usize = 64 << 10;
-/// The most closing links that one turn ends because their time is over.
-const OVERDUE_MAX: usize = 256;
 
 impl Direct {
     /// Ends a link that the caller has not closed, and reports that to whom it concerns. `failure` counts only
     /// during ZeroMQ's handshake.
     #[cold]
-    pub(super) fn end(&mut self, registry: &Registry, index: u32, failure: Failure) {
+    pub(super) fn end(&mut self, shared: &mut Shared, index: u32, failure: Failure) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link @ Link { stage, owner, listener, .. } = &self.links.all[index];
         let of_tls =
@@ -42,23 +40,24 @@ impl Direct {
             _ => LaneEvent::Disconnected { fd: -1 },
         };
         if owner.is_some() {
-            self.opened(index);
-            self.links.disconnect(registry, index);
+            self.opened(shared, index);
+            self.links.disconnect(shared, index);
             return self.heard.push_back((LaneId(key), event));
         }
         if let (Some(listener), LaneEvent::HandshakeFailed(_)) = (listener, event) {
             self.heard.push_back((id_of_listener(*listener), event));
         }
-        self.remove(registry, index);
+        self.remove(shared, index);
     }
 
     /// Frees a link. The caller gets the last event of a dialled one.
-    pub(super) fn remove(&mut self, registry: &Registry, index: u32) {
-        self.opened(index);
+    pub(super) fn remove(&mut self, shared: &mut Shared, index: u32) {
+        self.opened(shared, index);
         if let Stage::Closing { writing: Writing::Waiting, .. } = self.links.all[index].stage {
             self.refused -= 1;
         }
-        self.links.disconnect(registry, index);
+        self.closing.remove(index);
+        self.links.disconnect(shared, index);
         let Some((key, link)) = self.links.all.key_at(index).zip(self.links.all.remove_at(index)) else {
             return;
         };
@@ -67,16 +66,17 @@ impl Direct {
         };
         let publisher = self.listeners.get_mut(listener).and_then(|listener| listener.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(link.subscriber) {
-            publisher.remove(number);
+            publisher.remove(number, &mut shared.pool);
             self.attend(listener);
-            self.remove_if_done(listener);
         }
+        self.remove_if_done(listener);
     }
 
-    /// Frees a closed listener that has no subscribers left.
+    /// Frees a closed listener that has no handshakes and no subscribers left.
     fn remove_if_done(&mut self, key: Key) {
         let is_done = self.listeners.get(key).is_some_and(|listener| {
-            listener.socket.is_none()
+            listener.socket().is_none()
+                && listener.opening == 0
                 && listener.publisher.as_ref().is_none_or(|publisher| !publisher.has_links())
         });
         if is_done {
@@ -96,72 +96,112 @@ impl Direct {
         }
     }
 
-    pub(in crate::io) fn give_up(&mut self, registry: &Registry, lane: LaneId) {
-        let links: Vec<u32> = self.publisher_mut(lane).iter().flat_map(|it| it.links()).collect();
-        for index in links {
-            self.cut_off(registry, index);
-        }
+    pub(in crate::io) fn give_up(&mut self, lane: LaneId) -> bool {
+        let listener = self.listeners.get_mut(key_of_listener(lane)).filter(|it| it.socket().is_none());
+        let Some(listener) = listener else { return false };
+        listener.port = Port::GivenUp;
+        self.scan.begin(self.links.all.end());
+        true
     }
 
     fn publisher_mut(&mut self, lane: LaneId) -> Option<&mut Publisher> {
         self.listeners.get_mut(key_of_listener(lane))?.publisher.as_mut()
     }
 
+    pub(in crate::io) fn shut_port(&self, shared: &mut Shared, lane: LaneId) {
+        if let Some(socket) = self.listeners.get(key_of_listener(lane)).and_then(Listener::socket) {
+            shared.acceptors.shut(shared.poller.registry(), socket);
+        }
+    }
+
     pub(in crate::io) fn close(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         lane: LaneId,
         linger: Linger,
         is_confirmed: bool,
     ) {
-        self.flush(registry);
+        let until = self.clock.now().plus(linger.time());
         if self.links.all.contains(lane.0) {
-            return self.close_link(registry, lane.0, linger, is_confirmed);
+            return self.close_link(shared, lane.0.index(), linger, until, is_confirmed);
         }
         let key = key_of_listener(lane);
-        let Some(listener) = self.listeners.get_mut(key) else { return };
-        let Some(socket) = listener.socket.take() else { return };
-        socket.close(registry);
-        (listener.path, listener.backlog) = (None, Backlog::Empty);
-        listener.awaited.clear();
-        let subscribers: Vec<u32> = listener.publisher.iter().flat_map(Publisher::links).collect();
-        for (_, link) in std::mem::take(&mut listener.openings) {
-            if self.links.all.get(link).is_some_and(|link| link.is_opening && link.owner.is_none()) {
-                self.remove(registry, link.index());
-            }
-        }
-        for index in subscribers {
-            if let Some(link) = self.links.all.key_at(index) {
-                self.close_link(registry, link, linger, false);
-            }
-        }
+        let Some((socket, listener)) = self.listeners.get_mut(key).and_then(|it| Some((it.socket()?, it)))
+        else {
+            return;
+        };
+        shared.acceptors.close(shared.poller.registry(), socket);
+        (listener.path, listener.port) = (None, Port::Closed((linger != Linger::None).then_some(until)));
         self.remove_if_done(key);
+        if self.listeners.contains(key) {
+            self.scan.begin(self.links.all.end());
+        }
     }
 
-    fn close_link(&mut self, registry: &Registry, key: Key, linger: Linger, is_confirmed: bool) {
-        let index = key.index();
-        self.opened(index);
+    /// Returns whether a closed listener may have links that [`Direct::close_some`] has not come to.
+    #[inline]
+    pub(in crate::io) fn is_closing_listeners(&self) -> bool {
+        self.scan.is_under_way()
+    }
+
+    /// Closes the next link of a closed listener that the caller does not know.
+    pub(in crate::io) fn close_some(&mut self, shared: &mut Shared) {
+        let port_of = |link: &Link| {
+            let listener = self
+                .listeners
+                .get(link.listener.filter(|_| link.is_opening || link.subscriber.is_some())?)?;
+            Some(listener.port).filter(|_| listener.socket().is_none())
+        };
+        let mut indexes = self.scan.by_ref().take(SCANNED_MAX);
+        let Some((index, port)) =
+            indexes.find_map(|index| Some((index, port_of(self.links.all.at(index)?)?)))
+        else {
+            return;
+        };
+        let link = &self.links.all[index];
+        let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
+        match publisher.zip(link.subscriber) {
+            Some((publisher, number)) => publisher.serve(shared, &mut self.links, number, true),
+            None if link.owner.is_some() => return,
+            None => return self.remove(shared, index),
+        }
+        match port {
+            Port::Closed(Some(until)) => self.close_link(shared, index, Linger::Orderly, until, false),
+            Port::Closed(None) => self.remove(shared, index),
+            Port::Open(_) | Port::GivenUp => self.cut_off(shared, index),
+        }
+    }
+
+    fn close_link(
+        &mut self,
+        shared: &mut Shared,
+        index: u32,
+        linger: Linger,
+        until: RealTime,
+        is_confirmed: bool,
+    ) {
+        self.opened(shared, index);
         let link = &mut self.links.all[index];
         match link.stage {
             Stage::Closing { .. } => return,
             // Strangers can be refused without end, so only a bounded number of them keeps a file descriptor.
             _ if linger == Linger::Refusal && self.refused >= OPENINGS_MAX => {
-                return self.remove(registry, index);
+                return self.remove(shared, index);
             }
             Stage::Open(_) | Stage::Spoiled(_) | Stage::Subscribed if linger != Linger::None => {}
-            _ => return self.remove(registry, index),
+            _ => return self.remove(shared, index),
         }
         let writing = if linger == Linger::Refusal { Writing::Waiting } else { Writing::Finishing };
         self.refused += usize::from(writing == Writing::Waiting);
         (link.stage, link.listing) = (Stage::Closing { writing, is_confirmed }, Listing::Quiet);
         link.owner = link.owner.filter(|_| link.listener.is_none());
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        self.closing.push(Reverse((self.clock.now().plus(linger.time()), key)));
-        self.go_on_closing(registry, index);
+        self.closing.set(index, until);
+        self.go_on_closing(shared, index);
     }
 
-    pub(super) fn go_on_closing(&mut self, registry: &Registry, index: u32) {
-        let is_drained = self.drain(registry, index);
+    pub(super) fn go_on_closing(&mut self, shared: &mut Shared, index: u32) {
+        let is_drained = self.drain(shared, index);
         let link = &mut self.links.all[index];
         if let (Stage::Closing { writing: writing @ Writing::Finishing, .. }, true) =
             (&mut link.stage, is_drained)
@@ -169,51 +209,53 @@ impl Direct {
             *writing = Writing::Shut;
             link.stream_mut().map(Stream::end_writing);
         }
-        match self.discard_input(index) {
+        match self.discard_input(shared, index) {
             Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.attend(index),
             Filled::Bytes(_) | Filled::Empty => {}
-            Filled::Ended => self.remove(registry, index),
+            Filled::Ended => self.remove(shared, index),
         }
     }
 
-    fn discard_input(&mut self, index: u32) -> Filled {
-        self.links.all[index].input.discard(&mut self.links.pool);
-        let filled = self.links.read(index, 1, DISCARDED_BYTES_MAX);
-        self.links.all[index].input.discard(&mut self.links.pool);
+    fn discard_input(&mut self, shared: &mut Shared, index: u32) -> Filled {
+        self.links.all[index].input.discard(&mut shared.pool);
+        let filled = self.links.read(shared, index, 1, DISCARDED_BYTES_MAX);
+        self.links.all[index].input.discard(&mut shared.pool);
         filled
     }
 
     /// Returns when the time of the first closing link is over.
     #[inline]
-    pub(in crate::io) fn closes_at(&mut self) -> Option<RealTime> {
-        while !self.links.all.contains(self.closing.peek()?.0.1) {
-            self.closing.pop();
-        }
-        self.closing.peek().map(|Reverse((at, _))| *at)
+    pub(in crate::io) fn closes_at(&self) -> Option<RealTime> {
+        self.closing.first().map(|(at, _)| at)
     }
 
-    /// Ends a closing link whose time is over. It gets a last step, because the host may have stood still.
-    fn cut_off(&mut self, registry: &Registry, index: u32) {
-        self.go_on_closing(registry, index);
+    /// Ends a closing link whose time is over. It gets a last step, because the host may have stood still, and writes all that
+    /// its socket takes.
+    fn cut_off(&mut self, shared: &mut Shared, index: u32) {
+        shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
         if self.links.all.at(index).is_some() {
-            self.remove(registry, index);
+            self.remove(shared, index);
         }
     }
 
-    pub(super) fn end_overdue(&mut self, registry: &Registry) {
-        for _ in 0..OVERDUE_MAX {
-            if self.closes_at().is_none_or(|at| at > self.clock.now()) {
-                return;
-            }
-            let Some(Reverse((_, key))) = self.closing.pop() else { return };
-            self.cut_off(registry, key.index());
+    /// Ends the first closing link.
+    pub(in crate::io) fn end_overdue(&mut self, shared: &mut Shared) {
+        if let Some((_, index)) = self.closing.first() {
+            self.cut_off(shared, index);
         }
     }
 
     /// Continues the closing links of an engine that is being dropped. Those whose peers have confirmed everything
     /// need not wait. Returns how long a poll may wait for the others.
-    pub(in crate::io) fn wind_down(&mut self, registry: &Registry) -> Duration {
-        self.work(registry);
+    pub(in crate::io) fn wind_down(&mut self, shared: &mut Shared) -> Duration {
+        while self.is_closing_listeners() {
+            self.close_some(shared);
+        }
+        self.flush_old(shared, shared.quota());
+        (0..self.links.busy.len()).for_each(|_| self.next_step(shared));
+        while self.closes_at().is_some_and(|at| at <= self.clock.now()) {
+            self.end_overdue(shared);
+        }
         let is_done = |link: &Link| {
             matches!(
                 link.stage,
@@ -223,7 +265,7 @@ impl Direct {
         let done: Vec<Key> =
             self.links.all.iter().filter(|(_, link)| is_done(link)).map(|(key, _)| key).collect();
         for key in done {
-            self.remove(registry, key.index());
+            self.remove(shared, key.index());
         }
         self.closes_at().map_or(Duration::ZERO, |at| at.since(self.clock.now()))
     }

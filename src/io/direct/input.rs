@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use super::pool::Pool;
-use crate::io::framed::{BUFFER_PARTS, Buffer, Framed};
+use crate::collections::pool::{Pool, ReadBuffer};
+use crate::io::framed::{BUFFER_PARTS, Framed};
 use crate::io::stream::Stream;
 use crate::wire::zmtp::{Decoded, Decoder, Fault, Message};
 
@@ -13,6 +13,8 @@ const MOVED_BYTES_MAX: usize = 4 << 10;
 /// A read of messages of this size ends just behind one, so that little is left to move.
 const LARGE_BYTES: usize = 16 << 10;
 const HEADERS_BYTES: usize = 256;
+/// One step moves at most so many bytes of a message that has outgrown its buffer.
+const MOVED_AT_ONCE_MAX: usize = 128 << 10;
 
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +40,11 @@ pub(super) enum Unread {
 #[derive(Default)]
 pub(super) struct Input {
     /// `None` while no byte is unused.
-    buffer: Option<Buffer>,
+    buffer: Option<ReadBuffer>,
     at: usize,
     end: usize,
+    /// The larger buffer that a large message is moving to, and how much has moved.
+    moving: Option<Box<(ReadBuffer, usize)>>,
     decoder: Decoder,
     /// The size of the last message.
     last: usize,
@@ -69,7 +73,7 @@ impl Input {
     #[inline]
     pub(super) fn hand_over(&mut self, message: Message, to: &mut Framed, pool: &mut Pool) {
         if let Some(buffer) = &self.buffer {
-            to.share(buffer, self.at, message);
+            to.share(buffer, self.at, message, pool);
         }
         self.last = self.last.max(message.encoded);
         self.consume(message.encoded, pool);
@@ -89,20 +93,26 @@ impl Input {
         self.replace(None, 0, pool);
     }
 
-    /// Reads once, into a buffer of at least `size_min`. The next message has at least `needed` bytes, which may have
+    /// Reads once, at most `most` bytes, into a buffer of at least `size_min`. The next message has at least `needed` bytes, which may have
     /// come already.
     #[inline]
     pub(super) fn read(
         &mut self,
         stream: &mut Stream,
         needed: usize,
-        size_min: usize,
+        (size_min, most): (usize, usize),
         pool: &mut Pool,
     ) -> Filled {
         let have = self.end - self.at;
+        if needed > have
+            && have > MOVED_AT_ONCE_MAX
+            && self.buffer.as_ref().is_some_and(|it| it.len() == have)
+        {
+            return self.move_on(needed, pool).map_or(Filled::Ended, Filled::Bytes);
+        }
         let stride = if needed >= LARGE_BYTES { needed } else { std::mem::take(&mut self.last) };
         let Some(room) = self.make_room(needed.max(have + 1), size_min, pool) else { return Filled::Ended };
-        let span = span(have, room.len(), stride);
+        let span = span(have, room.len().min(most), stride);
         let read = stream.read(&mut room[..span]);
         self.end += read.unwrap_or(0);
         // A short read has emptied the socket. That saves the read which would only say so.
@@ -115,7 +125,7 @@ impl Input {
         match read {
             Some(0) if self.unread == Unread::Nothing => Filled::Empty,
             None | Some(0) => Filled::Ended,
-            Some(_) if is_cut_short => Filled::Bytes(size_min),
+            Some(_) if is_cut_short => Filled::Bytes(size_min.min(most)),
             Some(bytes) => Filled::Bytes(bytes),
         }
     }
@@ -127,7 +137,7 @@ impl Input {
     fn make_room(&mut self, wanted: usize, size_min: usize, pool: &mut Pool) -> Option<&mut [u8]> {
         let have = self.end - self.at;
         let size_min = size_min.max(have + 1);
-        let is_usable = |buffer: &Buffer| buffer.len() >= size_min && Arc::strong_count(buffer) == 1;
+        let is_usable = |buffer: &ReadBuffer| buffer.len() >= size_min && Arc::strong_count(buffer) == 1;
         if !self.buffer.as_ref().is_some_and(is_usable) {
             self.move_to(wanted.min(have.saturating_mul(BUFFER_PARTS)).max(size_min), pool)?;
         }
@@ -137,6 +147,26 @@ impl Input {
             (self.at, self.end) = (0, have);
         }
         Some(&mut buffer[self.end..])
+    }
+
+    /// Moves a part of a message that fills its buffer to a larger one. Returns how many bytes, or `None` if there is no
+    /// memory.
+    #[cold]
+    fn move_on(&mut self, needed: usize, pool: &mut Pool) -> Option<usize> {
+        let mut moving = match self.moving.take() {
+            Some(moving) => moving,
+            None => Box::new((pool.take_read(needed.min(self.end.saturating_mul(BUFFER_PARTS)))?, 0)),
+        };
+        let (larger, moved) = &mut *moving;
+        let part = *moved..self.end.min(*moved + MOVED_AT_ONCE_MAX);
+        Arc::get_mut(larger)?[part.clone()].copy_from_slice(&self.bytes()[part.clone()]);
+        *moved = part.end;
+        if part.end < self.end {
+            self.moving = Some(moving);
+        } else {
+            self.replace(Some(moving.0), self.end, pool);
+        }
+        Some(MOVED_AT_ONCE_MAX)
     }
 
     /// Moves the unused bytes to a smaller buffer, unless they fill a good part of theirs.
@@ -150,7 +180,7 @@ impl Input {
     /// Moves the unused bytes to another buffer of at least this size. Returns `None` if there is no memory.
     #[inline]
     fn move_to(&mut self, size: usize, pool: &mut Pool) -> Option<()> {
-        let mut other = pool.take(size)?;
+        let mut other = pool.take_read(size)?;
         let bytes = self.bytes();
         if !bytes.is_empty() {
             Arc::get_mut(&mut other)?[..bytes.len()].copy_from_slice(bytes);
@@ -160,9 +190,12 @@ impl Input {
     }
 
     #[inline]
-    fn replace(&mut self, buffer: Option<Buffer>, end: usize, pool: &mut Pool) {
+    fn replace(&mut self, buffer: Option<ReadBuffer>, end: usize, pool: &mut Pool) {
         if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
-            pool.give_back(before);
+            pool.give_back_read(before);
+        }
+        if let Some(moving) = self.moving.take() {
+            pool.give_back_read(moving.0);
         }
         (self.at, self.end) = (0, end);
     }

@@ -7,14 +7,14 @@ use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mio::{Registry, Token};
+use crate::io::shared::Shared;
+use mio::Token;
 
 use super::handshake::{Awaited, Handshake, Met};
 use super::input::{Filled, Input, Unread};
-use super::pool::Pool;
 use crate::clock::WatchTime;
 use crate::collections::slots::{Key, Slots};
-use crate::io::block::Block;
+use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
 use crate::tls::PeerCertificate;
@@ -24,6 +24,8 @@ use crate::wire::zmtp;
 const COPIED_BYTES_MAX: usize = 2 << 10;
 /// The most slices of one write.
 const SLICES_MAX: usize = 64;
+/// The most bytes of one read.
+pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
 pub(super) enum Stage {
     Shaking(Handshake),
@@ -66,10 +68,12 @@ pub(super) enum Listing {
 #[derive(Default)]
 struct Output {
     /// Bytes that the socket has not taken, from `at` on.
-    rest: Block,
+    rest: Vec<u8>,
     at: usize,
     /// Whether the poller reports room.
     wants_room: bool,
+    /// Whether it is on the list of writers.
+    is_listed: bool,
     /// A write has failed. All further output is dropped.
     is_broken: bool,
     /// How many more messages may wait behind the rest, because the link is about to close.
@@ -95,8 +99,11 @@ pub(super) struct Link {
     pub(super) is_opening: bool,
     /// Since when its handshake waits for the dialler's next step. `None` while the next step is this engine's.
     pub(super) awaited_since: Option<WatchTime>,
+    /// The number of the last long gap between turns before its last read, and how much it may still read ahead for that.
+    pub(super) gap: u16,
+    pub(super) catch_up_bytes: u32,
     pub(super) listing: Listing,
-    /// Whether it is on the list of links with work for the next turn.
+    /// Whether it waits for a step, among the busy links or the handshakes of TLS.
     pub(super) is_busy: bool,
     /// Whether the caller has heard that the unread input is the last.
     pub(super) is_end_told: bool,
@@ -117,6 +124,8 @@ impl Link {
             certificate: None,
             is_opening: false,
             awaited_since: None,
+            gap: 0,
+            catch_up_bytes: 0,
             listing: Listing::Quiet,
             is_busy: false,
             is_end_told: false,
@@ -155,6 +164,11 @@ impl Link {
         self.output.wants_room
     }
 
+    /// Returns whether its socket has refused bytes, and has not reported room since.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.output.wants_room && !self.output.is_listed
+    }
+
     /// Returns whether there may be input that nobody has looked at.
     pub(super) fn may_have_input(&self) -> bool {
         self.input.unread != Unread::Nothing || self.listing != Listing::Quiet
@@ -165,26 +179,17 @@ impl Link {
     }
 }
 
-/// A piece of work that counts against the time for handshakes of TLS.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Costly {
-    /// A step of the link with this index, which may be out of date.
-    Step(u32),
-    /// Some new connections of this listener.
-    Accept(Key),
-}
-
 pub(super) struct Links {
     pub(super) all: Slots<Link>,
-    pub(super) pool: Pool,
+
     /// What the next call of [`Links::put`] writes.
     pub(super) out: Vec<u8>,
     /// Open links that may have input. An index may be out of date.
     pub(super) listed: VecDeque<u32>,
-    /// Other links with work for the next turn. An index may be out of date.
+    /// Other links with a step to take. An index may be out of date.
     pub(super) busy: VecDeque<u32>,
-    /// The same for links whose handshake of TLS runs.
-    pub(super) costly: VecDeque<Costly>,
+    /// Links with output that their socket may take. An index may be out of date.
+    pub(super) writers: Worklist<u32>,
     /// The only link that may keep a large buffer for few bytes.
     last_reader: u32,
     /// How many links of subscribers were reset.
@@ -192,18 +197,18 @@ pub(super) struct Links {
 }
 
 const fn token(index: u32) -> Token {
-    Token((index as usize) << 1)
+    Token(index as usize)
 }
 
 impl Links {
     pub(super) fn new() -> Self {
         Self {
             all: Slots::new(),
-            pool: Pool::default(),
+
             out: Vec::new(),
             listed: VecDeque::new(),
             busy: VecDeque::new(),
-            costly: VecDeque::new(),
+            writers: Worklist::default(),
             last_reader: 0,
             resets: 0,
         }
@@ -212,32 +217,32 @@ impl Links {
     /// Adds a link with its socket. The poller reports room to a socket that is still connecting.
     pub(super) fn insert(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         mut link: Link,
         mut stream: Stream,
     ) -> std::io::Result<Key> {
         link.output.wants_room = link.listener.is_none();
-        stream.watch(registry, token(self.all.next_key().index()), link.output.wants_room)?;
+        stream.watch(shared.registry(), token(self.all.next_key().index()), link.output.wants_room)?;
         stream.set_options();
         link.stream = Some(stream);
         Ok(self.all.insert(link))
     }
 
     /// Closes the socket of a link, and frees its buffers.
-    pub(super) fn disconnect(&mut self, registry: &Registry, index: u32) {
+    pub(super) fn disconnect(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.all[index];
         if let Some(mut stream) = link.stream.take() {
             self.resets += u64::from(stream.is_reset() && link.subscriber.is_some());
             // A forked child may have a copy of the socket. The peer must see the end all the same.
             stream.end_writing();
-            stream.close(registry);
+            stream.close(shared.registry());
         }
-        link.input.discard(&mut self.pool);
-        self.pool.give_back_rest(mem::take(&mut link.output).rest);
+        link.input.discard(&mut shared.pool);
+        shared.pool.give_back(mem::take(&mut link.output).rest);
         (link.stage, link.listing, link.input.unread) = (Stage::Ended, Listing::Quiet, Unread::Nothing);
     }
 
-    /// Lists a link for the caller if it is open, and otherwise for the next turn.
+    /// Lists a link for the caller if it is open, and otherwise for a step.
     #[inline]
     pub(super) fn attend(&mut self, index: u32) {
         let link = &mut self.all[index];
@@ -248,10 +253,7 @@ impl Links {
             }
             Stage::Open(_) | Stage::Spoiled(_) | Stage::Ended => {}
             _ if link.is_busy => {}
-            _ if link.is_securing() => {
-                link.is_busy = true;
-                self.costly.push_back(Costly::Step(index));
-            }
+
             _ => {
                 link.is_busy = true;
                 self.busy.push_back(index);
@@ -259,40 +261,57 @@ impl Links {
         }
     }
 
+    /// Lists a link whose socket may take its output.
+    pub(super) fn list_writer(&mut self, index: u32) {
+        if !mem::replace(&mut self.all[index].output.is_listed, true) {
+            self.writers.push(index);
+        }
+    }
+
+    /// Returns whether an index that was taken off the list of writers still stands for one.
+    pub(super) fn unlist_writer(&mut self, index: u32) -> bool {
+        self.all.at_mut(index).is_some_and(|link| mem::take(&mut link.output.is_listed))
+    }
+
     /// Notes that the input of this link is about to be used. The link that was used before gives up its buffer.
     #[inline]
-    pub(super) fn turn_to(&mut self, index: u32) {
+    pub(super) fn turn_to(&mut self, shared: &mut Shared, index: u32) {
         let before = mem::replace(&mut self.last_reader, index);
         if let Some(link) = self.all.at_mut(before).filter(|link| before != index && !link.input.is_empty()) {
-            link.input.shrink(&mut self.pool);
+            link.input.shrink(&mut shared.pool);
         }
     }
 
     /// Reads once, unless the socket is known to be empty.
     #[inline]
-    pub(super) fn read(&mut self, index: u32, needed: usize, size_min: usize) -> Filled {
+    pub(super) fn read(&mut self, shared: &mut Shared, index: u32, needed: usize, size_min: usize) -> Filled {
         let Link { stream, input, .. } = &mut self.all[index];
         match stream {
             None => Filled::Ended,
             Some(_) if input.unread == Unread::Nothing => Filled::Empty,
-            Some(stream) => input.read(stream, needed, size_min, &mut self.pool),
+            Some(stream) => input.read(
+                stream,
+                needed,
+                (size_min, shared.step_bytes.min(READ_BYTES_MAX)),
+                &mut shared.pool,
+            ),
         }
     }
 
-    pub(super) fn consume(&mut self, index: u32, bytes: usize) {
-        self.all[index].input.consume(bytes, &mut self.pool);
+    pub(super) fn consume(&mut self, shared: &mut Shared, index: u32, bytes: usize) {
+        self.all[index].input.consume(bytes, &mut shared.pool);
     }
 
     /// Sends a message, whole or not at all. The link keeps what its socket does not take at once.
     #[inline]
     pub(super) fn send(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         index: u32,
         head: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendRefused> {
-        let is_behind = self.all[index].has_rest() && !self.flush(registry, index);
+        let is_behind = self.all[index].has_rest() && !self.flush(shared, index);
         if is_behind {
             let slots = &mut self.all[index].output.last_slots;
             *slots = slots.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
@@ -301,15 +320,15 @@ impl Links {
             zmtp::put_message(&mut self.all[index].output.rest, head, parts);
         } else if head.len() + parts.iter().map(|part| part.len()).sum::<usize>() <= COPIED_BYTES_MAX {
             zmtp::put_message(&mut self.out, head, parts);
-            self.put(registry, index);
+            self.put(shared, index);
         } else {
-            self.send_large(registry, index, head, parts);
+            self.send_large(shared, index, head, parts);
         }
         Ok(())
     }
 
     /// Writes the large frames of a message from where they are.
-    fn send_large(&mut self, registry: &Registry, index: u32, head: &[u8], parts: &[&[u8]]) {
+    fn send_large(&mut self, shared: &mut Shared, index: u32, head: &[u8], parts: &[&[u8]]) {
         let frames = || std::iter::once(head).chain(parts.iter().copied());
         let mut out = mem::take(&mut self.out);
         let mut total = 0;
@@ -322,16 +341,16 @@ impl Links {
             }
         }
         let slices = || slices_of(&out, frames());
-        let mut skipped = self.write(index, slices());
+        let mut skipped = self.write(shared, index, slices());
         if skipped < total + out.len() {
-            let mut rest = self.pool.take_rest();
+            let mut rest = shared.pool.take_for(total + out.len() - skipped);
             rest.reserve(total + out.len() - skipped);
             for slice in slices() {
                 rest.extend_from_slice(slice.get(skipped..).unwrap_or_default());
                 skipped = skipped.saturating_sub(slice.len());
             }
             self.all[index].output.rest = rest;
-            self.want_room(registry, index, true);
+            self.want_room(shared, index, true);
         }
         out.clear();
         self.out = out;
@@ -339,12 +358,13 @@ impl Links {
 
     /// Writes the bytes in `out` behind all earlier output. The link keeps what its socket does not take.
     #[inline]
-    pub(super) fn put(&mut self, registry: &Registry, index: u32) {
+    pub(super) fn put(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.all[index];
         if self.out.is_empty() {
             return;
         }
         if !link.has_rest() {
+            shared.count_write(self.out.len());
             let written = write_once(link, |stream| stream.write(&self.out));
             if written.is_none_or(|written| written == self.out.len()) {
                 self.out.clear();
@@ -355,15 +375,15 @@ impl Links {
             }
             self.out.drain(..written.unwrap_or(0));
         }
-        self.keep(index);
-        self.want_room(registry, index, true);
+        self.keep(shared, index);
+        self.want_room(shared, index, true);
     }
 
     /// Keeps the bytes in `out` for the next flush.
-    pub(super) fn keep(&mut self, index: u32) {
+    pub(super) fn keep(&mut self, shared: &mut Shared, index: u32) {
         let output = &mut self.all[index].output;
         if output.rest.is_empty() {
-            output.rest = self.pool.take_rest();
+            output.rest = shared.pool.take();
         } else if output.at > output.rest.len() / 2 {
             output.rest.drain(..mem::take(&mut output.at));
         }
@@ -371,29 +391,39 @@ impl Links {
     }
 
     /// Writes the rest. Returns whether none is left.
-    pub(super) fn flush(&mut self, registry: &Registry, index: u32) -> bool {
+    pub(super) fn flush(&mut self, shared: &mut Shared, index: u32) -> bool {
         let output = &mut self.all[index].output;
         let (rest, mut at) = (mem::take(&mut output.rest), mem::take(&mut output.at));
-        at = at.saturating_add(self.write(index, std::iter::once(&rest[at..])));
+        at = at.saturating_add(self.write(shared, index, std::iter::once(&rest[at..])));
         if at >= rest.len() {
-            self.pool.give_back_rest(rest);
+            shared.pool.give_back(rest);
             return true;
         }
         let output = &mut self.all[index].output;
         (output.rest, output.at) = (rest, at);
-        self.want_room(registry, index, true);
+        self.want_room(shared, index, true);
         false
     }
 
-    /// Writes slices until the socket is full. Returns how many bytes it took. A broken socket takes all, and the
-    /// result is `usize::MAX`.
-    pub(super) fn write<'a>(&mut self, index: u32, slices: impl Iterator<Item = &'a [u8]>) -> usize {
-        let (mut slices, mut total) = (slices.filter(|slice| !slice.is_empty()), 0);
+    /// Writes slices until the socket is full, or for one step. Returns how many bytes it took. A broken socket takes all,
+    /// and the result is `usize::MAX`.
+    pub(super) fn write<'a>(
+        &mut self,
+        shared: &mut Shared,
+        index: u32,
+        slices: impl Iterator<Item = &'a [u8]>,
+    ) -> usize {
+        let (mut slices, mut total, quota) = (slices.filter(|slice| !slice.is_empty()), 0, shared.quota());
+        // A little more than a step goes along, so that the head of a full pack takes no write of its own.
+        let most = shared.step_bytes.saturating_add(COPIED_BYTES_MAX);
         loop {
             let mut some = [IoSlice::new(&[]); SLICES_MAX];
             let (mut count, mut bytes) = (0, 0);
-            for (place, slice) in some.iter_mut().zip(&mut slices) {
-                (*place, count, bytes) = (IoSlice::new(slice), count + 1, bytes + slice.len());
+            while let Some(slice) =
+                (count < SLICES_MAX && total + bytes < most).then(|| slices.next()).flatten()
+            {
+                some[count] = IoSlice::new(&slice[..slice.len().min(most - total - bytes)]);
+                (count, bytes) = (count + 1, bytes + some[count].len());
             }
             let written = match &some[..count] {
                 [] => return total,
@@ -404,18 +434,23 @@ impl Links {
                 self.attend(index);
                 return usize::MAX;
             };
+            shared.count_write(written);
             total += written;
-            if written < bytes || count < SLICES_MAX {
+            if written < bytes || count < SLICES_MAX && total < most {
+                return total;
+            }
+            if !shared.allows(quota) {
+                self.list_writer(index);
                 return total;
             }
         }
     }
 
     /// Sets whether the poller reports room. A Unix socket would otherwise wake the host whenever its peer reads.
-    pub(super) fn want_room(&mut self, registry: &Registry, index: u32, wants_room: bool) {
+    pub(super) fn want_room(&mut self, shared: &mut Shared, index: u32, wants_room: bool) {
         let Link { stream: Some(stream), output, input, .. } = &mut self.all[index] else { return };
         if mem::replace(&mut output.wants_room, wants_room) != wants_room
-            && stream.want_room(registry, token(index), wants_room).is_err()
+            && stream.want_room(shared.registry(), token(index), wants_room).is_err()
         {
             (output.is_broken, input.unread) = (true, Unread::ToTheEnd);
             self.attend(index);

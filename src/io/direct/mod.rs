@@ -1,10 +1,10 @@
 //! The direct transport: lanes that speak ZMTP on the engine's own sockets, without a thread. A dialled lane and each
 //! accepted connection is a *link*, with one socket. This module must not know libzmq.
 //!
-//! The caller reads the records of open links. All other work happens in [`Direct::advance`], once in each turn and
-//! within a bound: accepting, handshakes, filters and the ends of closed links. Handshakes of TLS cost far more, and
-//! have a bound of their own in [`Direct::shake_tls`].
+//! The caller reads the records of open links. All other work happens in small steps that the caller takes as its budget
+//! allows: accepting, handshakes, filters, writes that had to wait, and the ends of closed links.
 
+mod accepting;
 mod closing;
 mod filters;
 mod handshake;
@@ -12,39 +12,32 @@ mod input;
 mod link;
 mod listener;
 mod opening;
-mod pool;
+
 mod publisher;
 mod securing;
 mod store;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod writing;
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
-use std::time::Duration;
 
-use mio::Registry;
+use super::lane::ORDERLY;
+use crate::collections::timer_heap::TimerHeap;
+use crate::collections::worklist::{Scan, Worklist};
+use crate::io::shared::Shared;
 use mio::event::Event;
 
 use self::input::Unread;
 use self::link::{Links, Listing, Stage};
-use self::listener::{Backlog, Listener};
+use self::listener::Listener;
 use super::lane::{Arrival, LaneEvent, LaneId, Limits, SubscriberCounts};
 use super::stream::Stream;
-use crate::clock::{Clock, ClockTime, Moment, RealTime, WATCH_STEP, WatchTime};
+use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime};
 use crate::collections::slots::{Key, Slots};
 
-/// The work of one turn, in units of about a quarter of a microsecond, and what each step takes of it. So a turn
-/// accepts at most 64 connections, or takes 128 steps of handshakes, or 2,048 filters.
-const WORK_MAX: usize = 4096;
-/// A turn does as much again for each such time since the last turn, up to 1 s. With a fixed amount, a host that turns
-/// seldom would get to most of a crowd only when their time is over.
-const SLICE: Duration = Duration::from_millis(10);
-const ACCEPT_WORK: usize = 64;
-const STEP_WORK: usize = 32;
-const FILTER_WORK: usize = 2;
 /// The size of the buffer for a link that brings no records.
 const SMALL_READ_BYTES: usize = 8 << 10;
 
@@ -67,23 +60,31 @@ pub(super) struct Direct {
     clock: Clock,
     /// The time of the last turn.
     moment: Moment,
-    /// Listeners that have work now or at a set time.
-    attended: Vec<Key>,
+    /// How many long gaps there were between turns. It may wrap.
+    gaps: u16,
+    /// Publishers that have work now or at a set time.
+    attended: Worklist<Key>,
+    /// When each accepted link that is opening ends at the latest.
+    openings: TimerHeap<(WatchTime, Key)>,
+    /// The scan over all links that follows the close of a listener.
+    scan: Scan,
     /// What the caller has not taken yet.
     heard: VecDeque<(LaneId, LaneEvent)>,
     arrivals: VecDeque<Arrival>,
     /// Links that wait for the decision about their password.
     undecided: VecDeque<Key>,
     /// When each closing link ends at the latest.
-    closing: BinaryHeap<Reverse<(RealTime, Key)>>,
+    closing: TimerHeap<RealTime>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
     /// How many records the publishers have dropped that are gone.
     dropped: u64,
-    /// Lanes with output that leaves at the next flush: publishers with a batch, and subscribers with filters.
-    unflushed: Vec<LaneId>,
-    /// A link has written its rest since the last turn, so it takes messages again.
-    has_new_room: bool,
+    /// Publishers with a batch.
+    unflushed: Worklist<Key>,
+    /// How many subscribers and writers have had their step.
+    served: u64,
+    /// A link has written its rest, so it takes messages again.
+    pub(super) has_new_room: bool,
     /// The last poll failed.
     pub(super) is_blind: bool,
 }
@@ -96,17 +97,27 @@ impl Direct {
             limits,
             clock,
             moment,
-            attended: Vec::new(),
+            gaps: 0,
+            attended: Worklist::default(),
+            openings: TimerHeap::new(),
+            scan: Scan::default(),
             heard: VecDeque::new(),
             arrivals: VecDeque::new(),
             undecided: VecDeque::new(),
-            closing: BinaryHeap::new(),
+            closing: TimerHeap::new(),
             refused: 0,
             dropped: 0,
-            unflushed: Vec::new(),
+            unflushed: Worklist::default(),
+            served: 0,
             has_new_room: false,
             is_blind: false,
         }
+    }
+
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.links.all.reserve(count);
+        self.openings.reserve(count);
+        self.closing.reserve(count);
     }
 
     pub(super) fn resets(&self) -> u64 {
@@ -120,15 +131,8 @@ impl Direct {
 
     /// Handles one wake-up from the poller.
     #[inline]
-    pub(super) fn woken(&mut self, registry: &Registry, event: &Event) {
-        let (index, is_listener) = ((event.token().0 >> 1) as u32, event.token().0 & 1 == 1);
-        if is_listener {
-            if let Some(key) = self.listeners.key_at(index) {
-                self.listeners[index].backlog = Backlog::Maybe;
-                self.attend(key);
-            }
-            return;
-        }
+    pub(super) fn woken(&mut self, event: &Event) {
+        let index = event.token().0 as u32;
         let Some(link) = self.links.all.at_mut(index) else { return };
         if event.is_error() {
             link.stream_mut().map(Stream::note_reset);
@@ -139,76 +143,63 @@ impl Direct {
             (false, false) => Unread::Nothing,
         };
         link.input.unread = link.input.unread.max(unread);
-        let is_open = matches!(link.stage, Stage::Open(_) | Stage::Spoiled(_));
-        if is_open && link.wants_room() && event.is_writable() && self.links.flush(registry, index) {
-            self.links.want_room(registry, index, false);
-            self.has_new_room = true;
+        let is_open = matches!(link.stage, Stage::Open(_) | Stage::Spoiled(_) | Stage::Subscribed);
+        if is_open && link.wants_room() && event.is_writable() {
+            self.links.list_writer(index);
         }
         if !is_open || unread != Unread::Nothing {
             self.links.attend(index);
         }
+        if unread == Unread::ToTheEnd {
+            self.tell_end(index);
+        }
     }
 
-    /// Does the work of a turn that is not the caller's.
+    /// Tells the caller once that the unread input of an open link is the last. Its turn to be read may be far away.
+    #[cold]
+    fn tell_end(&mut self, index: u32) {
+        let (key, link) = (self.links.all.key_at(index), &mut self.links.all[index]);
+        if matches!(link.stage, Stage::Open(_))
+            && !link.is_opening
+            && !mem::replace(&mut link.is_end_told, true)
+        {
+            self.heard.extend(key.map(|key| (LaneId(key), LaneEvent::Ending)));
+        }
+    }
+
+    /// Takes the time of a turn.
     #[inline]
-    pub(super) fn advance(&mut self, registry: &Registry, moment: &Moment) {
-        (self.moment, self.has_new_room) = (*moment, false);
-        self.flush(registry);
-        if !(self.links.busy.is_empty() && self.attended.is_empty() && self.closing.is_empty()) {
-            self.work(registry);
-        }
+    pub(super) fn begin_turn(&mut self, moment: &Moment) {
+        self.moment = *moment;
+        self.gaps = self.gaps.wrapping_add((moment.gap >= ORDERLY).into());
     }
 
-    fn work(&mut self, registry: &Registry) {
-        // Links that have begun come first, but leave a part of the turn to the listeners.
-        let whole =
-            WORK_MAX * (1 + (self.moment.gap.min(WATCH_STEP).as_millis() / SLICE.as_millis()) as usize);
-        let kept = if self.attended.is_empty() { 0 } else { whole / 4 };
-        let mut left = whole - kept;
-        for _ in 0..self.links.busy.len() {
-            let Some(index) = self.links.busy.pop_front() else { break };
-            if self.links.all.at_mut(index).is_some_and(|link| mem::take(&mut link.is_busy)) {
-                self.step(registry, index, &mut left);
-            }
-            if left == 0 {
-                break;
-            }
-        }
-        self.end_overdue(registry);
-        left = (left + kept).max(whole / 4);
-        // Each turn begins with another listener, so that a flood at one does not starve the others.
-        let first = usize::from(self.attended.len() > 1);
-        self.attended.rotate_left(first);
-        let mut at = 0;
-        while let Some(&key) = self.attended.get(at) {
-            self.tend(registry, key, &mut left);
-            let now = self.moment.watched;
-            let is_attended = self.listeners.get_mut(key).is_some_and(|listener| {
-                listener.is_attended = listener.due_at(&self.links, now).is_some();
-                listener.is_attended
-            });
-            if is_attended {
-                at += 1;
-            } else {
-                self.attended.remove(at);
-            }
+    #[inline]
+    pub(super) fn has_steps(&self) -> bool {
+        !self.links.busy.is_empty()
+    }
+
+    /// Takes the step of the link that has waited longest.
+    pub(super) fn next_step(&mut self, shared: &mut Shared) {
+        let Some(index) = self.links.busy.pop_front() else { return };
+        if self.links.all.at_mut(index).is_some_and(|link| mem::take(&mut link.is_busy)) {
+            self.step(shared, index);
         }
     }
 
     /// Takes the next step of a link that is not open.
-    fn step(&mut self, registry: &Registry, index: u32, left: &mut usize) {
-        *left = left.saturating_sub(STEP_WORK);
+    fn step(&mut self, shared: &mut Shared, index: u32) {
         if self.links.all[index].is_securing() {
-            return self.links.attend(index);
+            return self.queue_tls(shared, index);
         }
-        self.links.turn_to(index);
+        self.links.turn_to(shared, index);
         if let Stage::Shaking(_) = self.links.all[index].stage {
-            self.shake(registry, index);
+            self.shake(shared, index);
         }
         match self.links.all.at(index).map(|link| &link.stage) {
-            Some(Stage::Silent(_)) => self.await_record(registry, index),
-            Some(Stage::Subscribed) => self.serve_subscriber(registry, index, left),
-            Some(Stage::Closing { .. }) => self.go_on_closing(registry, index),
+            Some(Stage::Silent(_)) => self.await_record(shared, index),
+            Some(Stage::Subscribed) => self.serve_subscriber(shared, index),
+            Some(Stage::Closing { .. }) => self.go_on_closing(shared, index),
             _ => {}
         }
     }
@@ -220,30 +211,60 @@ impl Direct {
         }
     }
 
-    /// Returns the earliest watched time at which a listener has work.
+    /// Begins a pass over the publishers that have work, unless one is under way.
     #[inline]
-    fn listeners_due_at(&mut self) -> Option<WatchTime> {
-        if self.attended.is_empty() {
-            return None;
+    pub(super) fn begin_tending(&mut self) {
+        if !self.attended.is_in_pass() {
+            self.attended.begin_pass();
         }
-        let (links, now) = (&self.links, self.moment.watched);
-        self.attended.iter().filter_map(|key| self.listeners.get_mut(*key)?.due_at(links, now)).min()
+    }
+
+    #[inline]
+    pub(super) fn has_tending(&self) -> bool {
+        self.attended.is_in_pass()
+            || self.openings.first().is_some_and(|((at, _), _)| at <= self.moment.watched)
+    }
+
+    /// Ends one link whose time to open is over, or does a part of one publisher's work.
+    pub(super) fn tend(&mut self, shared: &mut Shared) {
+        let now = self.moment.watched;
+        let Some(key) = self.attended.pop() else { return self.end_overdue_opening(shared) };
+        let Some(listener) = self.listeners.get_mut(key) else { return };
+        let mut has_more = false;
+        if let (Some(_), Some(publisher)) = (listener.socket(), &mut listener.publisher) {
+            has_more = publisher.tidy(&self.links, now);
+            let changes = publisher.changes.drain(..);
+            self.heard.extend(changes.map(|count| (id_of_listener(key), LaneEvent::Subscribers(count))));
+        }
+        listener.is_attended = listener.due_at(now).is_some();
+        if listener.is_attended {
+            self.attended.push(key);
+        }
+        if has_more {
+            self.attended.begin_pass();
+        }
     }
 
     /// Returns when a time limit of a listener needs a turn.
     #[inline]
-    pub(super) fn watch_at(&mut self) -> Option<ClockTime> {
-        self.listeners_due_at().map(|at| self.moment.watches(at))
+    pub(super) fn watch_at(&self) -> Option<ClockTime> {
+        let publishers =
+            self.attended.iter().filter_map(|key| self.listeners.get(*key)?.due_at(self.moment.watched));
+        publishers.chain(self.openings.first().map(|((at, _), _)| at)).min().map(|at| self.moment.watches(at))
     }
 
     #[inline]
     pub(super) fn has_work(&mut self) -> bool {
         self.settle()
-            || self.has_new_room
-            || self.has_costly_work()
-            || !(self.links.busy.is_empty() && self.heard.is_empty() && self.arrivals.is_empty())
-            || !(self.undecided.is_empty() && self.unflushed.is_empty())
-            || self.listeners_due_at().is_some_and(|at| at <= self.moment.watched)
+            || self.has_steps()
+            || self.has_output()
+            || self.scan.is_under_way()
+            || !(self.heard.is_empty() && self.arrivals.is_empty() && self.undecided.is_empty())
+    }
+
+    #[inline]
+    pub(super) fn has_requests(&self) -> bool {
+        !self.undecided.is_empty()
     }
 
     /// Returns whether a lane is listed. It is then at the front of the list.
@@ -296,17 +317,12 @@ impl Direct {
         self.links.all.get(lane.0).is_some_and(link::Link::may_have_input)
     }
 
+    pub(super) fn is_full(&self, lane: LaneId) -> bool {
+        self.links.all.get(lane.0).is_some_and(link::Link::has_rest)
+    }
+
     pub(super) fn has_ended(&self, lane: LaneId) -> bool {
         self.links.all.get(lane.0).is_some_and(|link| matches!(link.stage, Stage::Ended))
-    }
-
-    #[inline]
-    pub(super) fn has_excess(&self) -> bool {
-        self.links.pool.has_excess()
-    }
-
-    pub(super) fn trim(&mut self) {
-        self.links.pool.trim();
     }
 
     pub(super) fn lanes(&self) -> usize {

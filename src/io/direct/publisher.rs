@@ -9,7 +9,8 @@ use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
-use mio::Registry;
+use crate::collections::pool::Pool;
+use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
 use super::filters::{Filters, Prefix};
@@ -17,7 +18,6 @@ use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
 use crate::config::FILTER_BYTES_MAX;
-use crate::io::block::Block;
 use crate::io::lane::SubscriberCounts;
 use crate::wire::{RESERVED_TOPIC, zmtp};
 
@@ -30,6 +30,10 @@ const BATCH_BYTES: usize = 64 << 10;
 /// filters still wait to be read.
 const FILTERS_QUIET: Duration = Duration::from_millis(100);
 const FILTERS_PATIENCE: Duration = Duration::from_secs(2);
+/// One step removes so many filters.
+const REMOVED_MAX: usize = 64;
+/// Queueing a message for a subscriber takes as long as writing so many bytes.
+const QUEUEING_BYTES: usize = 64;
 
 struct Subscriber {
     /// `None` once it has gone, while its filters are being removed.
@@ -48,6 +52,13 @@ struct Subscriber {
     counts_at: Option<(WatchTime, WatchTime)>,
 }
 
+impl Subscriber {
+    /// Returns how many of its messages are in its queue or in the batch.
+    fn waiting(&self) -> usize {
+        self.queue.len() + self.runs.iter().map(Range::len).sum::<usize>()
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Batched {
     /// Where it begins in the bytes of the batch.
@@ -60,10 +71,11 @@ struct Batched {
 
 #[derive(Default)]
 struct Batch {
-    bytes: Block,
+    bytes: Vec<u8>,
     messages: Vec<Batched>,
-    /// The subscribers that have messages in it.
-    readers: Vec<u32>,
+    has_stored: bool,
+    /// The subscribers that have messages in it, the longest wait first. A number may be out of date.
+    readers: VecDeque<u32>,
 }
 
 impl Batch {
@@ -90,6 +102,8 @@ pub(super) struct Publisher {
     gone: Vec<u32>,
     /// The records that were dropped, once for each subscriber.
     pub(super) dropped: u64,
+    /// Whether it is on the list of publishers with a batch.
+    pub(super) is_listed: bool,
 }
 
 impl Publisher {
@@ -106,6 +120,7 @@ impl Publisher {
             changes: Vec::new(),
             counts_at: None,
             gone: Vec::new(),
+            is_listed: false,
             dropped: 0,
         }
     }
@@ -136,26 +151,27 @@ impl Publisher {
     }
 
     /// Removes a subscriber whose link has ended. [`Publisher::tidy`] removes its filters.
-    pub(super) fn remove(&mut self, number: u32) {
+    pub(super) fn remove(&mut self, number: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[number as usize];
         subscriber.link = None;
         if subscriber.counts_at.take().is_none() {
             self.count -= 1;
             self.changes.push(self.count);
         }
-        self.drop_queue(number);
+        self.drop_queue(number, pool);
+        self.drop_runs(number);
         self.gone.push(number);
     }
 
     /// Drops what waits for a subscriber whose link can carry nothing more.
-    fn drop_queue(&mut self, number: u32) {
+    fn drop_queue(&mut self, number: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[number as usize];
         subscriber.at = 0;
         for message in mem::take(&mut subscriber.queue) {
             let records = u64::from(self.store.records(message));
             subscriber.dropped += records;
             self.dropped += records;
-            self.store.release(message);
+            self.store.release(message, pool);
         }
     }
 
@@ -183,9 +199,9 @@ impl Publisher {
         true
     }
 
-    /// Counts the subscribers whose time has come, and removes at most `most` filters of those that have gone.
-    /// Returns how many it removed.
-    pub(super) fn tidy(&mut self, links: &Links, now: WatchTime, most: usize) -> usize {
+    /// Counts the subscribers whose time has come, and removes some filters of those that have gone. Returns whether
+    /// more are left.
+    pub(super) fn tidy(&mut self, links: &Links, now: WatchTime) -> bool {
         if self.counts_at.take_if(|at| *at <= now).is_some() {
             for (_, subscriber) in &mut self.subscribers {
                 let Some((quiet, latest)) = subscriber.counts_at else { continue };
@@ -200,30 +216,25 @@ impl Publisher {
                 }
             }
         }
-        self.remove_gone(most)
+        self.remove_gone(REMOVED_MAX);
+        !self.gone.is_empty()
     }
 
-    fn remove_gone(&mut self, most: usize) -> usize {
-        let mut removed = 0;
-        while let Some(&number) = self.gone.last().filter(|_| removed < most && self.batch.readers.is_empty())
-        {
+    fn remove_gone(&mut self, most: usize) {
+        for _ in 0..most {
+            let Some(&number) = self.gone.last() else { return };
             if let Some(prefix) = self.subscribers[number as usize].filters.pop_first() {
                 self.filters.remove(&prefix, number);
             } else {
+                self.drop_runs(number);
                 self.subscribers.remove(number as usize);
                 self.gone.pop();
             }
-            removed += 1;
         }
-        removed
     }
 
     pub(super) fn is_tidy(&self) -> bool {
         self.gone.is_empty() && self.changes.is_empty()
-    }
-
-    pub(super) fn links(&self) -> impl Iterator<Item = u32> {
-        self.subscribers.iter().filter_map(|(_, subscriber)| subscriber.link)
     }
 
     pub(super) fn has_links(&self) -> bool {
@@ -257,20 +268,14 @@ impl Publisher {
         !self.subscribers[number as usize].queue.is_empty()
     }
 
-    pub(super) fn has_batch(&self) -> bool {
-        !self.batch.readers.is_empty()
+    /// Returns how many subscribers wait for their part of the batch.
+    pub(super) fn readers(&self) -> usize {
+        self.batch.readers.len()
     }
 
-    /// Adds a message to the batch, if a subscriber wants it. Flushes a full batch.
+    /// Adds a message to the batch, if a subscriber wants it. Returns whether the batch is full.
     #[inline]
-    pub(super) fn publish(
-        &mut self,
-        registry: &Registry,
-        links: &mut Links,
-        topic: &[u8],
-        parts: &[&[u8]],
-        records: u32,
-    ) {
+    pub(super) fn publish(&mut self, pool: &mut Pool, topic: &[u8], parts: &[&[u8]], records: u32) -> bool {
         let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
             is_wanted = true;
@@ -280,66 +285,103 @@ impl Publisher {
                 Some(_) => runs.push(number..number + 1),
                 None => {
                     runs.push(number..number + 1);
-                    self.batch.readers.push(reader);
+                    self.batch.readers.push_back(reader);
                 }
             }
         });
         if is_wanted {
             if number == 0 {
-                self.batch.bytes = links.pool.take_rest();
+                self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
             self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
-            // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
-            if self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.frames_max / 2 {
-                self.flush(registry, links);
-            }
         }
+        // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
+        self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.frames_max / 2
     }
 
-    /// Writes the batch to its subscribers.
-    pub(super) fn flush(&mut self, registry: &Registry, links: &mut Links) {
-        while let Some(number) = self.batch.readers.pop() {
-            let subscriber = &mut self.subscribers[number as usize];
-            let mut runs = mem::take(&mut subscriber.runs);
-            if let Some(link) = subscriber.link {
-                // A socket that has refused bytes is tried again when it has room, or before a drop.
-                let overflows =
-                    || runs.iter().map(Range::len).sum::<usize>() + subscriber.queue.len() > self.frames_max;
-                let is_clear = subscriber.queue.is_empty() && !links.all[link].has_rest()
-                    || overflows() && self.drain(registry, links, number);
-                let slices = runs.iter().map(|run| self.batch.bytes_of(run));
-                let written = if is_clear { links.write(link, slices.clone()) } else { 0 };
-                if written == BROKEN {
-                    self.drop_runs(number, &runs);
-                } else if written < slices.map(<[u8]>::len).sum() {
-                    let unsent = links.all[link].unsent().min(written);
-                    self.enqueue(number, &runs, written - unsent);
-                    self.subscribers[number as usize].at += unsent;
-                    links.want_room(registry, link, true);
+    /// Writes the batch to its subscribers, as far as `quota` allows.
+    pub(super) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
+        while let Some(number) = shared.allows(quota).then(|| self.batch.readers.pop_front()).flatten() {
+            self.serve(shared, links, number, true);
+        }
+        if self.batch.readers.is_empty() {
+            if mem::take(&mut self.batch.has_stored) {
+                for stored in self.batch.messages.iter().filter_map(|message| message.stored) {
+                    self.store.release(stored, &mut shared.pool);
                 }
-            } else {
-                self.drop_runs(number, &runs);
             }
-            runs.clear();
-            self.subscribers[number as usize].runs = runs;
+            self.batch.messages.clear();
+            shared.pool.give_back(mem::take(&mut self.batch.bytes));
         }
-        self.batch.messages.clear();
-        links.pool.give_back_rest(mem::take(&mut self.batch.bytes));
     }
 
-    /// Queues the messages of `runs` beyond the `written` bytes, and drops those that find no room.
+    /// Writes a full batch for one step, and queues the rest.
+    pub(super) fn empty_batch(&mut self, shared: &mut Shared, links: &mut Links) {
+        let quota = shared.quota();
+        while let Some(number) = self.batch.readers.pop_front() {
+            self.serve(shared, links, number, shared.allows(quota));
+        }
+        self.flush(shared, links, quota);
+    }
+
+    /// Writes a subscriber's queue until that has room for its part of the batch, or the socket is full. So it loses nothing
+    /// to the budget.
     #[cold]
-    fn enqueue(&mut self, number: u32, runs: &[Range<u32>], mut written: usize) {
+    fn make_room(&mut self, shared: &mut Shared, links: &mut Links, number: u32) {
+        loop {
+            let place = |it: &Subscriber| (it.queue.len(), it.at);
+            let before = place(&self.subscribers[number as usize]);
+            let is_drained = self.drain(shared, links, number);
+            let subscriber = &self.subscribers[number as usize];
+            if is_drained || subscriber.waiting() <= self.frames_max || place(subscriber) == before {
+                return;
+            }
+        }
+    }
+
+    /// Takes a subscriber's messages out of the batch. Queues them, unless it `may_write` and the socket takes them.
+    pub(super) fn serve(&mut self, shared: &mut Shared, links: &mut Links, number: u32, may_write: bool) {
+        let Some(subscriber) = self.subscribers.get(number as usize).filter(|it| !it.runs.is_empty()) else {
+            return;
+        };
+        let Some(link) = subscriber.link else { return self.drop_runs(number) };
+        // A socket that has refused bytes is tried again when it has room, or before a drop.
+        if subscriber.waiting() > self.frames_max {
+            self.make_room(shared, links, number);
+        }
+        let is_clear = may_write && !self.has_queue(number) && !links.all[link].has_rest();
+        let slices = self.subscribers[number as usize].runs.iter().map(|run| self.batch.bytes_of(run));
+        let written = if is_clear { links.write(shared, link, slices.clone()) } else { 0 };
+        if written == BROKEN {
+            return self.drop_runs(number);
+        }
+        if written == slices.map(<[u8]>::len).sum::<usize>() {
+            return self.subscribers[number as usize].runs.clear();
+        }
+        let unsent = links.all[link].unsent().min(written);
+        self.enqueue(shared, number, written - unsent);
+        self.subscribers[number as usize].at += unsent;
+        if is_clear {
+            links.want_room(shared, link, true);
+        } else if !links.all[link].wants_room() {
+            links.list_writer(link);
+        }
+    }
+
+    /// Queues a subscriber's messages of the batch beyond the `written` bytes, and drops those that find no room.
+    #[cold]
+    fn enqueue(&mut self, shared: &mut Shared, number: u32, mut written: usize) {
         let subscriber = &mut self.subscribers[number as usize];
-        for message in runs.iter().flat_map(Range::clone) {
+        for message in subscriber.runs.drain(..).flatten() {
+            shared.count_work(QUEUEING_BYTES);
             let bytes = self.batch.bytes_of(&(message..message + 1));
             let Batched { records, stored, .. } = self.batch.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
             } else if subscriber.queue.len() < self.frames_max {
-                let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records));
-                self.batch.messages[message as usize].stored = Some(stored);
+                let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
+                (self.batch.messages[message as usize].stored, self.batch.has_stored) = (Some(stored), true);
                 self.store.retain(stored);
                 // Bytes were written only if the queue was empty. It then has room for the whole batch.
                 subscriber.at += mem::take(&mut written);
@@ -351,22 +393,23 @@ impl Publisher {
         }
     }
 
-    /// Drops the messages of `runs`, because the link of their subscriber has ended.
+    /// Drops a subscriber's messages of the batch, because its link has ended.
     #[cold]
-    fn drop_runs(&mut self, number: u32, runs: &[Range<u32>]) {
+    fn drop_runs(&mut self, number: u32) {
+        let subscriber = &mut self.subscribers[number as usize];
         let messages =
-            runs.iter().flat_map(Range::clone).map(|message| self.batch.messages[message as usize]);
+            subscriber.runs.drain(..).flatten().map(|message| self.batch.messages[message as usize]);
         let records: u64 = messages.map(|message| u64::from(message.records)).sum();
-        self.subscribers[number as usize].dropped += records;
+        subscriber.dropped += records;
         self.dropped += records;
     }
 
     /// Writes what is queued for a subscriber. Returns whether nothing is left.
-    pub(super) fn drain(&mut self, registry: &Registry, links: &mut Links, number: u32) -> bool {
+    pub(super) fn drain(&mut self, shared: &mut Shared, links: &mut Links, number: u32) -> bool {
         let Subscriber { link: Some(link), queue, at, .. } = &mut self.subscribers[number as usize] else {
             return true;
         };
-        if !links.flush(registry, *link) {
+        if !links.flush(shared, *link) {
             return false;
         }
         let mut skipped = *at;
@@ -376,9 +419,12 @@ impl Publisher {
             skipped -= from;
             &bytes[from..]
         });
-        let written = links.write(*link, slices);
+        let first =
+            queue.front().filter(|_| shared.has_beacon).map_or(0, |first| self.store.get(*first).len());
+        let written =
+            shared.with_steps_of(first.saturating_sub(*at), |shared| links.write(shared, *link, slices));
         if written == BROKEN {
-            self.drop_queue(number);
+            self.drop_queue(number, &mut shared.pool);
             return true;
         }
         *at += written;
@@ -390,7 +436,7 @@ impl Publisher {
             }
             *at -= bytes;
             queue.pop_front();
-            self.store.release(first);
+            self.store.release(first, &mut shared.pool);
         }
         *at = 0;
         true

@@ -2,22 +2,26 @@
 
 use std::ops::Range;
 
-use mio::Registry;
+use super::link::READ_BYTES_MAX;
+use crate::io::shared::Shared;
 
 use super::handshake::Met;
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage};
-use super::{Direct, FILTER_WORK, SMALL_READ_BYTES, STEP_WORK, id_of_listener, key_of_listener};
+use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::io::error::SendRefused;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, ORDERLY};
+use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
 const READ_BYTES: usize = 256 << 10;
-/// A receive that has read this many bytes, or taken this many commands, returns without a record.
-const RECEIVED_BYTES_MAX: usize = 1 << 20;
+/// A receive that has taken this many commands returns without a record.
 const RECEIVED_COMMANDS_MAX: usize = 16;
+/// One step takes so many filters of a subscriber. A ping and a read count as several.
+const FILTERS_PER_STEP: usize = 64;
+const PING_FILTERS: usize = 16;
+const READ_FILTERS: usize = 4;
 /// A socket that had this many bytes may have been full.
 const FULL_BYTES: usize = 32 << 10;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
@@ -29,42 +33,51 @@ impl Direct {
     #[inline]
     pub(in crate::io) fn receive(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         LaneId(key): LaneId,
         into: &mut Inbound,
     ) -> Reading {
         let (index, into) = (key.index(), into.begin_framed());
         if !self.links.all.get(key).is_some_and(|link| matches!(link.stage, Stage::Open(_))) {
-            into.clear();
+            into.clear(&mut shared.pool);
             return Reading::Nothing;
         }
-        self.links.turn_to(index);
-        let (mut bytes, mut commands) = (0, 0);
+        self.links.turn_to(shared, index);
+        let (mut bytes, mut commands, bytes_max) = (0, 0, shared.step_bytes.min(READ_BYTES_MAX));
+        self.links.all[index].listing = Listing::Taken;
         loop {
+            if self.links.all[index].catch_up_bytes > 0 {
+                into.clear(&mut shared.pool);
+                if !self.catch_up(shared, index) {
+                    return Reading::Unfinished;
+                }
+            }
             let link = &mut self.links.all[index];
-            link.listing = Listing::Taken;
             let decoded = link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(BROKEN));
             if let Decoded::Message(message) = decoded {
-                link.input.hand_over(message, into, &mut self.links.pool);
-                if link.input.unread == Unread::ToTheEnd && !std::mem::replace(&mut link.is_end_told, true) {
-                    self.heard.push_back((LaneId(key), LaneEvent::Ending));
-                }
+                link.input.hand_over(message, into, &mut shared.pool);
+                let is_last = link.input.unread == Unread::ToTheEnd;
                 if message.is_truncated || link.is_opening {
-                    self.note_special(index, message.is_truncated);
+                    self.note_special(shared, index, message.is_truncated);
+                }
+                if is_last {
+                    self.tell_end(index);
                 }
                 return Reading::Record;
             }
             // The last record may share the buffer that is about to be filled.
-            into.clear();
-            if bytes >= RECEIVED_BYTES_MAX || commands > RECEIVED_COMMANDS_MAX {
-                // The decoder has passed a command within a message, so it must be obeyed now or never.
-                if !matches!(decoded, Decoded::Command { used: 0, .. }) {
-                    return Reading::PassedOver;
-                }
+            into.clear(&mut shared.pool);
+            // If the decoder has passed a command within a message, that must be obeyed now or never.
+            let may_stop = !matches!(decoded, Decoded::Command { used: 0, .. });
+            if may_stop && (bytes_max..READ_BYTES_MAX).contains(&bytes) {
+                return Reading::Unfinished;
+            }
+            if may_stop && (bytes >= bytes_max || commands > RECEIVED_COMMANDS_MAX) {
+                return Reading::PassedOver;
             }
             let filled = match decoded {
-                Decoded::Needs(needed) => self.links.read(index, needed, READ_BYTES),
-                Decoded::Command { body, used } => match self.obey(registry, index, body, used) {
+                Decoded::Needs(needed) => self.links.read(shared, index, needed, READ_BYTES),
+                Decoded::Command { body, used } => match self.obey(shared, index, body, used) {
                     Ok(()) => {
                         commands += 1;
                         Filled::Bytes(0)
@@ -72,59 +85,75 @@ impl Direct {
                     Err(Fault::Refusal) => Filled::Ended,
                     Err(_) => {
                         into.message = BROKEN;
-                        self.note_special(index, true);
+                        self.note_special(shared, index, true);
                         return Reading::Record;
                     }
                 },
                 Decoded::Message(_) => Filled::Ended,
             };
+            self.note_filled(shared, index, filled);
             match filled {
-                Filled::Bytes(read @ FULL_BYTES..) if self.moment.gap >= ORDERLY => {
-                    bytes += read;
-                    self.catch_up(index);
-                }
                 Filled::Bytes(read) => bytes += read,
-                Filled::Empty => {
-                    let link = &mut self.links.all[index];
-                    link.listing = Listing::Quiet;
-                    if link.is_opening && link.awaited_since.is_none() {
-                        self.await_dialler(index);
-                    }
-                    return Reading::Nothing;
-                }
-                Filled::Ended => {
-                    self.end(registry, index, Failure::CutOff);
-                    return Reading::Nothing;
-                }
+                Filled::Empty | Filled::Ended => return Reading::Nothing,
             }
         }
     }
 
-    /// Reads ahead until the socket is empty. The peer may have closed while this host stood still, with its last records
-    /// in its kernel. Any answer to the first record would then reset the connection, and destroy them.
-    #[cold]
-    fn catch_up(&mut self, index: u32) {
-        let (mut filled, mut cost) = (Filled::Bytes(0), 0);
-        while filled != Filled::Empty {
-            // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
-            let input = &mut self.links.all[index].input;
-            input.unread = input.unread.max(Unread::Maybe);
-            if filled == Filled::Ended || input.bytes().len().max(cost) >= CATCH_UP_BYTES {
-                return;
+    /// Acts on the result of a read for records.
+    #[inline]
+    fn note_filled(&mut self, shared: &mut Shared, index: u32, filled: Filled) {
+        let link = &mut self.links.all[index];
+        match filled {
+            Filled::Bytes(read) => {
+                if std::mem::replace(&mut link.gap, self.gaps) != self.gaps && read >= FULL_BYTES {
+                    (link.catch_up_bytes, link.input.unread) =
+                        (CATCH_UP_BYTES as u32, link.input.unread.max(Unread::Maybe));
+                }
             }
-            filled = self.links.read(index, 1, CATCH_UP_BYTES);
-            cost += if let Filled::Bytes(bytes) = filled { bytes } else { 0 };
+            Filled::Empty => {
+                link.listing = Listing::Quiet;
+                if link.is_opening && link.awaited_since.is_none() {
+                    self.await_dialler(index);
+                }
+            }
+            Filled::Ended => self.end(shared, index, Failure::CutOff),
         }
+    }
+
+    /// Reads ahead for one step. Returns whether the socket is empty, or enough is read. The peer may have closed while this
+    /// host stood still, with its last records in its kernel. Any answer to the first record would then reset the
+    /// connection, and destroy them.
+    #[cold]
+    fn catch_up(&mut self, shared: &mut Shared, index: u32) -> bool {
+        let mut cost = 0;
+        while cost < shared.step_bytes {
+            let filled = self.links.read(shared, index, 1, CATCH_UP_BYTES);
+            let Link { input, catch_up_bytes, .. } = &mut self.links.all[index];
+            // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
+            input.unread = input.unread.max(Unread::Maybe);
+            match filled {
+                Filled::Bytes(bytes)
+                    if input.bytes().len() < CATCH_UP_BYTES && bytes < *catch_up_bytes as usize =>
+                {
+                    (cost, *catch_up_bytes) = (cost + bytes, *catch_up_bytes - bytes as u32);
+                }
+                _ => {
+                    *catch_up_bytes = 0;
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Notes the first record of an accepted link, or one that exceeds a bound.
     #[cold]
-    fn note_special(&mut self, index: u32, is_truncated: bool) {
-        self.opened(index);
+    fn note_special(&mut self, shared: &mut Shared, index: u32, is_truncated: bool) {
+        self.opened(shared, index);
         let link = &mut self.links.all[index];
         if let (Stage::Open(met), true) = (&link.stage, is_truncated) {
             (link.stage, link.listing) = (Stage::Spoiled(*met), Listing::Quiet);
-            link.input.discard(&mut self.links.pool);
+            link.input.discard(&mut shared.pool);
         }
     }
 
@@ -132,7 +161,7 @@ impl Direct {
     #[cold]
     pub(super) fn obey(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         index: u32,
         body: Range<usize>,
         used: usize,
@@ -157,15 +186,15 @@ impl Direct {
             (Command::Error { .. }, _) => return Err(Fault::Refusal),
             _ => {}
         }
-        self.links.consume(index, used);
-        self.links.put(registry, index);
+        self.links.consume(shared, index, used);
+        self.links.put(shared, index);
         Ok(())
     }
 
     #[inline]
     pub(in crate::io) fn send(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         lane: LaneId,
         to: Option<&[u8]>,
         head: &[u8],
@@ -188,83 +217,35 @@ impl Direct {
             link.input.unread = link.input.unread.max(Unread::Maybe);
             self.links.attend(lane.0.index());
         }
-        self.links.send(registry, lane.0.index(), head, parts)
+        self.links.send(shared, lane.0.index(), head, parts)
     }
 
-    #[inline]
-    pub(in crate::io) fn publish(
+    pub(in crate::io) fn filter(
         &mut self,
-        registry: &Registry,
+        shared: &mut Shared,
         lane: LaneId,
-        topic: &[u8],
-        parts: &[&[u8]],
-        records: u32,
-    ) -> Result<(), SendRefused> {
-        let listener =
-            self.listeners.get_mut(key_of_listener(lane)).filter(|listener| listener.socket.is_some());
-        let publisher =
-            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoLane)?;
-        let had_batch = publisher.has_batch();
-        publisher.publish(registry, &mut self.links, topic, parts, records);
-        if !had_batch && publisher.has_batch() && !self.unflushed.contains(&lane) {
-            self.unflushed.push(lane);
-        }
-        Ok(())
-    }
-
-    pub(in crate::io) fn filter(&mut self, lane: LaneId, prefix: &[u8], is_wanted: bool) -> bool {
+        prefix: &[u8],
+        is_wanted: bool,
+    ) -> bool {
         let Some(link) = self.links.all.get_mut(lane.0) else { return false };
         match &mut link.stage {
             Stage::Shaking(handshake) => handshake.keep_filter(prefix, is_wanted),
             Stage::Open(Met { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
                 if !link.has_rest() {
-                    self.unflushed.push(lane);
+                    self.links.list_writer(lane.0.index());
                 }
-                self.links.keep(lane.0.index());
+                self.links.keep(shared, lane.0.index());
             }
             _ => return false,
         }
         true
     }
 
-    /// Writes the batches of publishers, and the filters of subscribers.
-    #[inline]
-    pub(in crate::io) fn flush(&mut self, registry: &Registry) {
-        while let Some(lane) = self.unflushed.pop() {
-            if self.links.all.contains(lane.0) {
-                self.links.flush(registry, lane.0.index());
-            } else if let Some(listener) = self.listeners.get_mut(key_of_listener(lane)) {
-                listener
-                    .publisher
-                    .iter_mut()
-                    .for_each(|publisher| publisher.flush(registry, &mut self.links));
-            }
-        }
-    }
-
-    #[inline]
-    pub(in crate::io) fn has_unflushed(&self) -> bool {
-        !self.unflushed.is_empty()
-    }
-
-    /// Writes what is queued on a link. Returns whether nothing is left.
-    pub(super) fn drain(&mut self, registry: &Registry, index: u32) -> bool {
-        let Link { listener, subscriber, .. } = self.links.all[index];
-        let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
-        let is_drained = match publisher.zip(subscriber) {
-            Some((publisher, number)) => publisher.drain(registry, &mut self.links, number),
-            None => self.links.flush(registry, index),
-        };
-        self.links.want_room(registry, index, !is_drained);
-        is_drained
-    }
-
-    /// Writes to a subscriber, and takes its filters while the turn has work `left`.
-    pub(super) fn serve_subscriber(&mut self, registry: &Registry, index: u32, left: &mut usize) {
-        self.drain(registry, index);
+    /// Takes some filters of a subscriber.
+    pub(super) fn serve_subscriber(&mut self, shared: &mut Shared, index: u32) {
         let listener = self.links.all[index].listener;
-        let result = self.take_filters(registry, index, left);
+        let result = self.take_filters(shared, index);
         if let Some(listener) = listener {
             self.attend(listener);
         }
@@ -272,37 +253,36 @@ impl Direct {
             self.heard.push_back((id_of_listener(listener), LaneEvent::BadSubscriber));
         }
         if !result.is_ok_and(|is_up| is_up) {
-            self.end(registry, index, Failure::Broken);
+            self.end(shared, index, Failure::Broken);
         }
     }
 
     /// Returns whether the link is still up.
-    fn take_filters(&mut self, registry: &Registry, index: u32, left: &mut usize) -> Result<bool, Fault> {
-        // The links behind this one share the turn, and even the last gets somewhere.
-        let mut own = (*left / (self.links.busy.len() + 1)).max(STEP_WORK);
-        while own > 0 {
+    fn take_filters(&mut self, shared: &mut Shared, index: u32) -> Result<bool, Fault> {
+        let mut left = FILTERS_PER_STEP;
+        while left > 0 {
             let link = &mut self.links.all[index];
             let work = match link.input.decode(link.frame_bytes_max)? {
                 Decoded::Command { body, used } => {
                     let is_ping =
                         matches!(Command::parse(&link.input.bytes()[body.clone()]), Ok(Command::Ping { .. }));
-                    self.obey(registry, index, body, used)?;
-                    if is_ping { STEP_WORK } else { FILTER_WORK }
+                    self.obey(shared, index, body, used)?;
+                    if is_ping { PING_FILTERS } else { 1 }
                 }
                 Decoded::Message(message) if message.is_truncated => return Err(Fault::TooLarge),
                 Decoded::Message(message) => {
                     self.take_subscription(index)?;
-                    self.links.consume(index, message.encoded);
-                    FILTER_WORK * (1 + usize::from(message.parts) / 16)
+                    self.links.consume(shared, index, message.encoded);
+                    1 + usize::from(message.parts) / 16
                 }
                 Decoded::Needs(needed) if needed > SMALL_READ_BYTES => return Err(Fault::TooLarge),
-                Decoded::Needs(needed) => match self.links.read(index, needed, SMALL_READ_BYTES) {
-                    Filled::Bytes(_) => STEP_WORK / 4,
+                Decoded::Needs(needed) => match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
+                    Filled::Bytes(_) => READ_FILTERS,
                     Filled::Empty => return Ok(true),
                     Filled::Ended => return Ok(false),
                 },
             };
-            (own, *left) = (own.saturating_sub(work), left.saturating_sub(work));
+            left = left.saturating_sub(work);
         }
         self.links.attend(index);
         Ok(true)

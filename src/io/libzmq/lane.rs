@@ -180,6 +180,7 @@ pub(super) enum Input {
     UnreadExcess,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Lane {
     pub(super) owner: u32,
     /// The number of the context that the lane belongs to.
@@ -192,6 +193,8 @@ pub(super) struct Lane {
     pub(super) socket: Option<zmq::Socket>,
     pub(super) reader: zmq::Socket,
     pub(super) input: Input,
+    /// Whether its monitor is on the list of those to read.
+    pub(super) is_unheard: bool,
     /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
     pub(super) known: bool,
     pub(super) handshakes: Handshakes,
@@ -224,6 +227,7 @@ impl Lane {
             socket: Some(socket),
             reader,
             input: Input::Quiet,
+            is_unheard: false,
             known: false,
             handshakes: Handshakes::default(),
             subscribers_max: plan.subscribers_max,

@@ -44,8 +44,8 @@ const DESCRIPTORS_PER_LANE: usize = 7;
 const DESCRIPTORS_PER_CONTEXT: usize = 8;
 /// File descriptors that a context's authentication socket takes.
 const DESCRIPTORS_PER_ZAP_SOCKET: usize = 2;
-/// The most events that one poll reads from one monitor. The next poll reads more.
-const MONITOR_EVENTS_PER_LOOK: usize = 1_024;
+/// The most events that one step reads from a monitor.
+const MONITOR_EVENTS_PER_STEP: usize = 16;
 /// The most events that [`Libzmq::drain_monitor`] reads at once.
 const MONITOR_EVENTS_MAX: usize = 16_384;
 /// The poller token of the first context's authentication socket. Each further context has the next lower
@@ -66,7 +66,7 @@ pub(super) struct Libzmq {
     listed: VecDeque<u32>,
     /// Monitor events that the caller has not taken yet.
     heard: VecDeque<(LaneId, LaneEvent)>,
-    /// Lanes whose monitors have more events than one poll reads.
+    /// Lanes whose monitors may have events.
     unheard: VecDeque<u32>,
 }
 
@@ -114,32 +114,52 @@ impl Libzmq {
         self.hand_out(registry, key, bound)
     }
 
-    /// Reads once more each monitor that has events left. A monitor that still has some goes back on the list.
-    pub(super) fn polled(&mut self, registry: &Registry) {
+    /// Notes a poll.
+    pub(super) fn polled(&mut self) {
         self.fresh = None;
-        for _ in 0..self.unheard.len() {
-            if let Some(index) = self.unheard.pop_front() {
-                self.hear_some(registry, index);
-            }
+    }
+
+    #[inline]
+    pub(super) fn has_unheard(&self) -> bool {
+        !self.unheard.is_empty()
+    }
+
+    /// Reads some events of the monitor that has waited longest. If it has more, it goes back on the list.
+    pub(super) fn hear_next(&mut self, registry: &Registry) {
+        let Some(index) = self.unheard.pop_front() else { return };
+        if self.lanes.at_mut(index).is_some_and(|lane| mem::take(&mut lane.is_unheard)) {
+            self.hear_up_to(registry, index, MONITOR_EVENTS_PER_STEP);
         }
     }
 
-    pub(super) fn next_readable(&mut self) -> Option<LaneId> {
-        if !self.settle() {
+    /// Returns whether a lane is listed, and may have input.
+    #[inline]
+    pub(super) fn has_listed(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn has_requests(&self) -> bool {
+        self.contexts.has_requests()
+    }
+
+    /// Returns the next lane with input, if the first `most` listed lanes have one.
+    pub(super) fn next_readable(&mut self, most: &mut usize) -> Option<LaneId> {
+        if !self.settle(most) {
             return None;
         }
         let index = self.listed.pop_front()?;
-        let lane = self.lanes.at_mut(index)?;
-        lane.input = Input::Unread;
+        self.lanes.at_mut(index)?.input = Input::Unread;
         self.fresh = Some(index);
         Some(LaneId(self.lanes.key_at(index)?))
     }
 
-    /// Checks the listed lanes for input. Returns whether a lane has some; the first such lane is then at the
+    /// Checks `most` listed lanes for input, and counts them off. Returns whether a lane has some; the first such lane is then at the
     /// front of the list. Lanes that belong to the caller are not listed. Costs nothing if no lane woke and
     /// no call was made.
-    pub(super) fn settle(&mut self) -> bool {
-        while let Some(&index) = self.listed.front() {
+    pub(super) fn settle(&mut self, most: &mut usize) -> bool {
+        while let Some(&index) = self.listed.front().filter(|_| *most > 0) {
+            *most -= 1;
             if let Some(lane) = self.lanes.at_mut(index).filter(|lane| lane.input == Input::Listed) {
                 if lane.has_input() {
                     return true;
@@ -151,8 +171,12 @@ impl Libzmq {
         false
     }
 
-    pub(super) fn has_work(&mut self) -> bool {
-        self.settle() || !self.heard.is_empty() || !self.unheard.is_empty() || self.contexts.has_requests()
+    pub(super) fn has_work(&mut self, mut most: usize) -> bool {
+        !self.heard.is_empty()
+            || self.has_unheard()
+            || self.has_requests()
+            || self.settle(&mut most)
+            || self.has_listed()
     }
 
     /// Does the same as [`Libzmq::refresh`] before a read, unless the lane has just been found readable in this way.
@@ -336,7 +360,7 @@ impl Libzmq {
         let key = self.lanes.insert(lane);
         // libzmq signals the reader of a new pipe only after that reader has found the pipe empty. So read
         // the monitor once now.
-        self.hear_some(registry, key.index());
+        self.hear_up_to(registry, key.index(), MONITOR_EVENTS_PER_STEP);
         Ok(key)
     }
 
@@ -371,31 +395,32 @@ impl Libzmq {
     }
 
     /// Handles one wake-up from the poller. Ignores a wake-up of a lane that is gone.
-    pub(super) fn woken(&mut self, registry: &Registry, token: Token) {
+    pub(super) fn woken(&mut self, token: Token) {
         let Token(token) = token;
         if self.list_authentication(token) {
             return;
         }
         let (index, is_monitor) = ((token >> 1) as u32, token & 1 == 1);
         if is_monitor {
-            self.hear_some(registry, index);
+            self.list_monitor(index);
         } else {
             self.list(index);
         }
     }
 
-    /// Reads as many events from a monitor as one poll may. A monitor that has more goes on the list for the
-    /// next poll.
-    fn hear_some(&mut self, registry: &Registry, index: u32) {
-        self.hear_up_to(registry, index, MONITOR_EVENTS_PER_LOOK);
+    /// Lists a lane whose monitor may have events.
+    fn list_monitor(&mut self, index: u32) {
+        if self.lanes.at_mut(index).is_some_and(|lane| !mem::replace(&mut lane.is_unheard, true)) {
+            self.unheard.push_back(index);
+        }
     }
 
     /// Reads up to `events_max` events from a monitor, and lists it if it has more. Returns whether it was
     /// read until empty.
     fn hear_up_to(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
         let is_all = self.begin_passive(registry, index, events_max);
-        if !is_all && !self.unheard.contains(&index) {
-            self.unheard.push_back(index);
+        if !is_all {
+            self.list_monitor(index);
         }
         is_all
     }

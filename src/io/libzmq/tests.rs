@@ -1,4 +1,4 @@
-//! Tests of this module with real sockets on loopback. Each wait calls `poll` and has a time limit.
+//! Tests of this module with real sockets on loopback. Each wait polls, and has a time limit.
 
 mod assumptions;
 mod edge;
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::clock::Clock;
-use crate::io::{Io, Lanes};
+use crate::io::Io;
+use crate::io::transport::Lanes;
 
 const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -31,17 +32,31 @@ impl Io {
 
     fn woken(&mut self, token: Token) {
         let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
-        lanes.woken(self.poller.registry(), token);
+        lanes.woken(token);
     }
 
     fn settle(&mut self) -> bool {
         let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
-        lanes.settle()
+        lanes.settle(&mut { usize::MAX })
+    }
+
+    fn next_readable(&mut self) -> Option<LaneId> {
+        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
+        lanes.next_readable(&mut { usize::MAX })
+    }
+
+    /// Polls, and reads the monitors that have events.
+    fn look(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+        self.poll(timeout)?;
+        while self.has_steps() {
+            self.step();
+        }
+        Ok(())
     }
 }
 
 fn io() -> Io {
-    Io::new(LIMITS).unwrap()
+    Io::new(LIMITS, false).unwrap()
 }
 
 /// Polls until `found` returns a value.
@@ -52,7 +67,7 @@ fn wait<T>(io: &mut Io, what: &str, mut found: impl FnMut(&mut Io) -> Option<T>)
         if let Some(found) = found(io) {
             return found;
         }
-        io.poll(Some(Duration::from_millis(200))).unwrap();
+        io.look(Some(Duration::from_millis(200))).unwrap();
     }
     panic!("timed out waiting for {what}");
 }

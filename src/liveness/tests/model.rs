@@ -477,14 +477,13 @@ proptest! {
             rig.pass(gap);
             let now = rig.moment.now;
             let mut visited = Vec::new();
-            let mut round = rig.liveness.begin_due(&rig.moment);
+
             loop {
                 if let Some((kind, which)) = deeds.pop() {
                     owners += 1;
                     let moment = &rig.moment;
                     match kind {
-                        // Keeps the number of checks within what one turn may send.
-                        kind if live.len() == PROBES_PER_TURN_MIN || kind == 0 && !live.is_empty() => {
+                        0 if !live.is_empty() => {
                             let (key, ..) = live.swap_remove(which.index(live.len()));
                             prop_assert!(rig.liveness.end(key));
                         }
@@ -494,7 +493,7 @@ proptest! {
                     }
                     rig.liveness.verify();
                 }
-                match rig.liveness.next_due(&mut round) {
+                match rig.liveness.next_due(&rig.moment, Duration::ZERO) {
                     Some(Due::Probe { owner, .. } | Due::Beacon { owner }) => visited.push(owner),
                     None if deeds.is_empty() => break,
                     None => {}
@@ -511,7 +510,7 @@ proptest! {
                 }
                 prop_assert_eq!(visits, usize::from(due));
             }
-            rig.liveness.judge(&rig.moment, |_, _| Look::None, &mut Vec::new());
+            rig.judge(|_, _| Look::None);
         }
     }
 

@@ -5,19 +5,21 @@
 //! A peer with credit confirms by a grant. Any other peer gets the update that says `stopped`, and its own close
 //! is the confirmation.
 
-use super::last_call;
 use crate::clock::ClockTime;
-use crate::clock::Watch;
 use crate::flow::Control;
 use crate::io::ORDERLY;
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::egress;
+use crate::protocol::{deadlines, last_call};
 use crate::state::Core;
 use crate::state::connection::{ConfirmedClose, Connection, Side};
 use crate::state::ends::Ends;
+use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
+use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::table::Table;
+use crate::wire::HostState;
 use crate::wire::PairLane;
 
 /// Ends a connection in order, by `until` at the latest. If nothing is on its way, it ends now.
@@ -76,39 +78,52 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Looks at the connections that an orderly end waits for, as far as they have changed or their time has come. Ends
-/// those that are done, or whose time is over at `now`.
+/// Returns whether [`advance`] has a connection to look at.
 #[inline]
+pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
+    let Ends { confirming, last_calls, touched, .. } = &core.ends;
+    touched.is_in_pass()
+        || !confirming.is_empty() && confirming.due(now).is_some()
+        || !last_calls.is_empty() && last_calls.due(core.watch.moment().watched).is_some()
+}
+
+/// Looks at a connection that an orderly end waits for, and that has changed or whose time has come. Ends it if it is done,
+/// or if its time is over at `now`.
 pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     let Ends { confirming, last_calls, touched, .. } = &mut core.ends;
-    if touched.is_empty() && confirming.is_empty() && last_calls.is_empty() {
+    let touched = touched.pop();
+    let id = touched.or_else(|| confirming.due(now)).or_else(|| last_calls.due(core.watch.moment().watched));
+    let Some((id, connection)) = id.and_then(|id| Some((id, core.table.find_mut(id)?))) else { return };
+    connection.listed.touched &= touched.is_none();
+    let index = core.table.application_lane_of(id.index());
+    last_call::review(core, index);
+    let open = core.table.get(index).filter(|each| each.may_deliver());
+    let Some(ConfirmedClose { reason, until, .. }) = open.and_then(|each| each.confirmed_close) else {
         return;
+    };
+    if reason != LostReason::Retired && now < until && !end_requests(core, index, ITEMS_PER_STEP) {
+        core.table.get_mut(index).into_iter().for_each(|connection| core.ends.touch(connection));
+        return core.ends.touched.begin_pass();
     }
-    let mut changed = std::mem::take(touched);
-    changed.extend(confirming.due(now).chain(last_calls.due(core.watch.moment().watched)));
-    for id in changed.drain(..) {
-        let Some(connection) = core.table.find_mut(id) else { continue };
-        connection.listed.touched = false;
-        let index = core.table.application_lane_of(id.index());
-        last_call::review(core, index);
-        let open = core.table.get(index).filter(|each| each.may_deliver());
-        let Some(ConfirmedClose { reason, until, .. }) = open.and_then(|each| each.confirmed_close) else {
-            continue;
-        };
-        announce(core, index);
-        say_stopped_if_flushed(core, index);
-        if now >= until || is_settled(core, index, reason) {
-            finish(core, index, reason);
-        }
+    announce(core, index);
+    say_stopped_if_flushed(core, index);
+    if now >= until || is_settled(core, index, reason) {
+        finish(core, index, reason);
     }
-    changed.append(&mut core.ends.touched);
-    core.ends.touched = changed;
+}
+
+/// Ends at most so many requests of a connection in each direction. Returns whether none is left.
+pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, most: usize) -> bool {
+    let why =
+        if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
+    deadlines::end_some(core, index, why, most)
+        && core.replies.forget_some(index.number(), most.saturating_mul(ITEMS_PER_STEP))
 }
 
 /// Returns when [`advance`] has work for a closing connection, or for a change.
 #[inline]
-pub(crate) fn due_at(ends: &Ends, watch: &Watch) -> Option<ClockTime> {
-    if ends.touched.is_empty() { ends.confirming.earliest() } else { Some(watch.moment().now) }
+pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
+    if core.ends.touched.is_empty() { core.ends.confirming.earliest() } else { Some(core.watch.moment().now) }
 }
 
 /// Returns whether closing the transport now loses nothing.

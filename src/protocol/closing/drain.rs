@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use super::last_call;
+use super::scan;
 use crate::clock::ClockTime;
-use crate::flow::Control;
 use crate::logs::{About, Level, anonymous};
-use crate::protocol::lifecycle;
 use crate::protocol::transfer::{confirmation, egress};
+use crate::protocol::{last_call, notices};
 use crate::state::Core;
-use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::Drain;
-use crate::wire::{HostState, PairLane};
+use crate::wire::HostState;
 
 /// A drain is done when its accepted work is finished and no new work has arrived for this time. Peers may have sent
 /// requests before they knew of the drain. These callers then get a refusal, and not a broken connection.
@@ -35,6 +33,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
         core.ends.draining.push(index);
     }
     show_state(core, index);
+    scan::after_call(core);
 }
 
 /// Lets a registration follow the state of the host again.
@@ -42,6 +41,7 @@ pub(crate) fn end(core: &mut Core, index: TopologyIx) {
     core.topologies.get_mut(index).drain = None;
     core.ends.draining.retain(|each| *each != index);
     show_state(core, index);
+    scan::after_call(core);
 }
 
 /// Tells the host of each drain that is done, or whose deadline has come.
@@ -56,7 +56,7 @@ pub(crate) fn report(core: &mut Core) {
             let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
             let is_complete = !has_lost && is_finished(core, index);
             if is_complete {
-                last_call::withdraw_all(core, index);
+                notices::await_last_calls(core, index, None);
             }
             core.emit(HostEvent::Drained { registration, is_complete });
         }
@@ -97,7 +97,8 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     if !body.set_state(state) {
         return;
     }
-    announce(core, index);
+    let revision = body.revision().get();
+    notices::announce(core, index);
     // A node gets no update from itself. Without the new state it would go on calling itself.
     if let Some(own) = core.topologies.node(index).map(|node| node.loopback) {
         if let Some(own) = core.table.get_mut(own) {
@@ -108,39 +109,8 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
         }
     }
     if !state.is_leaving() {
-        last_call::withdraw_all(core, index);
+        notices::await_last_calls(core, index, None);
     } else if before.takes_work() || before == HostState::Error {
-        await_last_calls(core, index);
-    }
-}
-
-/// Begins to wait for the calls that peers have made before they learn that this topology leaves.
-fn await_last_calls(core: &mut Core, index: TopologyIx) {
-    let topology = core.topologies.get(index);
-    let Some(revision) = topology.body.as_ref().map(|body| body.revision().get()) else { return };
-    let callers = core.table.iter().filter(|(_, connection)| {
-        connection.topology == index
-            && connection.pair_lane == PairLane::Application
-            && connection.may_bring_work()
-            && (topology.is_mesh() || connection.route().is_some() || connection.has_credit())
-    });
-    for caller in callers.map(|(caller, _)| caller).collect::<Vec<_>>() {
-        last_call::begin_wait(core, caller, revision);
-    }
-}
-
-/// Queues an update to every peer of a topology, because this host's state or weights there have changed.
-pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
-    let standing: Vec<ConnectionIx> = core
-        .table
-        .iter()
-        .filter(|(_, connection)| connection.topology == topology)
-        .filter(|(_, connection)| {
-            connection.stands() || connection.is_opening() || connection.phase() == Phase::CompletionAdmitted
-        })
-        .map(|(index, _)| index)
-        .collect();
-    for index in standing {
-        lifecycle::send_control(core, index, Control::Update);
+        notices::await_last_calls(core, index, Some(revision));
     }
 }

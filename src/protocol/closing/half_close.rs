@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, SendRefused};
+use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
 use crate::protocol::lifecycle::STANDING_LANE_PATIENCE;
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, lifecycle};
@@ -15,18 +16,68 @@ use crate::state::connection::phase::{End, HalfClosed, Phase};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
+use crate::state::schedule::DueReason;
+use crate::state::schedule::ITEMS_PER_STEP;
 use crate::wire::{HostState, PairLane, RejectReason};
 
-/// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread
-/// reports the end before it hands over the last records. The kernel can preempt the thread between these two
-/// steps. With four busy loops on two processors, a pause of 5 ms lost the last records in 16 of 160 runs of
-/// one test. A pause of 25 ms lost none in 80 runs.
-const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(25);
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
 /// time that an orderly close gives to the last records.
 const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
 
-/// Ends the half-closed connections that have nothing more to deliver. The turn's poll came after `begun`.
+/// A look can send a reject.
+const LOOKS_PER_STEP: usize = 4;
+
+/// Begins a pass over the half-closed connections, unless one is under way.
+#[inline]
+pub(crate) fn begin_pass(core: &mut Core) {
+    let ends = &mut core.ends;
+    if !ends.half_closed.is_empty() && !ends.half_closed.is_in_pass() {
+        ends.half_closed.begin_pass();
+        (ends.half_closed_at, ends.held_back_at) = (None, None);
+    }
+}
+
+/// Returns when a half-closed connection needs a turn, and why.
+#[inline]
+pub(crate) fn due_at(core: &Core) -> Option<(ClockTime, DueReason)> {
+    let ends = &core.ends;
+    if ends.half_closed.is_empty() {
+        return None;
+    }
+    let looks = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
+    looks.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min()
+}
+
+/// Looks at the next connections of the pass.
+pub(crate) fn step(core: &mut Core) {
+    let (now, moment) = (core.clock.now(), core.watch.moment());
+    for _ in 0..LOOKS_PER_STEP {
+        let Some(index) = core.ends.half_closed.pop() else { return };
+        if !stays(core, index, now) {
+            continue;
+        }
+        core.ends.half_closed.push(index);
+        let Some(connection) = core.table.get(index) else { continue };
+        let Phase::HalfClosed(half_closed) = connection.phase() else { continue };
+        let (earliest, at) = if !core.rotation.is_held_back(connection.account) {
+            let last = last_look_at(&half_closed, connection.transport_is_lost).map(RealTime::as_clock);
+            let again = moment.now.plus(HALF_CLOSED_PAUSE);
+            (
+                &mut core.ends.half_closed_at,
+                last.filter(|&last| last > moment.now).map_or(again, |last| last.min(again)),
+            )
+        } else if let Some(until) =
+            half_closed.held_back_until.filter(|_| !keeps_records(&core.rotation, connection))
+        {
+            (&mut core.ends.held_back_at, moment.watches(until))
+        } else {
+            continue;
+        };
+        *earliest = Some(at.min(earliest.unwrap_or(at)));
+    }
+}
+
+/// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another look.
 ///
 /// A connection is quiet when a complete look at its lane has found no record of this connection. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
@@ -46,51 +97,42 @@ const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
 /// paused.
 ///
 /// The held records of a peer with credit are always delivered, however long that takes.
-pub(crate) fn finish_half_closed(core: &mut Core, begun: RealTime) {
-    if core.ends.half_closed.is_empty() {
-        return;
+fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
+    let (polled_at, watched) = (core.schedule.polled_at, core.watch.moment().watched);
+    if let Some(reason) = read_to_the_end(core, index) {
+        return !finish(core, index, reason);
     }
-    let (now, watched) = (core.clock.now(), core.watch.moment().watched);
-    let mut half_closed = std::mem::take(&mut core.ends.half_closed);
-    half_closed.retain(|&index| {
-        if let Some(reason) = read_to_the_end(core, index) {
-            finish(core, index, reason);
-            return false;
+    report_backlog(core, index);
+    let Some(connection) = core.table.get_mut(index) else { return false };
+    let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
+    if keeps_records(&core.rotation, connection) {
+        return true;
+    }
+    let Some(half_closed) = connection.half_closed_mut() else { return false };
+    let HalfClosed { reason, until, .. } = *half_closed;
+    if core.rotation.is_held_back(account) {
+        let until = *half_closed.held_back_until.get_or_insert(watched.plus(STANDING_LANE_PATIENCE));
+        if watched >= until {
+            lifecycle::end(core, index, End::Lost(reason));
         }
-        report_backlog(core, index);
-        let Some(connection) = core.table.get_mut(index) else { return false };
-        let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
-        if keeps_records(&core.rotation, connection) {
+        return watched < until;
+    }
+    half_closed.held_back_until = None;
+    let may_wait = transport_is_lost || watched < until;
+    let has_held = core.rotation.has_held(account);
+    let last_look_at = last_look_at(half_closed, transport_is_lost);
+    if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
+        if !transport_is_lost || has_held || !has_nothing_left(core, index) {
             return true;
         }
-        let Some(half_closed) = connection.half_closed_mut() else { return false };
-        let HalfClosed { reason, until, .. } = *half_closed;
-        if core.rotation.is_held_back(account) {
-            let until = *half_closed.held_back_until.get_or_insert(watched.plus(STANDING_LANE_PATIENCE));
-            if watched >= until {
-                lifecycle::end(core, index, End::Lost(reason));
-            }
-            return watched < until;
-        }
-        half_closed.held_back_until = None;
-        let may_wait = transport_is_lost || watched < until;
-        let has_held = core.rotation.has_held(account);
-        let last_look_at = last_look_at(half_closed, transport_is_lost);
-        if may_wait && last_look_at.is_some_and(|last| begun < last) {
-            if !transport_is_lost || has_held || !has_nothing_left(core, index) {
-                return true;
-            }
-        } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take()) {
-            half_closed.look = Some(mark);
-            return true;
-        } else if may_wait && (has_held || last_look_at.is_none()) {
-            half_closed.quiet_since = (!has_held).then_some(now);
-            return true;
-        }
-        finish(core, index, reason);
-        false
-    });
-    core.ends.half_closed.append(&mut half_closed);
+    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take()) {
+        half_closed.look = Some(mark);
+        return true;
+    } else if may_wait && (has_held || last_look_at.is_none()) {
+        half_closed.quiet_since = (!has_held).then_some(now);
+        return true;
+    }
+    !finish(core, index, reason)
 }
 
 /// Returns why a half-closed connection has ended, if its own lane shows that every record has been delivered.
@@ -140,9 +182,9 @@ fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool 
 }
 
 /// Marks this connection as over. If its partner on the other lane of the pair is half-closed and not over
-/// yet, this connection waits for the partner. Otherwise both end now.
-fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
-    let Some(connection) = core.table.get_mut(index) else { return };
+/// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
+fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
+    let Some(connection) = core.table.get_mut(index) else { return true };
     let (partner, has_brought_replies) = (connection.partner, connection.pair_lane == PairLane::Completion);
     if let Some(half_closed) = connection.half_closed_mut() {
         half_closed.is_over = true;
@@ -154,8 +196,13 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
         lifecycle::end(core, index, End::Lost(reason));
     } else if has_brought_replies {
         // No reply can come any more, however long the other lane's backlog takes.
-        deadlines::end_all(core, core.table.application_lane_of(index), Unanswered::RouteLost);
+        let application = core.table.application_lane_of(index);
+        if !deadlines::end_some(core, application, Unanswered::RouteLost, ITEMS_PER_STEP) {
+            core.ends.half_closed_at = Some(core.watch.moment().now);
+            return false;
+        }
     }
+    true
 }
 
 /// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its
@@ -176,41 +223,4 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
 fn last_look_at(half_closed: &HalfClosed, transport_is_lost: bool) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
     Some(if transport_is_lost { after_quiet } else { half_closed.since.plus(STANDING_LANE_QUIET) })
-}
-
-/// Returns when the next turn must look at a half-closed connection, or `None` if there is none. A connection
-/// that the host's pause holds back does not count.
-pub(crate) fn look_at(core: &Core) -> Option<ClockTime> {
-    let now = core.watch.moment().now;
-    let again = now.plus(HALF_CLOSED_PAUSE);
-    let next = |(connection, half_closed): (&Connection, HalfClosed)| {
-        let last = last_look_at(&half_closed, connection.transport_is_lost).map(RealTime::as_clock);
-        last.filter(|&last| last > now).map_or(again, |last| last.min(again))
-    };
-    half_closed(core, false).map(next).min()
-}
-
-/// Returns the time at which a turn is needed to end a half-closed connection that the host's pause holds
-/// back. If there are several, returns the earliest time.
-pub(crate) fn held_back_ends_at(core: &Core) -> Option<ClockTime> {
-    let moment = core.watch.moment();
-    let until = |half_closed: HalfClosed| {
-        half_closed.held_back_until.unwrap_or(moment.watched.plus(STANDING_LANE_PATIENCE))
-    };
-    half_closed(core, true)
-        .filter(|(connection, _)| !keeps_records(&core.rotation, connection))
-        .map(|(_, half_closed)| moment.watches(until(half_closed)))
-        .min()
-}
-
-/// Returns the half-closed connections whose records the host's pause holds back. If `is_held_back` is false,
-/// returns the other half-closed connections.
-fn half_closed(core: &Core, is_held_back: bool) -> impl Iterator<Item = (&Connection, HalfClosed)> {
-    let connections = core.ends.half_closed.iter().filter_map(|&index| core.table.get(index));
-    connections.filter_map(move |connection| match connection.phase() {
-        Phase::HalfClosed(half_closed) if core.rotation.is_held_back(connection.account) == is_held_back => {
-            Some((connection, half_closed))
-        }
-        _ => None,
-    })
 }

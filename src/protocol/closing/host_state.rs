@@ -1,21 +1,26 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
-use super::{confirmed_close, drain, half_close, last_call, teardown};
+use super::scan;
+use super::{confirmed_close, drain, half_close, teardown};
 use crate::clock::ClockTime;
+use crate::collections::pool::Pool;
 use crate::error::StateError;
-use crate::flow::Buffers;
+use crate::io::LaneId;
+use crate::protocol::last_call;
+use crate::protocol::session::scan as sessions;
+use crate::state::ends::Stopping;
+use crate::state::schedule::DueReason;
+
 use crate::io::ORDERLY;
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
-use crate::protocol::handshake::mesh;
-use crate::protocol::session::{accepting, closing, draining};
-use crate::protocol::transfer::{confirmation, writable};
-use crate::protocol::{deadlines, flushing, lifecycle};
+use crate::protocol::flushing;
+use crate::protocol::session::accepting;
+use crate::protocol::transfer::confirmation;
 use crate::state::Core;
-use crate::state::connection::Connection;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
-use crate::state::events::{HostEvent, Unanswered, Unfinished};
+use crate::state::events::{HostEvent, Unfinished};
 use crate::state::host::{Handlers, Leaving};
 use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
 use crate::state::peer::LostReason;
@@ -48,12 +53,13 @@ pub(crate) fn abandon(core: &mut Core) {
     core.events.clear();
     stop(core, ClockTime::START);
     core.ends.publishers.clear();
-    finish_stops(core);
+    finish_stops(core, ClockTime::START);
     core.events.clear();
+    core.schedule.events_owed = 0;
 }
 
 /// Begins to stop the engine in order: ends the requests, and closes each connection when its peer has taken
-/// everything, or at `until`. [`finish_stops`] does the rest. A second call can only shorten the time.
+/// everything, or at `until`. The steps of [`next_step`] do the work. A second call can only shorten the time.
 pub(crate) fn stop(core: &mut Core, until: ClockTime) {
     if core.host.state != HostState::Stopped {
         flushing::flush_open(core);
@@ -62,9 +68,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         core.stats.counters.unhandled += core.loopback.forget(|_| true);
         core.host.handlers = Handlers::Prepared;
         core.host.undone = Some(core.unfinished());
-        for index in core.table.iter().map(|(index, _)| index).collect::<Vec<_>>() {
-            deadlines::end_all(core, index, Unanswered::Shutdown);
-        }
+
         for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired)
         {
             intent.phase = IntentPhase::Off;
@@ -72,15 +76,18 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
         let last = last_records_until(core, until);
         for index in all {
-            mark_stopped(core, index, last);
+            mark_stopped(core, index, LostReason::Stopped, last);
         }
         // A publisher that was unregistered may have the deadline of an earlier drain.
         for (_, own) in &mut core.ends.publishers {
-            *own = last.min(*own);
+            *own = own.map(|own| own.min(last));
         }
     }
-    part(core, |_| true, LostReason::Stopped, until);
-    closing::stop(core, until);
+    for stopping in &mut core.ends.stopping {
+        (stopping.reason, stopping.until) = (LostReason::Stopped, stopping.until.min(until));
+    }
+    core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
+    sessions::stop(core, until);
 }
 
 /// Returns `until`, or the deadline of a host that leaves if that is later.
@@ -89,69 +96,167 @@ fn last_records_until(core: &Core, until: ClockTime) -> ClockTime {
 }
 
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
-fn mark_stopped(core: &mut Core, index: TopologyIx, until: ClockTime) {
+fn mark_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: ClockTime) {
     publishing::stop(core, index, until);
     core.ends.draining.retain(|each| *each != index);
     let topology = core.topologies.get_mut(index);
     if let Some(body) = &mut topology.body {
         body.set_state(HostState::Stopped);
     }
-    if let TopologyEnd::Publisher { check, .. } = topology.end {
+    if let TopologyEnd::Publisher { check, lane, .. } = topology.end {
         core.liveness.end(check);
+        // It has no connection to wait for, and subscribers that dial again must not find it.
+        return close_listening(core, lane);
     }
-    core.ends.stopping.push((index, topology.end.listening()));
+    for lane in topology.end.listening().into_iter().flatten().filter_map(|lane| core.table.lane(lane)) {
+        core.io.shut_port(lane.id);
+    }
+    core.ends.stopping.push(Stopping {
+        topology: index,
+        reason,
+        until,
+        lanes: topology.end.listening(),
+        is_confirmed: false,
+    });
+    core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
 }
 
-/// Ends the requests of the chosen connections, and begins to close them.
-fn part(core: &mut Core, is_chosen: impl Fn(&Connection) -> bool, reason: LostReason, until: ClockTime) {
-    let chosen = core
-        .table
-        .iter()
-        .filter(|(index, each)| is_chosen(each) && core.table.application_lane_of(*index) == *index);
-    for index in chosen.map(|(index, _)| index).collect::<Vec<_>>() {
-        teardown::end_requests(core, index);
-        confirmed_close::begin(core, index, reason, until);
-    }
+/// A step towards the end of a topology or of the engine.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Step {
+    /// A host that leaves has finished its work, or its deadline has passed.
+    Stop(ClockTime),
+    Scan,
+    ScanSessions,
+    Close,
+    Sweep,
+    /// The stopped topology at this place has no connection left to wait for.
+    CloseListeners(usize),
+    CloseLinks,
+    /// The publisher at this place has ended, or its time is over.
+    EndPublisher(usize),
+    Finish,
 }
 
-/// Closes the lanes of each stopped topology whose last connection has ended. Returns whether this has completed
-/// the stop of the engine.
-pub(crate) fn finish_stops(core: &mut Core) -> bool {
-    let is_confirming = |core: &Core, topology| core.ends.confirming.of(topology).next().is_some();
-    while let Some(at) = core.ends.stopping.iter().position(|&(topology, _)| !is_confirming(core, topology)) {
-        let (_, lanes) = core.ends.stopping.remove(at);
-        while !core.ends.closing.is_empty() {
-            teardown::sweep(core);
-        }
-        for lane in lanes.into_iter().flatten() {
-            close_listening(core, lane);
-        }
+/// Returns the next such step that can be taken at `now`.
+#[inline]
+pub(crate) fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
+    let (ends, host) = (&core.ends, &core.host);
+    if host.leaving.is_none()
+        && host.undone.is_none()
+        && ends.stopping.is_empty()
+        && ends.publishers.is_empty()
+    {
+        return core.io.is_closing_listeners().then_some(Step::CloseLinks);
     }
-    publishing::finish(core, core.watch.moment().now);
-    let is_done = core.ends.stopping.is_empty() && core.ends.publishers.is_empty();
-    let Some(unfinished) = core.host.undone.take_if(|_| is_done && core.sessions.is_unused()) else {
-        return false;
+    find_step(core, now)
+}
+
+#[cold]
+fn find_step(core: &Core, now: ClockTime) -> Option<Step> {
+    let (ends, host) = (&core.ends, &core.host);
+    let is_confirmed = |it: &Stopping| ends.confirming.of(it.topology).next().is_none();
+    let is_over = |&(lane, until): &(LaneId, Option<ClockTime>)| {
+        until.is_some_and(|until| until <= now) || core.io.owner(lane).is_none()
     };
+    let is_stopping = host.undone.is_some() || !ends.stopping.is_empty();
+    Some(match host.leaving {
+        Some(Leaving { until, .. }) if leaves_at(core).is_some_and(|at| at <= now) => Step::Stop(until),
+        _ if is_stopping && !ends.scan.has_reached(ends.stops_scanned) => Step::Scan,
+        _ if is_stopping && core.sessions.scan.is_under_way() => Step::ScanSessions,
+        _ if is_stopping && confirmed_close::has_work(core, now) => Step::Close,
+        _ if is_stopping && !ends.closing.is_empty() => Step::Sweep,
+        _ if core.io.is_closing_listeners() => Step::CloseLinks,
+        _ => {
+            let is_done = host.undone.is_some()
+                && ends.stopping.is_empty()
+                && ends.publishers.is_empty()
+                && core.sessions.is_unused();
+            let listeners = ends.stopping.iter().position(is_confirmed).map(Step::CloseListeners);
+            listeners
+                .or_else(|| ends.publishers.iter().position(is_over).map(Step::EndPublisher))
+                .or(is_done.then_some(Step::Finish))?
+        }
+    })
+}
+
+/// Takes that step.
+pub(crate) fn step(core: &mut Core, now: ClockTime) {
+    if let Some(step) = next_step(core, now) {
+        take_step(core, step, now);
+    }
+}
+
+/// Returns when there is such a step, and why.
+#[inline]
+pub(crate) fn due_at(core: &mut Core) -> Option<(ClockTime, DueReason)> {
+    let now = core.watch.moment().now;
+    let at_once = next_step(core, now)
+        .filter(|step| !matches!(step, Step::Stop(_)))
+        .map(|_| (now, DueReason::WorkLeft));
+    let publishers = || publishing::ends_at(core).map(|at| (at, DueReason::Closing));
+    at_once
+        .or_else(|| leaves_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers()).min())
+}
+
+fn take_step(core: &mut Core, step: Step, now: ClockTime) {
+    match step {
+        Step::Stop(until) => stop(core, until),
+        Step::Scan => {
+            scan::step(core);
+            core.ends.touched.begin_pass();
+        }
+        Step::ScanSessions => sessions::step(core),
+        Step::Close => confirmed_close::advance(core, now),
+        Step::Sweep => teardown::sweep(core),
+        Step::CloseListeners(at) if !core.ends.stopping[at].is_confirmed => {
+            core.ends.stopping[at].is_confirmed = true;
+            core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
+        }
+        Step::CloseListeners(at) => core
+            .ends
+            .stopping
+            .remove(at)
+            .lanes
+            .into_iter()
+            .flatten()
+            .for_each(|lane| close_listening(core, lane)),
+        Step::CloseLinks => core.io.close_some(),
+        Step::EndPublisher(at) => publishing::end(core, at),
+        Step::Finish => finish(core),
+    }
+}
+
+/// Takes all steps that can be taken at `now`.
+pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
+    scan::after_call(core);
+    core.ends.touched.begin_pass();
+    while let Some(step) = next_step(core, now).filter(|step| !matches!(step, Step::Stop(_))) {
+        take_step(core, step, now);
+    }
+}
+
+/// Completes the stop of the engine.
+fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     core.timers.clear();
     core.sending = Sending::default();
-    core.sessions.buffers = Buffers::default();
+    *core.io.pool() = Pool::default();
     core.ends.forget_all();
-    core.schedule.verdicts_left = false;
     core.file_descriptors.stop();
     core.host.leaving = None;
-    core.emit(HostEvent::Stopped(unfinished));
-    true
+    if let Some(unfinished) = core.host.undone.take() {
+        core.emit(HostEvent::Stopped(unfinished));
+    }
 }
 
 /// Closes a lane that listens or publishes, and removes its accepted connections.
 fn close_listening(core: &mut Core, lane: LaneIx) {
     let accepted: Vec<ConnectionIx> = core.table.accepted_on(lane).collect();
     for index in accepted {
-        teardown::close_own_lane(core, index);
-        teardown::keep_counts(core, index);
+        teardown::remove_accepted(core, index);
     }
-    let Some((id, key)) = core.table.close_listener(lane) else { return };
+    let Some((id, key)) = core.table.close_lane(lane, None) else { return };
     core.io.close(id, core.orderly_linger());
     core.rotation.remove_lane(key);
 }
@@ -161,19 +266,19 @@ fn close_listening(core: &mut Core, lane: LaneIx) {
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_stuck(core);
     let until = last_records_until(core, core.clock_now().plus(ORDERLY));
-    mark_stopped(core, topology, until);
+    mark_stopped(core, topology, LostReason::Unregistered, until);
     let own = core.topologies.node(topology).map(|node| node.loopback);
     core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
-    part(core, |connection| connection.topology == topology, LostReason::Unregistered, until);
+
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.topology == topology) {
         (intent.phase, intent.waiting_hello) = (IntentPhase::Retired, None);
     }
     let Core { timers, table, .. } = core;
     timers.forget_retries(|intent| table.intent(intent).topology == topology);
-    while !core.ends.closing.is_empty() {
-        teardown::sweep(core);
+    scan::after_call(core);
+    if !core.io.shared.is_strict() {
+        finish_stops(core, core.watch.moment().now);
     }
-    finish_stops(core);
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
@@ -200,11 +305,9 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         }
         accepting::wake_listeners(core);
         if state.is_leaving() {
-            draining::begin(&mut core.sessions);
+            core.sessions.begin_scan();
         }
-        if !state.admits() {
-            writable::emit_all(core);
-        }
+
         core.log(About::Host, Level::Info, anonymous!("state: {}, was {}", state, before));
     }
     core.host.leaving = until.map(|until| Leaving { until, quiet_since: now });
@@ -213,40 +316,8 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         (HostState::Serving, Handlers::Unprepared) => Handlers::JustPrepared,
         (_, handlers) => handlers,
     };
+    scan::after_call(core);
     Ok(())
-}
-
-/// Makes the connections ready that waited until this host had prepared its handlers. Only a turn may do
-/// this, because the deadline and the first probe of a connection start at the turn's time.
-pub(crate) fn open_prepared(core: &mut Core) {
-    if core.host.handlers != Handlers::JustPrepared {
-        return;
-    }
-    core.host.handlers = Handlers::Prepared;
-    let waiting: Vec<ConnectionIx> = core
-        .table
-        .iter()
-        .filter(|(_, connection)| connection.waits_for_host())
-        .map(|(index, _)| index)
-        .collect();
-    for index in waiting {
-        if lifecycle::opened(core, index) {
-            mesh::became_ready(core, index);
-        }
-    }
-}
-
-/// Stops a leaving host if its accepted work is finished and no new work arrives, or if its deadline has
-/// passed. Returns whether the host has stopped.
-pub(crate) fn stop_if_done(core: &mut Core) -> bool {
-    let now = core.watch.moment().now;
-    if let Some(Leaving { until, .. }) =
-        core.host.leaving.filter(|_| leaves_at(core).is_some_and(|at| at <= now))
-    {
-        stop(core, until);
-        confirmed_close::advance(core, now);
-    }
-    finish_stops(core)
 }
 
 /// Returns when a leaving host stops, as things stand now.
@@ -257,8 +328,17 @@ pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
         && core.events.is_empty()
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()
-        && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
-        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
-        && !core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it));
-    Some(if is_finished { until.min(quiet_since.plus(drain::QUIET)) } else { until })
+        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index));
+    // These take a look at many connections, so they are left for the end.
+    let has_input = || {
+        core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
+            || core.rotation.work_left()
+                && core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it))
+    };
+    let quiet_at = quiet_since.plus(drain::QUIET);
+    Some(if is_finished && (quiet_at > core.watch.moment().now || !has_input()) {
+        until.min(quiet_at)
+    } else {
+        until
+    })
 }

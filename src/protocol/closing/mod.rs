@@ -4,5 +4,5 @@ pub(crate) mod confirmed_close;
 pub(crate) mod drain;
 pub(crate) mod half_close;
 pub(crate) mod host_state;
-pub(crate) mod last_call;
+pub(crate) mod scan;
 pub(crate) mod teardown;

@@ -3,26 +3,24 @@
 
 use std::sync::Arc;
 
+use super::confirmed_close;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement};
+use crate::protocol::lifecycle;
 use crate::protocol::transfer::{credit, egress};
-use crate::protocol::{deadlines, lifecycle};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
-use crate::state::events::{HostEvent, Unanswered};
+use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, Peer};
+use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::timers::HANDSHAKE_PATIENCE;
 use crate::wire::{HostState, PairLane, RejectReason};
 
-/// The most ended connections that one turn frees. The next turn frees the rest. A mesh peer counts as one
-/// connection, plus one for each [`CHANNELS_PER_CONNECTION`] channels that it serves.
-const FREED_PER_TURN_MAX: usize = 256;
-const CHANNELS_PER_CONNECTION: usize = 16;
 /// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,
 /// which is every 5 minutes.
 const LIMITS_PER_UPDATE: u32 = 15;
@@ -33,13 +31,17 @@ const _: () = assert!(
     "the repeated update must leave keep-alive its time"
 );
 
-/// Frees the ended connections in order, and notifies the host of each end once. The end of a connection can
-/// admit a held hello. The connection of that hello may end in the same sweep.
+/// Frees the first ended connection, and notifies the host of its end. If it has many requests, this takes several calls.
+/// The end of a connection can admit a held hello, whose connection may end at once.
 pub(crate) fn sweep(core: &mut Core) {
-    let mut freed = 0;
-    while freed < FREED_PER_TURN_MAX {
-        let Some(index) = core.ends.closing.pop_front() else { return };
-        freed += 1 + mesh::served_by(&core.table, &core.topologies, index) / CHANNELS_PER_CONNECTION;
+    let Some(&index) = core.ends.closing.front() else { return };
+    let is_closing = core.table.get(index).is_some_and(|it| matches!(it.phase(), Phase::Closing(_)));
+    let has_many =
+        core.requests.count(index.number()) as usize + core.replies.count(index.number()) > ITEMS_PER_STEP;
+    if is_closing && has_many {
+        confirmed_close::end_requests(core, index, ITEMS_PER_STEP);
+    } else {
+        core.ends.closing.pop_front();
         sweep_one(core, index);
     }
 }
@@ -58,7 +60,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     }
     core.table.unbind_rid(index);
     mesh::departed(core, index);
-    end_requests(core, index);
+    confirmed_close::end_requests(core, index, usize::MAX);
     if let (End::Lost(reason), Some(peer)) = (how, peer) {
         core.count_lost(index, reason);
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
@@ -80,12 +82,6 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     if intent.is_none() {
         replacement::accept_waiting_hello(core, waiting_hello);
     }
-}
-
-/// Ends the requests of a connection, in both directions.
-pub(super) fn end_requests(core: &mut Core, index: ConnectionIx) {
-    deadlines::end_all(core, index, Unanswered::RouteLost);
-    core.replies.forget(index.number());
 }
 
 /// Closes the transport of an ended connection, as far as this side can.
@@ -157,10 +153,19 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
     core.io.close_as(id, linger, is_confirmed);
 }
 
+/// Removes an accepted connection whose listener closes.
+pub(super) fn remove_accepted(core: &mut Core, index: ConnectionIx) {
+    close_own_lane(core, index);
+    keep_counts(core, index);
+    if let Some(connection) = core.table.remove(index) {
+        core.rotation.remove_peer(connection.account);
+    }
+}
+
 /// Returns when a turn must end a closed lane whose peer has not closed. That time is real, so it can lie before
 /// the time of a host's turn.
 #[inline]
-pub(crate) fn lane_closes_at(core: &mut Core) -> Option<ClockTime> {
+pub(crate) fn lane_closes_at(core: &Core) -> Option<ClockTime> {
     let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
     Some(if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) })
 }

@@ -9,8 +9,6 @@ use crate::io::{Io, LaneId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
-use crate::state::connection::sending::Sending;
-use crate::state::ends::Ends;
 use crate::state::events::HostEvent;
 use crate::state::ids::{LaneIx, TopologyIx};
 use crate::state::table::Table;
@@ -61,9 +59,10 @@ pub(crate) fn publish(
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
-    match Socket::of(io, table, *lane, state) {
-        (mut socket, None) => socket.send(topic, parts, 1)?,
-        (mut socket, Some(numbers)) => {
+    let (mut socket, numbers) = Socket::of(io, table, *lane, state);
+    match numbers {
+        None => socket.send(topic, parts, 1)?,
+        Some(numbers) => {
             let size = numbers.batch.len();
             if size == 0
                 || numbers.topic != topic
@@ -85,19 +84,20 @@ pub(crate) fn publish(
             numbers.batched += 1;
         }
     }
+    socket.finish();
     topology.totals.sent.count(bytes);
     Ok(())
 }
 
 /// Sends the open batches.
 #[inline]
-pub(crate) fn flush(core: &mut Core) {
+pub(crate) fn send_batches(core: &mut Core) {
     while let Some(index) = core.sending.batches.pop() {
         if let Some((mut socket, Some(numbers))) = socket(core, index) {
             socket.send_batch(numbers);
+            socket.finish();
         }
     }
-    core.io.flush();
 }
 
 /// Sends a beacon that the host has asked for.
@@ -119,8 +119,15 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
         // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
         numbers.batch.shrink_to(2 * BATCH_BYTES_MAX);
     }
-    if let Err(error) = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0) {
+    let sent = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0);
+    socket.finish();
+    if let Err(error) = sent {
         core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));
+    }
+    let (served, waiting) = core.io.progress();
+    if core.io.shared.is_strict() && waiting > 0 {
+        let since = core.schedule.beacon.map_or(core.watch.moment().now, |(since, _)| since);
+        (core.schedule.beacon, core.io.shared.has_beacon) = (Some((since, served + waiting)), true);
     }
 }
 
@@ -131,10 +138,10 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     let Some((lane, state)) = core.topologies.publishing(index) else { return };
     let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
     state.subscribers = 0;
-    core.ends.publishers.push((id, until));
+    core.ends.publishers.push((id, Some(until)));
     let (mut socket, Some(numbers)) = Socket::of(&mut core.io, &core.table, lane, state) else { return };
     socket.send_batch(numbers);
-    socket.io.flush();
+    socket.io.flush_new(socket.io.shared.quota());
     // The counts show a slow subscriber what it has missed, so its full queue must not drop them.
     socket.io.allow_last(id);
     socket.refresh_next();
@@ -143,22 +150,20 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     socket.send_status(&mut numbers.batch);
 }
 
-/// Stops waiting for each ending publisher whose subscribers have all, or whose time is over at `now`.
-#[inline]
-pub(crate) fn finish(core: &mut Core, now: ClockTime) {
-    let Core { ends, io, .. } = core;
-    ends.publishers.retain(|&(lane, until)| {
-        if until <= now {
-            io.give_up(lane);
-        }
-        until > now && io.owner(lane).is_some()
-    });
+/// Gives up the ending publisher at this place, or stops waiting for it.
+pub(crate) fn end(core: &mut Core, at: usize) {
+    let (lane, until) = &mut core.ends.publishers[at];
+    // libzmq ends a publisher by itself, and counts nothing that would be worth waiting for.
+    if until.take().is_some() && core.io.give_up(*lane) {
+        return;
+    }
+    core.ends.publishers.remove(at);
 }
 
-/// Returns when [`finish`] gives up the first publisher.
+/// Returns when the time of the first ending publisher is over.
 #[inline]
-pub(crate) fn ends_at(ends: &Ends) -> Option<ClockTime> {
-    ends.publishers.iter().map(|(_, until)| *until).min()
+pub(crate) fn ends_at(core: &Core) -> Option<ClockTime> {
+    core.ends.publishers.iter().filter_map(|(_, until)| *until).min()
 }
 
 /// Keeps the count of a publisher whose lane has ended.
@@ -193,7 +198,8 @@ pub(crate) fn note(core: &mut Core, lane: LaneIx, count: usize) {
 }
 
 /// Reports the number of subscribers, and lets the new ones of a numbered channel become ready.
-pub(crate) fn settle(core: &mut Core, now: ClockTime) {
+pub(crate) fn settle(core: &mut Core) {
+    let now = core.watch.moment().now;
     let mut changed = std::mem::take(&mut core.sending.changed);
     changed.retain(|&index| {
         let Some((lane, state)) = core.topologies.publishing(index) else { return false };
@@ -224,7 +230,7 @@ fn next_report(topologies: &mut Topologies, index: TopologyIx, now: ClockTime) -
     reports.pop_front().map(|(_, count)| count)
 }
 
-pub(crate) fn settles_at(sending: &Sending, topologies: &Topologies) -> Option<ClockTime> {
+pub(crate) fn settles_at(Core { sending, topologies, .. }: &Core) -> Option<ClockTime> {
     let next = |&index| match &topologies.get(index).end {
         TopologyEnd::Publisher { state, .. } => Some(state.changed?.1),
         _ => None,
@@ -244,6 +250,8 @@ struct Socket<'a> {
     lane: LaneIx,
     frames: &'a mut u32,
     refresh_every: u32,
+    /// The lane, if so much has gathered there that it should leave now.
+    full: Option<LaneId>,
 }
 
 impl<'a> Socket<'a> {
@@ -255,7 +263,14 @@ impl<'a> Socket<'a> {
         state: &'a mut Publishing,
     ) -> (Self, Option<&'a mut Numbers>) {
         (
-            Self { io, table, lane, frames: &mut state.frames, refresh_every: state.refresh_every },
+            Self {
+                io,
+                table,
+                lane,
+                frames: &mut state.frames,
+                refresh_every: state.refresh_every,
+                full: None,
+            },
             state.numbers.as_mut(),
         )
     }
@@ -273,7 +288,18 @@ impl<'a> Socket<'a> {
             *self.frames = 0;
             self.io.refresh(lane);
         }
-        self.io.publish(lane, topic, parts, records).map_err(|_| lost)
+        if self.io.publish(lane, topic, parts, records).map_err(|_| lost)? {
+            self.full = Some(lane);
+        }
+        Ok(())
+    }
+
+    /// Empties the transport's batch if that is full.
+    #[inline]
+    fn finish(self) {
+        if let Some(lane) = self.full {
+            self.io.empty_batch(lane);
+        }
     }
 
     fn send_batch(&mut self, numbers: &mut Numbers) {

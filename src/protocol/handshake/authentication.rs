@@ -2,9 +2,6 @@
 //! key or a certificate may claim (contract §5). A refused client takes no place in the table. The engine counts it, and logs its
 //! key at `Debug`.
 
-use std::time::Duration;
-
-use crate::clock::WATCH_STEP;
 use crate::io::{Answered, Credential};
 use crate::logs::About;
 use crate::state::Core;
@@ -13,41 +10,27 @@ use crate::state::ids::LaneIx;
 use crate::state::topology::Topologies;
 use crate::wire::{Admission, RejectReason};
 
-/// A turn answers at most this many authentication requests, and as many again for each [`SLICE`] since the
-/// last turn, up to 1 s. The rest wait for the next turn. Answering 32 took 0.1 ms.
-const REQUESTS_PER_SLICE: usize = 32;
-const SLICE: Duration = Duration::from_millis(10);
-
-/// Answers the waiting authentication requests. A topology without a list of allowed keys admits every key.
-///
-/// A client gives up after 20 s. So after a restart of a slow host, a fixed limit for each turn would answer
-/// most clients too late, again and again.
-pub(crate) fn answer_requests(core: &mut Core) {
-    let slices = core.watch.moment().gap.min(WATCH_STEP).as_millis() / SLICE.as_millis();
-    for _ in 0..REQUESTS_PER_SLICE * (1 + slices as usize) {
-        let Core { io, topologies, .. } = core;
-        let answered = io.answer_authentication(|owner, credential| {
-            let topology = topologies.listening_on(LaneIx::of_number(owner));
-            topology.is_some_and(|topology| match credential {
-                Credential::Key(key) => {
-                    topology.keys.is_some() && topology.allowed.as_ref().is_none_or(|list| list.allows(key))
-                }
-                Credential::Nothing => topology.keys.is_none() && topology.secret.is_none(),
-                Credential::Secret(shown) => {
-                    topology.secret.as_ref().is_some_and(|secret| secret.accepts(shown))
-                }
-            })
-        });
-        match answered {
-            None => return,
-            Some(Answered::Allowed | Answered::Closed) => {}
-            Some(Answered::WrongSecret) => core.stats.counters.secrets_refused += 1,
-            Some(Answered::Refused(key)) => {
-                core.stats.counters.keys_refused += 1;
-                core.log_detail(About::Connection, format_args!("refused: key {key} is not allowed"));
+/// Answers the next authentication request. A topology without a list of allowed keys admits every key.
+pub(crate) fn answer_request(core: &mut Core) {
+    let Core { io, topologies, .. } = core;
+    let answered = io.answer_authentication(|owner, credential| {
+        let topology = topologies.listening_on(LaneIx::of_number(owner));
+        topology.is_some_and(|topology| match credential {
+            Credential::Key(key) => {
+                topology.keys.is_some() && topology.allowed.as_ref().is_none_or(|list| list.allows(key))
             }
-            Some(Answered::Malformed) => core.stats.counters.keys_refused += 1,
+            Credential::Nothing => topology.keys.is_none() && topology.secret.is_none(),
+            Credential::Secret(shown) => topology.secret.as_ref().is_some_and(|secret| secret.accepts(shown)),
+        })
+    });
+    match answered {
+        None | Some(Answered::Allowed | Answered::Closed) => {}
+        Some(Answered::WrongSecret) => core.stats.counters.secrets_refused += 1,
+        Some(Answered::Refused(key)) => {
+            core.stats.counters.keys_refused += 1;
+            core.log_detail(About::Connection, format_args!("refused: key {key} is not allowed"));
         }
+        Some(Answered::Malformed) => core.stats.counters.keys_refused += 1,
     }
 }
 

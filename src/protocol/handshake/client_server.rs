@@ -73,7 +73,9 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 
 /// Applies the weight that a server gives to itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = core.table.get(index).filter(|each| each.confirmed_close.is_none()) else {
+    let Some(connection) =
+        core.table.get(index).filter(|each| each.confirmed_close.is_none() && !core.table.is_retired(each))
+    else {
         return;
     };
     let Side::Dialled { intent } = connection.side else { return };

@@ -151,18 +151,21 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
 /// dialled again.
 pub(super) fn lane_stopped(core: &mut Core, id: LaneId) {
     let Some(intent) = core.table.remove_lane(id) else { return };
-    if core.table.closing_of(intent).is_some() {
+    if core.table.intent(intent).closed_lanes > 0 {
         return;
     }
     let waiting_hello = core.table.intent_mut(intent).waiting_hello.take();
     // Other intents may have waited for the same endpoint or RID.
-    for (other, entry) in core.table.intents() {
-        if let IntentPhase::Waiting { retry, .. } = entry.phase {
-            if core.waits_for(other, intent) {
-                core.timers.retry(retry, other);
-            }
+    let mut awaiting = std::mem::take(&mut core.ends.awaiting_close);
+    awaiting.retain(|&other| {
+        let IntentPhase::Waiting { retry, .. } = core.table.intent(other).phase else { return false };
+        let is_due = core.waits_for(other, intent);
+        if is_due {
+            core.timers.retry(retry, other);
         }
-    }
+        !is_due
+    });
+    core.ends.awaiting_close = awaiting;
     replacement::accept_waiting_hello(core, waiting_hello);
 }
 
@@ -206,6 +209,9 @@ pub(crate) fn covering(table: &Table, topologies: &Topologies, intent: IntentIx)
     others.find(|(_, connection)| leads_there(connection)).map(|(index, _)| index)
 }
 
+/// How soon a dial looks again whether the scan is done with an earlier registration.
+const SCAN_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
+
 /// Handles an intent whose retry is due. Dials it, unless lanes of an earlier attempt are still closing. If
 /// the current attempt lacks its completion lane, dials that lane.
 pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
@@ -224,9 +230,13 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
     if retry > moment.now {
         return;
     }
+    if core.is_scanning_before(intent) {
+        return core.timers.retry(moment.now.plus(SCAN_WAIT), intent);
+    }
     if core.is_closing_where(intent) && moment.watched < give_up {
         // The last event of the closing lane makes the retry due at once. Until that event, check again soon.
         core.timers.retry(moment.watches(give_up), intent);
+        core.ends.awaiting_close.insert(intent);
         return;
     }
     match covering(&core.table, &core.topologies, intent) {
@@ -341,6 +351,9 @@ fn dial_lane(
     }
     let id = core.table.next_id();
     let (lane_key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
+    if traffic != Traffic::Published {
+        core.rotation.expect_greeting(lane_key);
+    }
     let attached = Attached::Dialled { connection: id.index() };
     core.add_lane(LaneEntry { id: lane_id, key: lane_key, attached, traffic }, Some(topology));
     let side = Side::Dialled { intent };

@@ -310,12 +310,6 @@ pub(crate) fn became_ready(core: &mut Core, index: ConnectionIx) {
     replacement::end_dials(core, index);
 }
 
-/// Returns how many channels the peer of a connection serves.
-pub(crate) fn served_by(table: &Table, topologies: &Topologies, index: ConnectionIx) -> usize {
-    let Some((topology, rid)) = replacement::identity(table, topologies, index) else { return 0 };
-    topologies.node(topology).map_or(0, |mesh| mesh.members.served_by(&rid))
-}
-
 /// Removes an ended connection as the way to its peer. Some intents needed no connection of their own,
 /// because this connection led to the same peer. The engine now schedules a dial for each of them.
 pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {

@@ -52,6 +52,9 @@ pub(crate) fn drain_events(core: &mut Core) {
 /// Stops the use of a connection, and its probes, while its last records are read. In a handshake the end counts only
 /// behind them, because they may say why it has come.
 fn ending(core: &mut Core, connection: ConnectionIx) {
+    if let Some(ending) = core.table.get(connection) {
+        core.rotation.note_ending(ending.account);
+    }
     if core.table.get(core.table.application_lane_of(connection)).is_some_and(Connection::may_deliver) {
         lifecycle::transport_lost(core, connection);
     }

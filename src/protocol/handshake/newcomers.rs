@@ -64,6 +64,7 @@ fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
     }
     let (lane, id) = (core.table.next_lane(), core.table.next_id());
     let (key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
+    core.rotation.expect_greeting(key);
     let attached = Attached::Accepted { connection: id.index(), listener };
     core.add_lane(LaneEntry { id: arrival.lane, key, attached, traffic }, Some(topology));
     core.io.adopt(arrival.lane, lane.number());

@@ -95,7 +95,7 @@ fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
             && entry.expected.rid.as_ref() == Some(&rid)
             && matches!(entry.phase, IntentPhase::Waiting { .. } | IntentPhase::Retired)
             && entry.may_hold_hello(now)
-            && core.table.closing_of(intent).is_some()
+            && core.table.intent(intent).closed_lanes > 0
     };
     let closing = core.table.intents().find(|(intent, entry)| is_closing(*intent, entry));
     let Some((intent, _)) = closing else { return true };

@@ -7,8 +7,11 @@ use super::records;
 use crate::clock::RealTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest};
+use crate::protocol::closing::scan;
 use crate::protocol::flushing;
+use crate::protocol::handshake::monitor;
 use crate::protocol::handshake::newcomers;
+use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress, writable};
 use crate::rotation::{Load, Offer};
 use crate::state::Core;
@@ -38,17 +41,68 @@ impl Handler for ControlOnly {
     const HAS_HOST: bool = false;
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
+        if core.ends.scan.is_under_way() {
+            scan::catch_up(core, index);
+        }
         let step = records::take(core, index, received);
         debug_assert_eq!(step, records::Step::Done);
     }
 }
 
-/// Tells the rotation which lanes have input.
-pub(crate) fn mark_readable(core: &mut Core) {
-    while let Some(lane) = core.io.next_readable() {
-        if let Some(entry) = core.io.owner(lane).and_then(|owner| core.table.lane(LaneIx::of_number(owner))) {
-            core.rotation.mark(entry.key);
+/// Takes what a poll or a step of `io` has found: events, new connections, and lanes with input. Returns whether that was all.
+#[inline]
+pub(crate) fn take_input(core: &mut Core) -> bool {
+    monitor::drain_events(core);
+    newcomers::take_arrivals(core);
+    session::timers::take_wakeups(core);
+    mark_readable(core)
+}
+
+/// Takes what the last poll has found, and notes whether the poll is complete.
+#[inline]
+pub(crate) fn take_poll(core: &mut Core) {
+    let since = core.schedule.polls_since.unwrap_or(core.watch.moment().now);
+    core.rotation.begin_poll(since);
+    let is_complete = take_input(core) && !core.io.has_unpolled();
+    core.rotation.polled(is_complete);
+    core.schedule.polls_since = (!is_complete).then_some(since);
+}
+
+/// Goes on with a poll that is not complete. The next turn reports a failure.
+pub(crate) fn poll_on(core: &mut Core) {
+    if core.io.has_unpolled() {
+        let _ = core.io.wait(Some(Duration::ZERO));
+    }
+    take_poll(core);
+}
+
+/// Tells the rotation which lanes have input. Returns whether that were all.
+#[inline]
+fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
+    io.take_readable(|owner| {
+        if let Some(lane) = table.lane(LaneIx::of_number(owner)) {
+            rotation.mark(lane.key);
         }
+    })
+}
+
+/// Flushes the open queues while records are received. A strict budget counts the time of that at once.
+#[inline]
+pub(crate) fn flush(core: &mut Core) {
+    if flushing::has_open(core) {
+        flushing::flush_open(core);
+        if core.tuning.strict_budget {
+            core.rotation.note_time(core.clock.now());
+        }
+    }
+}
+
+#[inline]
+fn flush_in_time(core: &mut Core) {
+    let now = core.rotation.now();
+    if flushing::is_flush_due(core, now) {
+        flush(core);
+        core.sending.flushed_at = now;
     }
 }
 
@@ -72,23 +126,31 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
                 offer(core, index, from, records, handler);
                 // A lone request is answered before the read that finds the lane empty.
                 if std::mem::take(&mut is_first) {
-                    flushing::flush_open(core);
+                    flush(core);
                 }
             }
             Reading::PassedOver => core.rotation.passed_over(),
+            Reading::Unfinished => core.rotation.note_part(),
             Reading::Nothing => core.rotation.emptied(),
         }
         step_done(core);
     }
 }
 
-/// Reads the lanes of peers with credit into the holds, for the rest of the rotation's time or until `end`.
-pub(crate) fn read_ahead(core: &mut Core, records: &mut Records, end: RealTime) {
-    core.rotation.begin_ahead(end);
-    while let Some(service) = core.rotation.next_ahead() {
-        read(core, LaneIx::of_number(service.owner), records, &mut ControlOnly);
-        flushing::flush_open(core);
-    }
+/// Reads the lanes of peers with credit into the holds, from `now` until `end`.
+pub(crate) fn read_ahead(core: &mut Core, now: RealTime, end: RealTime) {
+    core.rotation.begin_ahead(now, end);
+    while read_next_ahead(core) {}
+}
+
+/// Reads the next lane of that pass. Returns false if the pass is over.
+pub(crate) fn read_next_ahead(core: &mut Core) -> bool {
+    let Some(service) = core.rotation.next_ahead() else { return false };
+    let mut records = std::mem::take(&mut core.receiving.records);
+    read(core, LaneIx::of_number(service.owner), &mut records, &mut ControlOnly);
+    core.receiving.records = records;
+    flush(core);
+    true
 }
 
 /// Looks for grants and free slots between turns. Without this, a host that sends much and turns seldom would
@@ -104,10 +166,8 @@ pub(crate) fn catch_up(core: &mut Core) {
     flushing::flush_stuck(core);
     mark_readable(core);
     core.rotation.begin(now);
-    core.rotation.end_by(now.plus(core.config.share_time_max));
-    let mut records = std::mem::take(&mut core.receiving.records);
-    read_ahead(core, &mut records, now);
-    core.receiving.records = records;
+    read_ahead(core, now, now.plus(core.config.share_time_max));
+    core.rotation.take_report();
     writable::emit_channels(core);
     // The poll has consumed any earlier wake-up.
     core.io.wake();
@@ -119,7 +179,7 @@ pub(crate) fn catch_up(core: &mut Core) {
 pub(crate) fn step_done(core: &mut Core) {
     let clock = core.clock;
     core.rotation.done(|| clock.now());
-    flushing::flush_in_time(core, core.rotation.now());
+    flush_in_time(core);
 }
 
 /// Ends one step between two records of a received pack. Then sends the unfinished outgoing packs that have
@@ -128,7 +188,7 @@ pub(crate) fn step_done(core: &mut Core) {
 pub(crate) fn pack_step_done(core: &mut Core) {
     let clock = core.clock;
     core.rotation.step(|| clock.now());
-    flushing::flush_in_time(core, core.rotation.now());
+    flush_in_time(core);
 }
 
 /// Returns how many records and bytes the rest of a pack adds to the held records of its peer.
@@ -188,7 +248,7 @@ fn offer<H: Handler>(
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
         Offer::Hold if may_bring_work || !(is_paused || has_ended) => {
-            drop(core.rotation.hold(records.take()));
+            drop(core.rotation.hold(records.take(core.io.pool())));
         }
         Offer::Hold => {
             records::count_unadmitted(core, received.head);
@@ -274,9 +334,9 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
-        drop(core.rotation.hold_piece(records.take(), load));
+        drop(core.rotation.hold_piece(records.take(core.io.pool()), load));
     } else if !core.rotation.extend_hold(account, load, |last| last.append(&records.inbound)) {
-        drop(core.rotation.hold_piece(records.copy(), load));
+        drop(core.rotation.hold_piece(records.copy(core.io.pool()), load));
     }
 }
 

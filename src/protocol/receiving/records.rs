@@ -5,8 +5,8 @@
 use crate::flow::{Assembly, Control, Tenure};
 use crate::io::Received;
 use crate::logs::About;
-use crate::protocol::closing::last_call;
 use crate::protocol::handshake::{client_server, mesh, replacement};
+use crate::protocol::last_call;
 use crate::protocol::transfer::{confirmation, credit, egress};
 use crate::protocol::{calls, deadlines, lifecycle};
 use crate::requests::incoming::ReplyToken;
@@ -288,15 +288,19 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
         if !fits || !record.carries_payload() || !is_allowed(&core.topologies, connection, &record) {
             return Err(Violation);
         }
-        let buffer = core.sending.buffers.take_for(size.saturating_add(bytes.len()));
-        begun = Some(Assembly::begin(buffer, bytes, size, record.request().is_some()));
+
+        begun = Some(Assembly::begin(bytes, size, record.request().is_some(), core.io.pool()));
     }
     let connection = core.table.get_mut(index).ok_or(Violation)?;
     // No other application record may come between the pieces, so none may skip the check for that.
     connection.last_head.clear();
     let assembly = match begun {
         Some(begun) => connection.assembly.insert(begun),
-        None => connection.assembly.as_mut().and_then(|it| it.add(bytes).then_some(it)).ok_or(Violation)?,
+        None => connection
+            .assembly
+            .as_mut()
+            .and_then(|it| it.add(bytes, core.io.pool()).then_some(it))
+            .ok_or(Violation)?,
     };
     Ok(if assembly.is_complete() { Step::Assembled } else { Step::Done })
 }

@@ -1,50 +1,45 @@
-//! A listener of sessions: how fast it accepts, and when its port is open.
-
-use std::time::Duration;
+//! A listener of sessions: whether it has a place for a connection, and when its port is open.
 
 use super::{closing, handshake, opening};
 use crate::collections::slots::Key;
-use crate::io::tcp::Accept;
+use crate::io::REST;
+use crate::io::tcp::Unaccepted;
 use crate::logs::{About, Level, anonymous};
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::sessions::{Awaited, Origin, Role, Stage};
 
-/// The most connections that a listener accepts in one turn.
-const ACCEPTS_PER_TURN_MAX: usize = 64;
-const ACCEPTS_UNDER_TLS_MAX: usize = 16;
-/// How long a listener rests before it tries again.
-const REST: Duration = Duration::from_millis(100);
+/// Before a port closes, so many of the connections that wait there get their refusal.
+const LAST_ACCEPTS: u8 = 64;
 /// Connections that are no sessions yet may take the free places of sessions, and so many more.
 const OPENINGS_BEYOND_MAX: u32 = 1_024;
 
 /// Lets every listener look at the host's state.
 pub(crate) fn wake_listeners(core: &mut Core) {
-    let checked = core.sessions.origins.iter().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
+    let checked = core.sessions.registered().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
     for key in checked.map(|(key, _)| key).collect::<Vec<_>>() {
         core.sessions.wake_origin(key, core.watch.moment().now);
     }
 }
 
-/// Does a listener's work of one turn. Returns whether more connections may wait.
-pub(super) fn run(core: &mut Core, key: Key) -> bool {
+/// Opens a listener's port, or begins to close it, if its health checks must see the state of the host.
+pub(super) fn follow_state(core: &mut Core, key: Key) {
     let origin = &core.sessions.origins[key.index()];
     let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host.state).takes_work();
-    let most = if origin.tls.is_some() && is_wanted { ACCEPTS_UNDER_TLS_MAX } else { ACCEPTS_PER_TURN_MAX };
     if is_wanted {
         reopen(core, key);
     }
-    let has_more = (0..most).all(|_| accept(core, key));
-    let port = core.sessions.origins[key.index()].port();
-    if let Some(socket) = port.filter(|_| !is_wanted).and_then(|port| port.socket.take()) {
-        core.io.tcp().close_listener(socket);
-    }
-    has_more && is_wanted
+    let Some(port) = core.sessions.origins[key.index()].port() else { return };
+    port.last_accepts = port.socket.filter(|_| !is_wanted).map(|socket| {
+        core.io.shared.acceptors.wake(socket);
+        LAST_ACCEPTS
+    });
 }
 
 /// Opens a closed port. Another program may have taken it meanwhile.
 fn reopen(core: &mut Core, key: Key) {
-    let Origin { role: Role::Listener(port), address, channel, .. } = &mut core.sessions.origins[key.index()]
+    let Origin { role: Role::Listener(port), address, channel, tls, .. } =
+        &mut core.sessions.origins[key.index()]
     else {
         return;
     };
@@ -52,8 +47,13 @@ fn reopen(core: &mut Core, key: Key) {
         return;
     }
     let now = core.watch.moment().now;
-    match core.io.tcp().listen(*address, key.index()) {
-        Ok((socket, _)) => (port.socket, port.is_taken) = (Some(socket), false),
+    match core.io.tcp().listen(*address, key) {
+        Ok((socket, _)) => {
+            (port.socket, port.is_taken) = (Some(socket), false);
+            if tls.is_some() {
+                core.io.shared.acceptors.secure(socket);
+            }
+        }
         Err(error) => {
             if !std::mem::replace(&mut port.is_taken, true) {
                 core.logs.change(
@@ -69,6 +69,16 @@ fn reopen(core: &mut Core, key: Key) {
     }
 }
 
+/// Takes a listener's step of accepting.
+pub(crate) fn step(core: &mut Core, key: Key) {
+    let has_more = accept(core, key);
+    let Some(port) = core.sessions.origins[key.index()].port() else { return };
+    port.last_accepts = port.last_accepts.map(|left| if has_more { left - 1 } else { 0 });
+    if let Some(socket) = port.last_accepts.take_if(|left| *left == 0).and_then(|_| port.socket.take()) {
+        core.io.tcp().close_listener(socket);
+    }
+}
+
 /// Accepts one connection. Returns whether another may wait.
 fn accept(core: &mut Core, key: Key) -> bool {
     let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[key.index()]);
@@ -76,9 +86,10 @@ fn accept(core: &mut Core, key: Key) -> bool {
     let is_holding = origin.refusal(core.host.state).is_some() && !origin.scheme.is_websocket();
     let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
     let Some(port) = origin.port() else { return false };
-    let Some(socket) = &port.socket else { return false };
+    let Some(socket) = port.socket else { return false };
     // An honest client needs little time, so those that only hold places are the oldest.
-    let oldest = port.opening.front().copied().filter(|_| port.openings >= places);
+    let is_full = port.openings.len() >= places as usize;
+    let oldest = port.openings.first().map(|(oldest, _)| oldest).filter(|_| is_full);
     // If the turns have not got to its input, the wait is not its fault. A trickle of bytes does not extend its time.
     let is_unread = oldest.and_then(|oldest| core.sessions.links.get(oldest)).is_some_and(|link| {
         let is_untouched = link.input.is_empty()
@@ -88,22 +99,18 @@ fn accept(core: &mut Core, key: Key) -> bool {
         let has_input = link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty);
         (is_untouched || has_time) && has_input
     });
-    if is_unread || is_holding && port.openings >= places {
-        core.sessions.wake_origin(key, now.plus(REST));
+    if is_unread || is_holding && is_full {
+        core.io.shared.acceptors.rest(socket, now.plus(REST));
         return false;
     }
-    let accepted = core.io.tcp().accept(socket, core.sessions.links.next_key().index());
-    let Accept::Stream(stream, remote) = accepted else {
-        if let Accept::Gone = accepted {
-            return true;
+    let (stream, remote) = match core.io.tcp().accept(socket, core.sessions.links.next_key().index(), now) {
+        Ok(accepted) => accepted,
+        Err(why) => {
+            if why == Unaccepted::Exhausted {
+                core.file_descriptors.note_missed();
+            }
+            return why == Unaccepted::Gone;
         }
-        if let Accept::Exhausted = accepted {
-            core.file_descriptors.note_missed();
-        }
-        if !matches!(accepted, Accept::Empty) {
-            core.sessions.wake_origin(key, now.plus(REST));
-        }
-        return false;
     };
     let link = opening::add(core, key, stream, remote);
     if let Some(oldest) = oldest {

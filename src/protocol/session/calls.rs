@@ -29,7 +29,7 @@ pub(crate) enum Earlier {
 
 pub(crate) fn push_latest(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_name().and(packet.check_metadata())?;
-    let mut shared = Shared::new(packet);
+    let mut shared = Shared::new(packet, core);
     let pushed = push_shared(core, core.sessions.key(id), &mut shared, Earlier::IsReplaced);
     shared.release(core);
     pushed
@@ -43,7 +43,7 @@ pub(crate) fn push_many(
     earlier: Earlier,
 ) -> Result<usize, SendError> {
     packet.check_name().and(packet.check_metadata())?;
-    let (mut shared, mut accepted, mut too_large) = (Shared::new(packet), 0, None);
+    let (mut shared, mut accepted, mut too_large) = (Shared::new(packet, core), 0, None);
     for id in ids {
         match push_shared(core, core.sessions.key(id), &mut shared, earlier) {
             Ok(()) => accepted += 1,
@@ -127,12 +127,12 @@ pub(crate) fn answer(
     if let Outcome::Failed(reason) = outcome {
         return fail(core, token, reason.name(), reason.name());
     }
-    let mut payload = core.sessions.buffers.take();
+    let mut payload = core.io.pool().take();
     for part in parts {
         payload.extend_from_slice(part);
     }
     let sent = reply(core, token, &Packet::new("", &payload));
-    core.sessions.buffers.give_back(payload);
+    core.io.pool().give_back(payload);
     sent
 }
 
@@ -173,11 +173,11 @@ fn send_error(
     error_code: &str,
     message: &str,
 ) -> Result<(), SendError> {
-    let mut payload = core.sessions.buffers.take();
+    let mut payload = core.io.pool().take();
     session::emit_error(error_code, message, &mut payload);
     let sent =
         send(core, key, Kind::Error(Some(sequence)), &Packet::new("", &payload).with_codec(Codec::Json));
-    core.sessions.buffers.give_back(payload);
+    core.io.pool().give_back(payload);
     sent
 }
 

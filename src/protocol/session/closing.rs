@@ -5,15 +5,16 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::output;
-use crate::clock::{ClockTime, WATCH_STEP};
+use crate::clock::WATCH_STEP;
+use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::flow::Buffers;
+
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Link, Origin, Port, Role, Stage, Timer};
+use crate::state::sessions::{InputEnd, Link, Role};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
@@ -27,6 +28,9 @@ const UNREAD_WAIT: Duration = Duration::from_millis(250);
 const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 /// So few bytes may stay in the kernel after a close.
 const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
+
+/// A close ends so many requests. The others end one by one, before the host hears of the close.
+const REQUESTS_AT_ONCE_MAX: usize = 64;
 
 /// Ends an open session. Returns whether it was open.
 pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'static, str>) -> bool {
@@ -55,10 +59,9 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         let at = backoff.next_attempt(now);
         core.sessions.wake_origin(origin_key, at);
     }
-    let why =
-        if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
-    while let Some((request, _)) = core.sessions.requests.next_of(key.index()) {
-        core.emit(HostEvent::Session(SessionNews::Ended(request, why)));
+    for _ in 0..REQUESTS_AT_ONCE_MAX {
+        let Some(ended) = end_request(core, key) else { break };
+        core.emit(ended);
     }
     core.sessions.replies.forget(key.index());
     if end == SessionEnd::NotReading {
@@ -71,6 +74,16 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
     }
     core.emit(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
+}
+
+/// Ends the oldest request of a closed session, and returns its event.
+pub(crate) fn end_request(core: &mut Core, key: Key) -> Option<HostEvent> {
+    let why =
+        if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
+    core.sessions
+        .requests
+        .next_of(key.index())
+        .map(|(request, _)| HostEvent::Session(SessionNews::Ended(request, why)))
 }
 
 /// Returns the reason that the other end gets.
@@ -101,15 +114,15 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let is_unanswered = link.output.is_only(http::ACCEPTANCE_BYTES);
     if link.websocket.take_if(|websocket| is_unanswered && !websocket.is_client()).is_some() {
-        link.output.consume(http::ACCEPTANCE_BYTES, &mut core.sessions.buffers);
+        link.output.consume(http::ACCEPTANCE_BYTES, core.io.pool());
         link.session = None;
         let status = if reason == CloseReason::Drain { Status::Unavailable } else { Status::Forbidden };
         return output::append(core, key, |_, out| http::emit_response(status, text, true, out));
     }
-    let mut payload = core.sessions.buffers.take();
+    let mut payload = core.io.pool().take();
     session::emit_closing(reason, text, &mut payload);
     output::queue(core, key, Kind::Control, &Packet::new(CLOSING, &payload));
-    core.sessions.buffers.give_back(payload);
+    core.io.pool().give_back(payload);
 }
 
 /// Begins the wait for the other end's close, unless it has begun.
@@ -124,7 +137,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
         // Only the kernel sees whether the bytes that it holds still move, and it holds them beyond the close.
         link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
     }
-    core.sessions.set_timer(now.plus(LINGER), Timer::Linger(key));
+    core.sessions.set_limit(key, now.plus(LINGER));
 }
 
 /// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
@@ -138,7 +151,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     await_close(core, key, time);
     let link = &mut core.sessions.links[key.index()];
     if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
-        remove(core, key);
+        cut_off(core, key);
     }
 }
 
@@ -147,6 +160,9 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
     let moment = core.watch.moment();
+    if core.sessions.links.get(key).is_some_and(Link::is_over) {
+        return remove(core, key);
+    }
     let Some((link, until)) = core.sessions.links.get(key).and_then(|link| Some((link, link.lingers_until?)))
     else {
         return;
@@ -157,9 +173,9 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     let is_unread = has_backlog && core.rotation.look(link.account, None) != Some(Looked::Empty);
     let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
     if is_unread {
-        core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Linger(key));
+        core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     } else if moment.watched < until && !is_stuck {
-        core.sessions.set_timer(moment.watches(until), Timer::Linger(key));
+        core.sessions.set_limit(key, moment.watches(until));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
         give_up(core, key);
@@ -180,8 +196,15 @@ pub(crate) fn input_ended(core: &mut Core, key: Key) {
     }
 }
 
+/// Closes the socket of a link that gets no more steps, after writing all that it takes.
+pub(super) fn cut_off(core: &mut Core, key: Key) {
+    core.unbudgeted(|core| output::flush(core, key));
+    remove(core, key);
+}
+
 /// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.
 fn give_up(core: &mut Core, key: Key) {
+    core.unbudgeted(|core| output::flush(core, key));
     let holds_much = |link: &&Link| !link.output.is_empty() || link.output.unconfirmed() > LEFTOVER_BYTES_MAX;
     if let Some(link) = core.sessions.links.get(key).filter(holds_much) {
         link.stream.limit_leftovers(Duration::ZERO);
@@ -189,75 +212,51 @@ fn give_up(core: &mut Core, key: Key) {
     remove(core, key);
 }
 
-/// Closes the socket of a session that is not open.
+/// Closes the socket of a session that is not open. Under a strict budget, counting its unread packets may take more steps.
 pub(super) fn remove(core: &mut Core, key: Key) {
-    let Some(mut link) = core.sessions.remove(key) else { return };
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
     // this time.
     let origin = core.sessions.origins.get(link.origin);
     let is_counted =
         link.session.is_some() && !origin.map_or(core.host.state, |it| it.state(core.host.state)).admits();
     if is_counted && core.rotation.look(link.account, None) != Some(Looked::Empty) {
-        core.stats.counters.unhandled += count_unread(&mut link, &mut core.sessions.buffers);
+        let step_bytes = core.io.shared.step_bytes as u64;
+        let (packets, has_more) = count_unread(link, step_bytes, core.io.pool());
+        core.stats.counters.unhandled += packets;
+        if has_more {
+            return core.sessions.set_limit(key, core.watch.moment().now);
+        }
     }
+    let Some(mut link) = core.sessions.remove(key) else { return };
+    link.input.consume(link.input.bytes().len(), core.io.pool());
+    link.output.consume(link.output.bytes().len(), core.io.pool());
     core.rotation.remove_lane(link.lane);
     core.io.tcp().close(link.stream);
 }
 
-/// Reads what has arrived on a socket that closes, and counts the packets in it.
-fn count_unread(link: &mut Link, buffers: &mut Buffers) -> u64 {
-    let (mut scratch, mut packets) = ([0; 4 << 10], 0);
-    for _ in 0..IN_FLIGHT_BYTES_MAX / scratch.len() as u64 {
-        loop {
-            match session::parse(link.input.bytes(), link.limits.payload_bytes_max) {
-                Ok(Some(Frame { kind, bytes, .. })) => {
-                    packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
-                    link.input.consume(bytes, buffers);
-                }
-                Ok(None) => break,
-                Err(_) => return packets,
+/// Reads about `most` bytes of what has arrived on a socket that closes. Returns the number of packets in them, and
+/// whether more is to be read.
+fn count_unread(link: &mut Link, most: u64, pool: &mut Pool) -> (u64, bool) {
+    let (mut scratch, mut packets, before) = ([0; 4 << 10], 0, *link.counted_bytes.get_or_insert(0));
+    let mut counted = before;
+    loop {
+        match session::parse(link.input.bytes(), link.limits.payload_bytes_max) {
+            Ok(Some(Frame { kind, bytes, .. })) => {
+                packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
+                link.input.consume(bytes, pool);
             }
-        }
-        let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { break };
-        let place = link.decode(&mut scratch[..bytes]);
-        link.input.tail(buffers).extend_from_slice(&scratch[place]);
-    }
-    packets
-}
-
-/// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.
-pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -> bool {
-    let origins = &core.sessions.origins;
-    let chosen: Vec<Key> =
-        origins.iter().filter(|(_, origin)| is_chosen(origin)).map(|(key, _)| key).collect();
-    let links =
-        core.sessions.links.iter().filter(|(_, link)| origins.get(link.origin).is_some_and(&is_chosen));
-    for (key, stage) in links.map(|(key, link)| (key, link.stage)).collect::<Vec<_>>() {
-        if matches!(stage, Stage::Connecting | Stage::Opening(_)) {
-            remove(core, key);
-        } else {
-            close(core, key, SessionEnd::Stopped, "".into());
-        }
-    }
-    for key in &chosen {
-        if let Some(Role::Listener(Port { socket: Some(socket), .. })) =
-            core.sessions.origins.remove(*key).map(|origin| origin.role)
-        {
-            core.io.tcp().close_listener(socket);
-        }
-    }
-    !chosen.is_empty()
-}
-
-/// Ends all sessions. Their sockets close at `until` at the latest.
-pub(crate) fn stop(core: &mut Core, until: ClockTime) {
-    unregister(core, |_| true);
-    core.sessions.draining.clear();
-    for key in core.sessions.links.iter().map(|(key, _)| key).collect::<Vec<_>>() {
-        if until <= core.watch.moment().now {
-            remove(core, key);
-        } else {
-            core.sessions.set_timer(until, Timer::Close(key));
+            Ok(None) if u64::from(counted) < IN_FLIGHT_BYTES_MAX => {
+                if u64::from(counted - before) >= most {
+                    link.counted_bytes = Some(counted);
+                    return (packets, true);
+                }
+                let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { return (packets, false) };
+                counted += scratch.len() as u32;
+                let place = link.decode(&mut scratch[..bytes]);
+                link.input.tail(pool).extend_from_slice(&scratch[place]);
+            }
+            Ok(None) | Err(_) => return (packets, false),
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::rng;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
-use crate::state::sessions::{Awaited, Origin, Role, Stage, Timer};
+use crate::state::sessions::{Awaited, Origin, Role, Stage};
 use crate::wire::session::{Kind, PING, Packet, http};
 
 /// The time limit of one attempt to connect.
@@ -19,7 +19,7 @@ pub(super) fn dial(core: &mut Core, key: Key) {
     match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
         Ok(stream) => {
             let link = opening::add(core, key, stream, to);
-            core.sessions.set_timer(core.watch.moment().now.plus(DIAL_TIME_MAX), Timer::Dial(link));
+            core.sessions.set_limit(link, core.watch.moment().now.plus(DIAL_TIME_MAX));
         }
         Err(_) if core.io.has_descriptors(1) => failed(core, key, Failure::Unreachable),
         Err(_) => failed(core, key, Failure::NoSocket),
@@ -55,16 +55,10 @@ pub(super) fn connected(core: &mut Core, key: Key) {
         return opening::open(core, key, None);
     };
     let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
-    http::emit_request(
-        origin.address,
-        host_name.as_deref(),
-        target,
-        seed,
-        link.output.tail(&mut core.sessions.buffers),
-    );
+    http::emit_request(origin.address, host_name.as_deref(), target, seed, link.output.tail(core.io.pool()));
     link.heard_at = moment.watched;
     core.sessions.set_stage(key, Stage::Opening(Awaited::Response { seed }));
-    core.sessions.set_timer(at, Timer::Opening(key));
+    core.sessions.set_limit(key, at);
     output::flush(core, key);
 }
 

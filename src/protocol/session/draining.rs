@@ -12,24 +12,28 @@ use crate::state::sessions::Origin;
 use crate::state::sessions::Sessions;
 use crate::wire::session::CloseReason;
 
-/// The most sessions that get their notice in one turn.
-const PER_TURN_MAX: usize = 256;
-
-/// Lists every session.
-pub(crate) fn begin(sessions: &mut Sessions) {
-    sessions.draining = sessions.links.iter().map(|(key, _)| key).collect();
+/// Ends a listed session.
+pub(crate) fn end_listed(core: &mut Core) {
+    if let Some(key) = core.sessions.draining.pop_last() {
+        end_if_read(core, key);
+    }
 }
 
-/// Ends the listed sessions whose input is read. The others are listed again then, and get at most until their
-/// next ping.
-pub(super) fn end_listed(core: &mut Core) {
-    for _ in 0..PER_TURN_MAX {
-        let Some(key) = core.sessions.draining.pop_last() else { return };
-        let link = core.sessions.links.get(key);
-        if link.is_some_and(|link| core.rotation.look(link.account, None) == Some(Looked::Empty)) {
-            end(core, key);
-        }
+/// Ends a session whose input is read. Any other is listed then, and gets at most until its next ping.
+pub(super) fn end_if_read(core: &mut Core, key: Key) {
+    let Some(link) = core.sessions.links.get(key) else { return };
+    if core.rotation.look(link.account, None) == Some(Looked::Empty) {
+        end(core, key);
+    } else {
+        // During a long poll, even an idle link is not known to be empty.
+        core.rotation.mark(link.lane);
     }
+}
+
+/// Returns when the first drain of a listener is reported.
+#[inline]
+pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
+    ends(&core.sessions, &core.watch).flatten().min()
 }
 
 /// Sends the notice to an accepted session of a leaving host or listener, unless it has an open request.
@@ -47,7 +51,7 @@ pub(super) fn end(core: &mut Core, key: Key) {
 }
 
 /// Tells the host of each drain of a listener that is done, or whose deadline has come.
-pub(super) fn report(core: &mut Core) {
+pub(crate) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
     let first_due =
         |core: &Core| ends(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
@@ -63,7 +67,7 @@ pub(super) fn report(core: &mut Core) {
 }
 
 /// Returns when each drain of a listener is reported, as things stand now.
-pub(super) fn ends(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
+fn ends(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
     sessions.drains.iter().map(|&(key, until)| {
         let has_sessions = sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
         if has_sessions { until } else { Some(watch.moment().now) }

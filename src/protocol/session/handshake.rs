@@ -11,7 +11,7 @@ use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
-use crate::state::sessions::{Awaited, Claim, InputEnd, Link, Role, Stage, Timer};
+use crate::state::sessions::{Awaited, Claim, InputEnd, Link, Role, Stage};
 use crate::tls::{self, TlsFailure};
 use crate::wire::session::http::{self, Request, Status};
 use crate::wire::session::proxy;
@@ -48,7 +48,7 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
     let (link, moment) = (&core.sessions.links[key.index()], core.watch.moment());
     let at = moment.watches(link.heard_at.plus(time_for(link, awaited)));
     core.sessions.set_stage(key, Stage::Opening(awaited));
-    core.sessions.set_timer(at, Timer::Opening(key));
+    core.sessions.set_limit(key, at);
 }
 
 /// Goes on when the client's address is known. A load balancer names none for a connection of its own.
@@ -113,7 +113,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let read = match awaited {
         Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
         Awaited::Tls { .. } => {
-            securing::queue(&mut core.sessions, key);
+            securing::queue(core, key);
             return false;
         }
         // What follows the header may belong to TLS, so it must stay in the socket.
@@ -132,7 +132,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
         (None, _) => closing::remove(core, key),
         (Some(bytes), Awaited::Sign | Awaited::Answer) => {
             if link.stream.is_secured() {
-                link.input.tail(&mut core.sessions.buffers).extend_from_slice(&scratch[..bytes]);
+                link.input.tail(core.io.pool()).extend_from_slice(&scratch[..bytes]);
             }
             if awaited == Awaited::Sign { admit(core, key) } else { opening::open(core, key, None) }
         }
@@ -152,7 +152,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
 /// Adds `new` to the head of an HTTP request or response, and acts if that is whole.
 fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
     let mut head = std::mem::take(&mut core.sessions.links[key.index()].input);
-    head.tail(&mut core.sessions.buffers).extend_from_slice(new);
+    head.tail(core.io.pool()).extend_from_slice(new);
     let upgraded = match awaited {
         Awaited::Response { seed } => take_response(core, key, head.bytes(), seed),
         _ => take_request(core, key, head.bytes()),
@@ -161,7 +161,7 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
     match link {
         Some(link) if link.stage == Stage::Opening(awaited) => link.input = head,
         link => {
-            head.consume(all, &mut core.sessions.buffers);
+            head.consume(all, core.io.pool());
             let Some((Link { websocket: Some(websocket), input, .. }, length)) = link.zip(upgraded) else {
                 return;
             };
@@ -169,7 +169,7 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
             let frames = &mut new[behind..];
             let place = websocket.decode(frames);
             if !place.is_empty() {
-                input.tail(&mut core.sessions.buffers).extend_from_slice(&frames[place]);
+                input.tail(core.io.pool()).extend_from_slice(&frames[place]);
             }
         }
     }
@@ -227,11 +227,11 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     let (Stage::Opening(awaited), moment) = (link.stage, core.watch.moment()) else { return };
     let until = link.heard_at.plus(time_for(link, awaited));
     if moment.watched < until {
-        return core.sessions.set_timer(moment.watches(until), Timer::Opening(key));
+        return core.sessions.set_limit(key, moment.watches(until));
     }
     let has_step = link.is_queued && moment.watched < until.plus(link.limits.handshake_time_max);
     if has_step || core.rotation.look(link.account, None) != Some(Looked::Empty) {
-        return core.sessions.set_timer(moment.now.plus(UNREAD_WAIT), Timer::Opening(key));
+        return core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     }
     match awaited {
         Awaited::Sign => admit(core, key),

@@ -10,5 +10,6 @@ pub(crate) mod frames;
 pub(crate) mod handshake;
 mod opening;
 pub(crate) mod output;
+pub(crate) mod scan;
 pub(crate) mod securing;
 pub(crate) mod timers;

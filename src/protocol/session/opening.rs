@@ -9,7 +9,7 @@ use crate::io::tcp::Stream;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId};
-use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Link, Output, Role, Stage, Timer};
+use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Link, Output, Role, Stage};
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
 
@@ -41,11 +41,14 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         stuck_since: None,
         lingers_until: None,
         late_bytes: 0,
+        counted_bytes: None,
         pongs_owed: 0,
         has_spoken: false,
         wants_room: false,
+        has_latest: false,
         is_unsent_limited: false,
         is_queued: false,
+        is_unflushed: false,
     })
 }
 
@@ -94,6 +97,6 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         *has_failed = false;
     }
     let at = moment.now.plus(origin.limits.ping_interval);
-    core.sessions.set_timer(at, Timer::Beat(key));
+    core.sessions.pings.set(key.index(), (at, key));
     core.emit(HostEvent::Session(SessionNews::Opened(session)));
 }

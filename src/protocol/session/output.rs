@@ -1,10 +1,12 @@
 //! The bytes on their way to a session's socket.
 
+use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::flow::Buffers;
+use crate::io::{self, Quota};
+
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::{InputEnd, Link, Origin, Sessions, Stage, Timer};
+use crate::state::sessions::{InputEnd, Link, Origin, Sessions, Stage};
 use crate::wire::session::websocket::{self, WebSocket};
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
@@ -16,17 +18,24 @@ const LATEST_UNSENT_BYTES: u32 = 16 << 10;
 /// Appends bytes, whatever the size of the queue. They leave with the next flush.
 #[inline]
 pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut WebSocket>, &mut Vec<u8>)) {
-    if core.sessions.unflushed.len() >= UNFLUSHED_MAX {
-        flush_all(core);
+    if core.sessions.unflushed.new_entries() >= UNFLUSHED_MAX {
+        flush_new(core, core.io.shared.quota());
     }
-    let Sessions { links, buffers, unflushed, .. } = &mut core.sessions;
-    let Some(link) = links.get_mut(key) else { return };
-    if link.output.is_empty() {
-        unflushed.push(key);
-    }
-    fill(link.websocket.as_deref_mut(), link.output.tail(buffers));
-    if link.stuck_since.is_some() {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let is_first = link.output.is_empty();
+    fill(link.websocket.as_deref_mut(), link.output.tail(core.io.pool()));
+    if is_first {
+        flush_soon(&mut core.sessions, key);
+    } else if link.stuck_since.is_some() || core.io.shared.is_strict() {
         charge(&mut core.sessions, key);
+    }
+}
+
+/// Lists a session for the next flush.
+#[inline]
+pub(super) fn flush_soon(sessions: &mut Sessions, key: Key) {
+    if sessions.links.get_mut(key).is_some_and(|link| !std::mem::replace(&mut link.is_unflushed, true)) {
+        sessions.unflushed.push(key);
     }
 }
 
@@ -48,16 +57,18 @@ pub(super) struct Shared<'a> {
     frame_at: usize,
     /// A WebSocket client masks each message anew.
     masked: Vec<u8>,
+    /// How much the call may write.
+    quota: Quota,
 }
 
 impl<'a> Shared<'a> {
-    pub(super) fn new(packet: &'a Packet<'a>) -> Self {
-        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new() }
+    pub(super) fn new(packet: &'a Packet<'a>, core: &Core) -> Self {
+        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new(), quota: core.io.shared.quota() }
     }
 
-    fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, buffers: &mut Buffers) -> &[u8] {
+    fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, pool: &mut Pool) -> &[u8] {
         if self.bytes.is_empty() {
-            self.bytes = buffers.take();
+            self.bytes = pool.take();
             websocket::emit_server_header(session::frame_bytes(Kind::Send, self.packet), &mut self.bytes);
             self.frame_at = self.bytes.len();
             session::emit(Kind::Send, self.packet, &mut self.bytes);
@@ -67,7 +78,7 @@ impl<'a> Shared<'a> {
             None => frame,
             Some(websocket) if websocket.is_client() => {
                 if self.masked.capacity() == 0 {
-                    self.masked = buffers.take();
+                    self.masked = pool.take();
                 }
                 self.masked.clear();
                 websocket.emit(frame.len(), &mut self.masked, |out| out.extend_from_slice(frame));
@@ -79,35 +90,49 @@ impl<'a> Shared<'a> {
 
     pub(super) fn release(self, core: &mut Core) {
         for buffer in [self.bytes, self.masked].into_iter().filter(|buffer| buffer.capacity() > 0) {
-            core.sessions.buffers.give_back(buffer);
+            core.io.pool().give_back(buffer);
         }
     }
 }
 
-/// Writes a push, and queues only what the socket does not take.
+/// Writes a push, and queues only what the socket does not take, or what the call may not write.
 pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, is_latest: bool) {
-    let Sessions { links, origins, buffers, .. } = &mut core.sessions;
+    let (Sessions { links, origins, .. }, io) = (&mut core.sessions, &mut core.io.shared);
     let Some(link) = links.get_mut(key) else { return };
-    let name = shared.packet.name();
-    let frame = shared.bytes_for(link.websocket.as_deref_mut(), buffers);
-    if is_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
-        link.stream.limit_unsent(LATEST_UNSENT_BYTES);
-    }
+    let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
+    let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
+    link.has_latest |= is_latest;
     let is_next = link.output.is_empty();
-    let written = if is_next { link.stream.write(frame).unwrap_or(0) } else { 0 };
+    let written = if is_next && may_write { write(link, Some(frame), io).unwrap_or(0) } else { 0 };
     link.output.bypass(written);
     if written == frame.len() {
         return;
     }
     if !is_latest || written > 0 {
-        link.output.tail(buffers).extend_from_slice(&frame[written..]);
+        link.output.tail(&mut io.pool).extend_from_slice(&frame[written..]);
     } else if let Some((index, _)) = link.output.find_latest(name) {
         link.output.replace_latest(index, frame);
         origins[link.origin.index()].totals.replaced += 1;
     } else {
-        link.output.append_latest(name, frame, buffers);
+        link.output.append_latest(name, frame, &mut io.pool);
     }
-    if is_next { flush(core, key) } else { charge(&mut core.sessions, key) }
+    match (is_next, may_write) {
+        (true, true) => flush(core, key),
+        (true, false) => flush_soon(&mut core.sessions, key),
+        (false, _) => charge(&mut core.sessions, key),
+    }
+}
+
+/// Writes a step of `frame`, or of the queue.
+#[inline]
+fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
+    if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
+        link.stream.limit_unsent(LATEST_UNSENT_BYTES);
+    }
+    let bytes = frame.unwrap_or(link.output.bytes());
+    let written = link.stream.write(&bytes[..bytes.len().min(io.step_bytes)]);
+    io.count_write(written.unwrap_or(0));
+    written
 }
 
 /// Returns whether a queue of this length takes another frame. An empty one always does, so the budget that others
@@ -185,29 +210,58 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
     append(core, key, |websocket, out| websocket.map_or((), |websocket| emit(websocket, out)));
 }
 
-/// Counts the memory of a queue against its listener's budget while the socket is full.
+/// Counts the memory of a queue against its listener's budget while the socket is full, or the queue waits for its step.
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
-    let memory = link.stuck_since.map_or(0, |_| link.output.memory() as u64);
+    let memory =
+        if link.stuck_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
     let before = std::mem::replace(&mut link.queue_memory, memory);
     if let Some(origin) = sessions.origins.get_mut(link.origin).filter(|_| before != memory) {
         origin.queue_memory = origin.queue_memory - before + memory;
     }
 }
 
+/// Flushes the sessions that were listed since the last flush, as far as `quota` allows.
+pub(crate) fn flush_new(core: &mut Core, quota: Quota) {
+    while let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop_new()).flatten() {
+        flush_listed(core, key);
+    }
+    core.sessions.unflushed.begin_pass();
+}
+
+/// Does the same for those that have waited longest.
+pub(crate) fn flush_old(core: &mut Core, quota: Quota) {
+    loop {
+        core.sessions.unflushed.begin_pass();
+        let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop()).flatten() else {
+            return;
+        };
+        flush_listed(core, key);
+    }
+}
+
 #[inline]
-pub(crate) fn flush_all(core: &mut Core) {
-    while let Some(key) = core.sessions.unflushed.pop() {
+fn flush_listed(core: &mut Core, key: Key) {
+    core.io.shared.count_work(io::LOOK_BYTES);
+    if let Some(link) = core.sessions.links.get_mut(key) {
+        link.is_unflushed = false;
         flush(core, key);
     }
 }
 
-/// Writes what the socket takes. A full socket wakes the poller when it has room.
+/// Writes what the socket takes, or for one step. A full socket wakes the poller when it has room.
 pub(super) fn flush(core: &mut Core, key: Key) {
     let moment = core.watch.moment();
     let Some(link) = core.sessions.links.get_mut(key).filter(|link| !link.output.is_empty()) else { return };
+    let quota = core.io.shared.quota();
     while !link.output.is_empty() {
-        let written = link.stream.write(link.output.bytes()).unwrap_or_else(|| {
+        if !core.io.shared.allows(quota) {
+            if !std::mem::replace(&mut link.is_unflushed, true) {
+                core.sessions.unflushed.push(key);
+            }
+            break;
+        }
+        let written = write(link, None, &mut core.io.shared).unwrap_or_else(|| {
             // The last input may name the reason, so the reader ends the session.
             link.input_end = link.input_end.max(InputEnd::Reported);
             core.rotation.mark(link.lane);
@@ -221,14 +275,14 @@ pub(super) fn flush(core: &mut Core, key: Key) {
             break;
         }
         link.stuck_since = None;
-        link.output.consume(written, &mut core.sessions.buffers);
+        link.output.consume(written, core.io.pool());
     }
-    let is_over = is_written_out(link) && link.stage == Stage::Closing && link.input_end == InputEnd::Read;
+    let is_over = is_written_out(link) && link.is_over();
     if link.stuck_since.is_some() || link.queue_memory > 0 {
         charge(&mut core.sessions, key);
     }
     if is_over {
-        core.sessions.set_timer(moment.now, Timer::Close(key));
+        core.sessions.set_limit(key, moment.now);
     } else if let Some((link, origin)) = core.sessions.open(key).filter(|(link, _)| link.wants_room) {
         let queued = link.output.bytes().len();
         if queued <= link.limits.queue_bytes_max as usize / 2 && fits(link, origin, queued) {

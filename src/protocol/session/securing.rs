@@ -1,18 +1,13 @@
-//! Sessions under TLS: their handshakes within the time of a turn, and whether their other ends are still trusted.
-//!
-//! Steps of handshakes wait in one queue, and so does a listener that wants to accept. So a listener takes new
-//! connections only as fast as their handshakes get on. The rest of a crowd waits in the kernel, where its time does
-//! not run.
+//! Sessions under TLS: the steps of their handshakes, and whether their other ends are still trusted.
 
-use super::{accepting, closing, dialling, handshake};
-use crate::clock::ClockTime;
+use super::{closing, dialling, handshake};
 use crate::collections::slots::Key;
+use crate::io::TlsStep;
 use crate::logs::About;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::Sessions;
-use crate::state::sessions::{Awaited, Costly, Link, Role, Stage};
+use crate::state::sessions::{Awaited, Link, Role, Stage};
 use crate::tls::{self, Side, TlsFailure};
 
 /// The most plain text that is encrypted before the socket has taken the earlier: one record. Later pushes stay in the
@@ -21,42 +16,16 @@ const BATCH_BYTES: usize = 16 << 10;
 
 pub(super) fn begin(core: &mut Core, key: Key, is_check: bool) {
     handshake::wait_for(core, key, Awaited::Tls { is_check });
-    queue(&mut core.sessions, key);
+    queue(core, key);
 }
 
-pub(super) fn queue(sessions: &mut Sessions, key: Key) {
-    if !std::mem::replace(&mut sessions.links[key.index()].is_queued, true) {
-        sessions.costly.push_back(Costly::Step(key));
+pub(super) fn queue(core: &mut Core, key: Key) {
+    if !std::mem::replace(&mut core.sessions.links[key.index()].is_queued, true) {
+        core.io.shared.acceptors.queue_handshake(TlsStep::Session(key));
     }
 }
 
-/// Works on the handshakes for the time that is left of this turn, but takes at least one step.
-#[inline]
-pub(super) fn run(core: &mut Core) {
-    if !core.sessions.costly.is_empty() {
-        let end = core.clock.now().plus(core.io.handshakes.left());
-        while let Some(work) = core.sessions.costly.pop_front() {
-            match work {
-                Costly::Step(key) => step(core, key),
-                Costly::Accept(key) => accept(core, key),
-            }
-            if core.clock.now() >= end {
-                break;
-            }
-        }
-    }
-    core.io.handshakes.sessions_wait = !core.sessions.costly.is_empty();
-}
-
-fn accept(core: &mut Core, key: Key) {
-    let Some(origin) = core.sessions.origins.get_mut(key) else { return };
-    origin.is_due = false;
-    if accepting::run(core, key) {
-        core.sessions.wake_origin(key, ClockTime::START);
-    }
-}
-
-fn step(core: &mut Core, key: Key) {
+pub(crate) fn step(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.is_queued = false;
     let (Stage::Opening(Awaited::Tls { is_check }), Some(origin)) =
@@ -78,7 +47,7 @@ fn step(core: &mut Core, key: Key) {
         secured = link.stream.secure(tls, side, BATCH_BYTES);
     }
     match secured.and_then(|()| link.stream.shake()) {
-        Ok(false) if link.stream.holds_input() => queue(&mut core.sessions, key),
+        Ok(false) if link.stream.holds_input() => queue(core, key),
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.

@@ -1,109 +1,82 @@
-//! What a turn does for sessions besides reading: wake-ups, accepts, dials, the heartbeat and time limits.
+//! What a turn does for sessions besides reading: wake-ups, dials, the heartbeat and time limits.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
-use super::{accepting, closing, dialling, draining, handshake, output, securing};
+use super::scan;
+use super::{accepting, closing, dialling, draining, handshake, output};
 use crate::clock::{ClockTime, WATCH_AGAIN, WatchTime};
-use crate::collections::slots::Key;
 use crate::io::tcp::Wakeup;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{Costly, InputEnd, Stage, Timer};
-
-/// The most timers, and the most time-outs of requests, that one turn handles.
-const PER_TURN_MAX: usize = 256;
+use crate::state::sessions::{InputEnd, Stage};
 
 /// Handles what the poller has reported. A report may be meant for an earlier socket with the same number, so
 /// none is taken as proof.
+#[inline]
 pub(crate) fn take_wakeups(core: &mut Core) {
-    while let Some(wakeup) = core.io.next_tcp_wakeup() {
-        match wakeup {
-            Wakeup::Listener(number) => {
-                let origins = &core.sessions.origins;
-                let key = origins.key_at(number).filter(|_| origins[number].is_listener());
-                core.sessions.wake_origin(key.unwrap_or(Key::NOTHING), ClockTime::START);
-            }
-            Wakeup::Stream { number, is_readable, has_ended } => {
-                let Some(key) = core.sessions.links.key_at(number) else { continue };
-                if core.sessions.links[number].stage == Stage::Connecting {
-                    dialling::check(core, key, false);
-                }
-                let Some(link) =
-                    core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
-                else {
-                    continue;
-                };
-                if has_ended {
-                    link.input_end = link.input_end.max(InputEnd::Reported);
-                }
-                // A handshake of TLS may wait for room, too.
-                if is_readable || link.stream.is_shaking() {
-                    core.rotation.mark(link.lane);
-                }
-                output::flush(core, key);
-            }
+    while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
+        let Some(key) = core.sessions.links.key_at(number) else { continue };
+        if core.sessions.links[number].stage == Stage::Connecting {
+            dialling::check(core, key, false);
+        }
+        let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
+        else {
+            continue;
+        };
+        if has_ended {
+            link.input_end = link.input_end.max(InputEnd::Reported);
+        }
+        // A handshake of TLS may wait for room, too.
+        if is_readable || link.stream.is_shaking() {
+            core.rotation.mark(link.lane);
+        }
+        if !link.output.is_empty() {
+            output::flush_soon(&mut core.sessions, key);
         }
     }
 }
 
-/// Does the timed work that is due. The turn has received before.
-pub(crate) fn run(core: &mut Core) {
-    let now = core.watch.moment().now;
-    let mut busy: SmallVec<[Key; 4]> = SmallVec::new();
-    for _ in 0..PER_TURN_MAX {
-        let Some(&Reverse((_, timer))) = core.sessions.timers.peek().filter(|next| next.0.0 <= now) else {
-            break;
-        };
-        core.sessions.timers.pop();
-        match timer {
-            Timer::Beat(key) => beat(core, key),
-            Timer::Dial(key)
-                if core.sessions.links.get(key).is_some_and(|link| link.stage == Stage::Connecting) =>
-            {
-                dialling::check(core, key, true);
-            }
-            Timer::Dial(_) => {}
-            Timer::Opening(key) => handshake::check_time(core, key),
-            Timer::Linger(key) => closing::check_linger(core, key),
-            Timer::Close(key) => closing::remove(core, key),
-            Timer::Origin(key) => busy.extend(act(core, key).then_some(key)),
-        }
+/// Lets the first dialler dial, or the first listener open or close its port.
+pub(crate) fn wake(core: &mut Core) {
+    let Some(((_, key), index)) = core.sessions.wakes.first() else { return };
+    core.sessions.wakes.remove(index);
+    let origin = &mut core.sessions.origins[index];
+    origin.is_due = false;
+    if origin.is_listener() { accepting::follow_state(core, key) } else { dialling::dial(core, key) }
+}
+
+/// Looks at the link with the first time limit.
+pub(crate) fn check_limit(core: &mut Core) {
+    let Some(((_, key), index)) = core.sessions.limits.first() else { return };
+    core.sessions.limits.remove(index);
+    if core.sessions.closes_at.is_some_and(|at| at <= core.watch.moment().now) {
+        scan::follow(core, key);
+        return;
     }
-    for key in busy {
-        core.sessions.wake_origin(key, ClockTime::START);
+    match core.sessions.links[index].stage {
+        Stage::Connecting => dialling::check(core, key, true),
+        Stage::Opening(_) => handshake::check_time(core, key),
+        Stage::Open | Stage::Closing => closing::check_linger(core, key),
     }
-    securing::run(core);
-    for _ in 0..PER_TURN_MAX {
-        let Some((request, _)) = core.sessions.requests.next_expired(now) else { break };
+}
+
+/// Lets some requests time out.
+pub(crate) fn time_out(core: &mut Core) {
+    for _ in 0..ITEMS_PER_STEP {
+        let Some((request, _)) = core.sessions.requests.next_expired(core.schedule.read_at) else { return };
         core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
     }
-    draining::end_listed(core);
-    draining::report(core);
 }
 
-/// Lets a listener accept, or a dialler dial. Returns whether more connections may wait.
-fn act(core: &mut Core, key: Key) -> bool {
-    let Some(origin) = core.sessions.origins.get_mut(key) else { return false };
-    if origin.is_listener() && origin.tls.is_some() {
-        core.sessions.costly.push_back(Costly::Accept(key));
-        return false;
-    }
-    origin.is_due = false;
-    if origin.is_listener() {
-        return accepting::run(core, key);
-    }
-    dialling::dial(core, key);
-    false
-}
-
-/// Sends a session its next ping, or closes it. Only watched time counts against it, and a ping only once the bytes
+/// Sends the first session its next ping, or closes it. Only watched time counts against it, and a ping only once the bytes
 /// ahead of it could have arrived. Unread input is never silence.
-fn beat(core: &mut Core, key: Key) {
+pub(crate) fn beat(core: &mut Core) {
+    let Some(((_, key), index)) = core.sessions.pings.first() else { return };
+    core.sessions.pings.remove(index);
+
     draining::end(core, key);
     output::flush(core, key);
     let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
@@ -141,22 +114,21 @@ fn beat(core: &mut Core, key: Key) {
         (SessionEnd::Idle, "")
     } else {
         let next = moment.now.plus(limits.ping_interval);
-        core.sessions.set_timer(next, Timer::Beat(key));
-        return output::ping(core, key);
+        core.sessions.pings.set(index, (next, key));
+        output::ping(core, key);
+        return output::flush(core, key);
     };
     closing::close(core, key, end, text.into());
 }
 
-/// Returns when sessions need the next turn.
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    let (sessions, now) = (&core.sessions, core.watch.moment().now);
-    if sessions.is_unused() {
-        return None;
-    }
-    let watch = (!sessions.links.is_empty()).then(|| now.plus(WATCH_AGAIN));
-    [sessions.timers.peek().map(|next| next.0.0.max(now)), sessions.requests.earliest(), watch]
-        .into_iter()
-        .chain(draining::ends(&core.sessions, &core.watch))
-        .flatten()
-        .min()
+/// Returns when the first session needs its ping.
+#[inline]
+pub(crate) fn pings_at(core: &Core) -> Option<ClockTime> {
+    core.sessions.pings.first().map(|((at, _), _)| at)
+}
+
+/// Returns when the next turn must come, so that no time of a link goes unwatched.
+#[inline]
+pub(crate) fn watch_at(core: &Core) -> Option<ClockTime> {
+    (!core.sessions.links.is_empty()).then(|| core.watch.moment().now.plus(WATCH_AGAIN))
 }

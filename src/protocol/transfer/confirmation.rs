@@ -9,6 +9,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::{Confirmation, ConnectionId};
+use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::topology::Topologies;
 
 /// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
@@ -94,9 +95,11 @@ pub(crate) fn is_deferred_in(core: &Core, topology: TopologyIx) -> bool {
     core.topologies.get(topology).deferring > 0
 }
 
-/// Queues the confirmations that are due.
-pub(crate) fn send_due(core: &mut Core, now: ClockTime) {
-    while let Some(&(_, id)) = core.sending.confirmations.front().filter(|(at, _)| *at <= now) {
+/// Queues some of the confirmations that are due.
+pub(crate) fn send_due(core: &mut Core) {
+    let now = core.watch.moment().now;
+    for _ in 0..ITEMS_PER_STEP {
+        let Some(&(_, id)) = core.sending.confirmations.front().filter(|(at, _)| *at <= now) else { return };
         core.sending.confirmations.pop_front();
         let Some(connection) = core.table.find_mut(id) else { continue };
         connection.listed.confirmations = false;
@@ -108,6 +111,6 @@ pub(crate) fn send_due(core: &mut Core, now: ClockTime) {
 
 /// Returns when the next confirmation is due.
 #[inline]
-pub(crate) fn due_at(sending: &Sending) -> Option<ClockTime> {
-    sending.confirmations.front().map(|&(at, _)| at)
+pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
+    core.sending.confirmations.front().map(|&(at, _)| at)
 }

@@ -3,6 +3,7 @@
 use super::egress;
 use crate::config::Tuning;
 use crate::flow::{Control, Overrun, Tenure};
+use crate::io::STEP_BYTES;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::sending::Sending;
@@ -35,11 +36,16 @@ pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
 /// Puts a lane under credit if this engine and the peer's greeting both offer it.
 pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
     let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
-    let (Some(terms), Some(connection)) = (terms, core.table.get_mut(index)) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
+    core.rotation.set_credit(connection.account, terms.is_some());
+    let Some(terms) = terms else { return };
     let Topology { end, policy, .. } = core.topologies.get(connection.topology);
     let carries_replies =
         connection.pair_lane == PairLane::Completion || matches!(end, TopologyEnd::Server { .. });
     connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
+    if core.tuning.strict_budget {
+        connection.queue.limit_frames(STEP_BYTES as u32);
+    }
     if policy.queue_bytes_max > 0 {
         connection.queue.bound(policy.queue_bytes_max);
     }
@@ -47,7 +53,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     connection.calls.is_extended = has(CALLS_EXTENSION);
     connection.window.tenure = if has(RECLAIM_EXTENSION) { Tenure::Returnable } else { Tenure::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
-    core.rotation.set_credit(connection.account, true);
+
     // A dialler's hello leaves before it is known whether the lane has credit. If the hello has withheld the first
     // window, a pause that has ended since then could not grant it.
     if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.withheld {
@@ -113,7 +119,10 @@ pub(crate) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool
 pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.window.release(&mut core.receiving.budget);
-    (connection.assembly, connection.calls, connection.control) = Default::default();
+    if let Some(bytes) = connection.assembly.take().map(|assembly| assembly.into_bytes(core.io.pool())) {
+        core.io.pool().give_back(bytes);
+    }
+    (connection.calls, connection.control) = Default::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
     connection.listed.withheld = false;
     core.rotation.set_credit(connection.account, false);

@@ -32,13 +32,7 @@ pub(crate) fn accept(
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
-    connection.queue.push(
-        connection.ledger.accepted + 1,
-        &core.sending.head,
-        parts,
-        packed,
-        &mut core.sending.buffers,
-    );
+    connection.queue.push(connection.ledger.accepted + 1, &core.sending.head, parts, packed, core.io.pool());
     flush_soon(&mut core.sending, connection);
     Ok(())
 }
@@ -106,7 +100,12 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     let (to, was_stuck, mut has_moved) = (side.address(bound_as.as_ref()), queue.is_stuck(), false);
     let first_waiting = queue.first_serial();
     let head = &mut sending.head;
-    queue.flush(deferred, &mut sending.buffers, |outgoing| match outgoing {
+    let (quota, mut is_cut_short) = (io.shared.quota(), false);
+    queue.flush(deferred, io, |io, outgoing| match outgoing {
+        Outgoing::Payload(..) if !io.shared.allows(quota) => {
+            is_cut_short = true;
+            Err(Refusal::Later)
+        }
         Outgoing::Payload(head, parts) => {
             io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
         }
@@ -116,6 +115,9 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
             io.send(lane, to, head, &[]).map_err(refusal)
         }
         Outgoing::Control(kind) => {
+            if matches!(kind, Control::Probe | Control::Ack) {
+                io.hurry(lane);
+            }
             writer.write(kind, head).ok_or(Refusal::Lost)?;
             io.send(lane, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
         }
@@ -125,6 +127,9 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     }
     // In a stuck queue a probe goes before the payload, and otherwise behind what can leave.
     let behind_probe = if was_stuck { first_waiting } else { queue.first_serial() };
+    if let Some(connection) = table.get_mut(index).filter(|_| is_cut_short) {
+        flush_soon(sending, connection);
+    }
     note_flushed(core, index, left, is_paused, behind_probe);
     Ok(left)
 }
@@ -260,10 +265,10 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
         queue.controls.insert(Control::Grant);
     }
     if queue.has_payload() || ledger.owes_confirmation || queue.controls.contains(Control::Update) {
-        let _ = flush(core, index);
+        let _ = core.unbudgeted(|core| flush(core, index));
     }
     if let Some(connection) = core.table.get_mut(index) {
-        connection.queue.drop_payload();
+        connection.queue.drop_payload(core.io.pool());
     }
 }
 
@@ -288,8 +293,14 @@ fn deferred(core: &Core, connection: &Connection) -> Controls {
 fn may_update(core: &Core, connection: &Connection) -> bool {
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
-    // The peer drops every record behind the update that says `stopped`.
-    if has_stopped && connection.confirmed_close.is_some_and(|close| !close.says_stopped) {
+    // The peer drops every record behind the update that says `stopped`. A ready connection without a close is one
+    // that the stop has not come to yet.
+    let is_ready = || {
+        core.table
+            .get(core.table.application_lane_of(connection.id.index()))
+            .is_some_and(Connection::is_ready)
+    };
+    if has_stopped && connection.confirmed_close.map_or_else(is_ready, |close| !close.says_stopped) {
         return false;
     }
     match (connection.pair_lane, is_mesh) {

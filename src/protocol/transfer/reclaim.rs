@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use super::egress;
 use crate::clock::ClockTime;
+use crate::collections::worklist::SCANNED_MAX;
 use crate::flow::Control;
 use crate::state::Core;
-use crate::state::Receiving;
-use crate::state::connection::sending::Sending;
 
 /// How often the engine looks, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -16,54 +15,55 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Takes the place of both while the budget is short.
 const PATIENCE_WHEN_SHORT: Duration = Duration::from_millis(50);
 
-/// Asks idle senders for their credit, and frees idle buffers, if the time for that has come.
+/// Returns when [`ask_idle_senders`] has work.
 #[inline]
-pub(crate) fn run(core: &mut Core, now: ClockTime) {
-    if credit_due_at(&core.receiving, &core.sending).is_some_and(|at| at <= now) {
-        ask_idle_senders(core, now);
-    }
-    if buffers_due_at(core).is_some_and(|at| at <= now) {
-        core.sending.trimmed_at = now;
-        core.sending.buffers.trim();
-        core.sessions.buffers.trim();
-        core.receiving.records.trim();
-        core.io.trim();
+pub(crate) fn credit_due_at(core: &Core) -> Option<ClockTime> {
+    let interval = || if core.receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { INTERVAL };
+    match &core.sending.grown {
+        grown if grown.is_empty() => None,
+        grown if grown.is_in_pass() => Some(core.watch.moment().now),
+        _ => Some(core.sending.reclaimed_at.plus(interval())),
     }
 }
 
-fn ask_idle_senders(core: &mut Core, now: ClockTime) {
+/// Asks the next idle senders for their credit.
+pub(crate) fn ask_idle_senders(core: &mut Core) {
+    let now = core.watch.moment().now;
     let patience = if core.receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { PATIENCE };
-    let mut grown = std::mem::take(&mut core.sending.grown);
-    grown.retain(|&id| {
-        let Some(connection) = core.table.find_mut(id).filter(|each| !each.has_ended()) else { return false };
+    if !core.sending.grown.is_in_pass() {
+        core.sending.grown.begin_pass();
+        core.sending.reclaimed_at = now;
+    }
+    for _ in 0..SCANNED_MAX {
+        let Some(id) = core.sending.grown.pop() else { return };
+        let Some(connection) = core.table.find_mut(id).filter(|each| !each.has_ended()) else { continue };
         if connection.window.is_reclaimable() && connection.window.reclaims(now, patience) {
             connection.queue.controls.insert(Control::Reclaim);
             egress::flush_soon(&mut core.sending, connection);
         }
         // The next grant lists it again.
         connection.listed.grown = connection.may_have_unused_credit();
-        connection.listed.grown
-    });
-    (core.sending.grown, core.sending.reclaimed_at) = (grown, now);
+        if connection.listed.grown {
+            core.sending.grown.push(id);
+        }
+    }
 }
 
-/// Returns when [`run`] has work.
+/// Returns when [`free_buffers`] has work.
 #[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    credit_due_at(&core.receiving, &core.sending).into_iter().chain(buffers_due_at(core)).min()
+pub(crate) fn buffers_due_at(core: &Core) -> Option<ClockTime> {
+    let pool = &core.io.shared.pool;
+    if pool.has_discarded() {
+        return Some(core.watch.moment().now);
+    }
+    pool.has_excess().then(|| core.sending.trimmed_at.plus(INTERVAL))
 }
 
-#[inline]
-fn credit_due_at(receiving: &Receiving, sending: &Sending) -> Option<ClockTime> {
-    let interval = || if receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { INTERVAL };
-    (!sending.grown.is_empty()).then(|| sending.reclaimed_at.plus(interval()))
-}
-
-#[inline]
-fn buffers_due_at(core: &Core) -> Option<ClockTime> {
-    let has_excess = core.sending.buffers.has_excess()
-        || core.sessions.buffers.has_excess()
-        || core.receiving.records.has_excess()
-        || core.io.has_excess();
-    has_excess.then(|| core.sending.trimmed_at.plus(INTERVAL))
+/// Frees some of the buffers that are not needed.
+pub(crate) fn free_buffers(core: &mut Core) {
+    if !core.io.pool().has_discarded() {
+        core.sending.trimmed_at = core.watch.moment().now;
+        core.io.pool().trim();
+    }
+    core.io.pool().free_some();
 }

@@ -11,7 +11,7 @@ use crate::state::connection::loopback::Loopback;
 use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
-use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::ids::TopologyIx;
 use crate::state::topology::{handover, selection};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
@@ -102,14 +102,5 @@ pub(crate) fn emit_loopbacks(core: &mut Core) {
     };
     while let Some(own) = waiting(core) {
         egress::emit_writable(core, own);
-    }
-}
-
-/// Notifies the host of every connection that it waits for, because it may make no more calls.
-pub(crate) fn emit_all(core: &mut Core) {
-    let waiting: Vec<ConnectionIx> =
-        core.table.iter().filter(|(_, it)| it.wants_room).map(|(index, _)| index).collect();
-    for index in waiting {
-        egress::emit_writable(core, index);
     }
 }

@@ -99,26 +99,12 @@ fn a_steady_state_allocates_nothing_and_dead_deadlines_do_not_pile_up() {
             let slot = &mut ring[turn * 7 % 1_000];
             assert!(requests.complete(slot.correlation(), A).is_some());
             *slot = requests.begin(A, at(1_000 + turn as u64)).unwrap();
-            assert!(requests.deadlines.len() <= 2 * 1_000 + DEAD_DEADLINES_MAX + 1);
+            assert_eq!(requests.deadlines.len(), 1_000);
         }
     };
     exchange(10_000);
     let heap = allocation_counter::measure(|| exchange(100_000));
     assert_eq!(heap.count_total, 0);
-}
-
-/// One request stays pending, with the earliest deadline. So no dead deadline leaves from the top of the heap.
-#[test]
-fn behind_one_pending_request_few_dead_deadlines_are_kept() {
-    let mut requests = Requests::new(8, EngineNumber::next());
-    requests.begin(A, at(1)).unwrap();
-    let mut most = 0;
-    for _ in 0..1_000 {
-        let id = requests.begin(A, at(1_000)).unwrap();
-        requests.cancel(id);
-        most = most.max(requests.deadlines.len());
-    }
-    assert_eq!(most, 2 + DEAD_DEADLINES_MAX);
 }
 
 #[derive(Debug, Clone)]
@@ -247,7 +233,7 @@ proptest! {
             requests.pending.verify();
             prop_assert_eq!(requests.len(), model.pending().count());
             prop_assert_eq!(requests.earliest(), model.earliest().map(|(deadline, _)| at(deadline)));
-            prop_assert!(requests.deadlines.len() <= 2 * requests.len() + DEAD_DEADLINES_MAX);
+            prop_assert_eq!(requests.deadlines.len(), requests.len());
         }
         let left = requests.len();
         prop_assert_eq!(drained(&mut requests).count(), left);

@@ -184,6 +184,8 @@ pub(crate) struct Connection {
     pub(crate) is_ipc: bool,
     /// Both lanes of a pair have the same value.
     pub(crate) confirmed_close: Option<ConfirmedClose>,
+    /// The last change of its topology that it has followed.
+    pub(crate) notice: u64,
     pub(crate) last_call: Option<Box<LastCallWait>>,
     pub(crate) sent: Sent,
     pub(crate) round_trips: RoundTrips,
@@ -255,6 +257,7 @@ impl Connection {
             is_ipc: false,
             run: None,
             confirmed_close: None,
+            notice: 0,
             last_call: None,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),

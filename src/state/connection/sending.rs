@@ -1,9 +1,10 @@
-//! The lists and buffers that the send queues of all connections share. An entry can outlive its connection.
+//! The lists that the send queues of all connections share. An entry can outlive its connection.
 
 use std::collections::VecDeque;
 
 use crate::clock::{ClockTime, RealTime};
-use crate::flow::{Buffers, Steps};
+use crate::collections::worklist::Worklist;
+use crate::flow::Steps;
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
@@ -32,9 +33,11 @@ pub(crate) struct Mark {
 #[derive(Debug, Default)]
 pub(crate) struct Sending {
     /// Connections whose queues will be flushed soon.
-    pub(crate) open: Vec<ConnectionIx>,
+    pub(crate) open: Worklist<ConnectionIx>,
+    /// Which list of writes the next step begins with.
+    pub(crate) next_list: usize,
     /// Connections whose queues found no slot.
-    pub(crate) stuck: Vec<ConnectionId>,
+    pub(crate) stuck: Worklist<ConnectionId>,
     /// When payload of a stuck queue last made progress. Progress sets this to `None`, and the next turn sets it
     /// to its own time.
     pub(crate) moved_at: Option<ClockTime>,
@@ -49,7 +52,7 @@ pub(crate) struct Sending {
     /// Connections that get their credit when the host's pause ends.
     pub(crate) withheld: Vec<ConnectionId>,
     /// Connections whose senders have credit that they could give back.
-    pub(crate) grown: Vec<ConnectionId>,
+    pub(crate) grown: Worklist<ConnectionId>,
     /// When the engine last looked for unused credit, and when for unused buffers.
     pub(crate) reclaimed_at: ClockTime,
     pub(crate) trimmed_at: ClockTime,
@@ -58,14 +61,14 @@ pub(crate) struct Sending {
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
     pub(crate) refused: Vec<(TopologyIx, ChannelName, Obstacle)>,
     /// Connections that tell their peers of given-up requests in the next turn.
-    pub(crate) cancelling: Vec<ConnectionId>,
+    pub(crate) cancelling: VecDeque<ConnectionId>,
     /// Publishers whose open batch will be sent soon.
     pub(crate) batches: Vec<TopologyIx>,
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Vec<TopologyIx>,
     /// The buffer for the head of the record that is being sent.
     pub(crate) head: Vec<u8>,
-    pub(crate) buffers: Buffers,
+
     pub(crate) steps: Steps,
 }
 

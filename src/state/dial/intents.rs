@@ -25,6 +25,11 @@ pub(crate) struct Intent {
     /// When the connection became ready, and the back-off before that.
     pub(crate) on_trial: Option<(ClockTime, Backoff)>,
     pub(crate) phase: IntentPhase,
+    /// The connection that was dialled for it, until the sweep removes it. Only the table changes this and the next.
+    pub(crate) connection: Option<ConnectionIx>,
+    /// How many of its lanes have a connection, and how many are closed and wait for their last event.
+    pub(crate) open_lanes: u32,
+    pub(crate) closed_lanes: u32,
     /// Whether the intent came from a descriptor and not from the host's own list of endpoints.
     pub(crate) is_described: bool,
     /// An accepted connection of the same peer. The hello of that connection waits until this intent's lanes

@@ -93,16 +93,22 @@ pub(crate) struct Link {
     pub(crate) lingers_until: Option<WatchTime>,
     /// How many bytes have arrived since then.
     pub(crate) late_bytes: u64,
+    /// Once its socket is to close: how much was read to count the packets that the host does not get.
+    pub(crate) counted_bytes: Option<u32>,
     /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
     pub(crate) pongs_owed: u8,
     /// Whether a read has brought bytes since the opening.
     pub(crate) has_spoken: bool,
     /// Whether a call was refused, and the host waits for room.
     pub(crate) wants_room: bool,
+    /// Whether it has got a replaceable push.
+    pub(crate) has_latest: bool,
     /// Whether the kernel holds only a few unsent bytes.
     pub(crate) is_unsent_limited: bool,
     /// Whether a step of its handshake of TLS waits for its time.
     pub(crate) is_queued: bool,
+    /// Whether its output waits for a flush.
+    pub(crate) is_unflushed: bool,
 }
 
 impl Link {
@@ -110,6 +116,12 @@ impl Link {
     #[inline]
     pub(crate) fn is_ending(&self) -> bool {
         self.stage == Stage::Open && self.lingers_until.is_some()
+    }
+
+    /// Returns whether only the close of its socket is left.
+    pub(crate) fn is_over(&self) -> bool {
+        self.counted_bytes.is_some()
+            || self.stage == Stage::Closing && self.output.is_empty() && self.input_end == InputEnd::Read
     }
 
     /// Decodes what a read has brought, where it lies. Returns the place of the session's own bytes.

@@ -4,8 +4,7 @@ mod link;
 mod origin;
 mod output;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::BTreeSet;
 
 pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
 pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
@@ -13,8 +12,10 @@ pub(crate) use self::output::{Backlog, Output};
 use super::session_view::SessionId;
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key, Slots};
+use crate::collections::timer_heap::TimerHeap;
+use crate::collections::worklist::{Scan, Worklist};
 use crate::config::Config;
-use crate::flow::Buffers;
+
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
 use crate::wire::HostState;
@@ -24,29 +25,6 @@ pub(crate) const FIRST_OWNER: u32 = 1 << 31;
 /// The most sockets that wait for the other end's close without the place of a session. Clients that are refused
 /// again and again must not use up the file descriptors.
 const LINGERING_MAX: usize = 1_024;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timer {
-    /// The next ping of a session.
-    Beat(Key),
-    /// The time limit of an attempt to connect.
-    Dial(Key),
-    /// The time limit of what a connection awaits before it is a session.
-    Opening(Key),
-    /// The next look at a connection that waits for the other end's close.
-    Linger(Key),
-    /// A socket closes in any case.
-    Close(Key),
-    /// A listener accepts, or a dialler dials.
-    Origin(Key),
-}
-
-/// A piece of work that counts against the time for handshakes of TLS. It can outlive its link or listener.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Costly {
-    Step(Key),
-    Accept(Key),
-}
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
@@ -58,16 +36,23 @@ pub(crate) struct Sessions {
     pub(crate) engine: EngineNumber,
     pub(crate) requests: Requests,
     pub(crate) replies: Replies,
-    /// An entry can outlive its session.
-    pub(crate) timers: BinaryHeap<Reverse<(ClockTime, Timer)>>,
-    pub(crate) costly: VecDeque<Costly>,
+    /// The next ping of each open session.
+    pub(crate) pings: TimerHeap<(ClockTime, Key)>,
+    /// The time limit of each link that dials, is no session yet, or waits for the other end's close.
+    pub(crate) limits: TimerHeap<(ClockTime, Key)>,
+    /// When each dialler dials, and each listener opens or closes its port.
+    pub(crate) wakes: TimerHeap<(ClockTime, Key)>,
+    /// Once the engine stops: when all sockets close.
+    pub(crate) closes_at: Option<ClockTime>,
+    /// The scan that brings each link up to date with its listener or dialler, and with the host.
+    pub(crate) scan: Scan,
     /// Sessions whose output will be written soon.
-    pub(crate) unflushed: Vec<Key>,
+    pub(crate) unflushed: Worklist<Key>,
     /// Sessions that a leaving host closes now, unless they have an open request or unread input.
     pub(crate) draining: BTreeSet<Key>,
     /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
     pub(crate) drains: Vec<(Key, Option<ClockTime>)>,
-    pub(crate) buffers: Buffers,
+
     /// Every socket is read into this buffer.
     pub(crate) scratch: Vec<u8>,
 }
@@ -82,12 +67,15 @@ impl Sessions {
             engine,
             requests: Requests::new(config.requests_max, engine),
             replies: Replies::new(config.replies_max, engine),
-            timers: BinaryHeap::new(),
-            costly: VecDeque::new(),
-            unflushed: Vec::new(),
+            pings: TimerHeap::new(),
+            limits: TimerHeap::new(),
+            wakes: TimerHeap::new(),
+            closes_at: None,
+            scan: Scan::default(),
+            unflushed: Worklist::default(),
             draining: BTreeSet::new(),
             drains: Vec::new(),
-            buffers: Buffers::default(),
+
             scratch: Vec::new(),
         }
     }
@@ -95,6 +83,22 @@ impl Sessions {
     #[inline]
     pub(crate) fn is_unused(&self) -> bool {
         self.origins.len() + self.links.len() == 0
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.links.reserve(count);
+        self.pings.reserve(count);
+        self.limits.reserve(count);
+        self.unflushed.reserve(count);
+    }
+
+    /// Returns the listeners and diallers that the host has not removed.
+    pub(crate) fn registered(&self) -> impl Iterator<Item = (Key, &Origin)> {
+        self.origins.iter().filter(|(_, origin)| !origin.is_removed)
+    }
+
+    pub(crate) fn begin_scan(&mut self) {
+        self.scan.begin(self.links.end());
     }
 
     /// Returns the key of a session of this engine.
@@ -127,19 +131,16 @@ impl Sessions {
         let Some(link) = self.links.get_mut(key) else { return };
         let before = std::mem::replace(&mut link.stage, stage);
         self.closing += usize::from(stage == Stage::Closing && before != Stage::Closing);
-        let Some(port) = self.origins.get_mut(link.origin).and_then(Origin::port) else { return };
-        match [before, stage].map(|each| matches!(each, Stage::Opening(_))) {
-            [false, true] => {
-                port.openings += 1;
-                port.opening.push_back(key);
-            }
-            [true, false] => port.openings -= 1,
+        match stage {
+            Stage::Open => self.limits.remove(key.index()),
+            Stage::Closing => self.pings.remove(key.index()),
             _ => {}
         }
-        let is_opening =
-            |key: &Key| self.links.get(*key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)));
-        while port.opening.front().is_some_and(|oldest| !is_opening(oldest)) {
-            port.opening.pop_front();
+        let Some(port) = self.origins.get_mut(link.origin).and_then(Origin::port) else { return };
+        match [before, stage].map(|each| matches!(each, Stage::Opening(_))) {
+            [false, true] => port.openings.set(key.index(), key),
+            [true, false] => port.openings.remove(key.index()),
+            _ => {}
         }
     }
 
@@ -168,6 +169,7 @@ impl Sessions {
         self.set_stage(key, Stage::Closing);
         let link = self.links.remove(key)?;
         self.closing -= 1;
+        self.limits.remove(key.index());
         if let Some(origin) = self.origins.get_mut(link.origin) {
             origin.queue_memory -= link.queue_memory;
             if let Some((port, claim)) = origin.port().zip(link.claim) {
@@ -177,25 +179,19 @@ impl Sessions {
         Some(link)
     }
 
-    pub(crate) fn set_timer(&mut self, at: ClockTime, timer: Timer) {
-        // A link has only a few entries. Clients that come and go must not pile up theirs until they are due.
-        if self.timers.len() >= 8 * (self.links.len() + self.origins.len()) {
-            self.timers.retain(|Reverse((_, timer))| match *timer {
-                Timer::Dial(key) | Timer::Opening(key) => self
-                    .links
-                    .get(key)
-                    .is_some_and(|it| matches!(it.stage, Stage::Connecting | Stage::Opening(_))),
-                Timer::Beat(key) | Timer::Linger(key) | Timer::Close(key) => self.links.get(key).is_some(),
-                Timer::Origin(key) => self.origins.get(key).is_some(),
-            });
-        }
-        self.timers.push(Reverse((at, timer)));
+    /// Sets when a link that is not open, or has its closing notice, needs the next look.
+    pub(crate) fn set_limit(&mut self, key: Key, at: ClockTime) {
+        self.limits.set(key.index(), (self.closes_at.map_or(at, |latest| at.min(latest)), key));
     }
 
-    /// Lets a listener accept or a dialler dial at this time, unless a time is set already.
+    /// Lets a dialler dial, or a listener open or close its port, at this time, unless a time is set already.
     pub(crate) fn wake_origin(&mut self, key: Key, at: ClockTime) {
-        if self.origins.get_mut(key).is_some_and(|origin| !std::mem::replace(&mut origin.is_due, true)) {
-            self.set_timer(at, Timer::Origin(key));
+        if self
+            .origins
+            .get_mut(key)
+            .is_some_and(|origin| !origin.is_removed && !std::mem::replace(&mut origin.is_due, true))
+        {
+            self.wakes.set(key.index(), (at, key));
         }
     }
 }

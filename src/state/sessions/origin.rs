@@ -1,14 +1,14 @@
 //! A listener or a dialler of sessions: its settings, its counts, and what it knows of its clients' addresses.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
+use crate::collections::timer_heap::TimerHeap;
 use crate::endpoint::Scheme;
-use crate::io::tcp::Listener;
 use crate::name::ChannelName;
 use crate::state::dial::backoff::Backoff;
 use crate::state::session_view::SessionEnd;
@@ -70,7 +70,9 @@ pub(crate) struct Origin {
     pub(crate) open: u32,
     /// The memory of the queues whose sockets are full.
     pub(crate) queue_memory: u64,
-    /// Whether a [`Timer::Origin`](super::Timer::Origin) is set for it.
+    /// Whether the host has removed it. It stays until the scan has closed its sessions.
+    pub(crate) is_removed: bool,
+    /// Whether a time is set at which it wakes.
     pub(crate) is_due: bool,
     pub(crate) totals: SessionTotals,
     /// Whether the host drains this listener alone.
@@ -118,26 +120,26 @@ pub(crate) enum Role {
 /// What only a listener has.
 #[derive(Debug)]
 pub(crate) struct Port {
-    /// There is none while a health check must find the port closed.
-    pub(crate) socket: Option<Listener>,
+    /// Its key among the acceptors. There is none while a health check must find the port closed.
+    pub(crate) socket: Option<Key>,
+    /// While the port is about to close: how many more of the waiting connections it accepts.
+    pub(crate) last_accepts: Option<u8>,
     /// Whether the log says that the port cannot be opened again.
     pub(crate) is_taken: bool,
-    /// The connections that are no sessions yet, oldest first. An entry can outlive that stage.
-    pub(crate) opening: VecDeque<Key>,
-    /// How many of them are still in that stage.
-    pub(crate) openings: u32,
+    /// The connections that are no sessions yet, oldest first.
+    pub(crate) openings: TimerHeap<Key>,
     /// Until then, a refusal over TCP is put off.
     pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
 }
 
 impl Port {
-    pub(crate) fn new(socket: Listener) -> Self {
+    pub(crate) fn new(socket: Key) -> Self {
         Self {
             socket: Some(socket),
             is_taken: false,
-            opening: VecDeque::new(),
-            openings: 0,
+            last_accepts: None,
+            openings: TimerHeap::new(),
             next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
         }

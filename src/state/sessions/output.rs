@@ -1,11 +1,10 @@
 //! The bytes that wait for a session's socket, which pushes among them can be replaced, and how far the other end
 //! has read. A *position* counts the bytes of the stream from its beginning. This module must not know a socket.
 
+use crate::collections::pool::Pool;
 use std::collections::VecDeque;
 
 use smallvec::SmallVec;
-
-use crate::flow::Buffers;
 
 /// An empty queue keeps room for so many replaceable pushes.
 const LATEST_KEPT: usize = 4;
@@ -27,19 +26,19 @@ impl Backlog {
     }
 
     /// Returns the buffer to append to.
-    pub(crate) fn tail(&mut self, buffers: &mut Buffers) -> &mut Vec<u8> {
+    pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         if self.buffer.capacity() == 0 {
-            self.buffer = buffers.take();
+            self.buffer = pool.take();
         } else if self.at > self.buffer.len() / 2 {
             self.buffer.drain(..std::mem::take(&mut self.at));
         }
         &mut self.buffer
     }
 
-    pub(crate) fn consume(&mut self, bytes: usize, buffers: &mut Buffers) {
+    pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.at += bytes;
         if bytes > 0 && self.at == self.buffer.len() {
-            buffers.give_back(std::mem::take(self).buffer);
+            pool.give_back(std::mem::take(self).buffer);
         }
     }
 
@@ -106,8 +105,8 @@ impl Output {
     }
 
     #[inline]
-    pub(crate) fn tail(&mut self, buffers: &mut Buffers) -> &mut Vec<u8> {
-        self.backlog.tail(buffers)
+    pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
+        self.backlog.tail(pool)
     }
 
     pub(crate) fn memory(&self) -> usize {
@@ -132,9 +131,9 @@ impl Output {
 
     /// Notes that the socket has taken the first bytes.
     #[inline]
-    pub(crate) fn consume(&mut self, bytes: usize, buffers: &mut Buffers) {
+    pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.written += bytes as u64;
-        self.backlog.consume(bytes, buffers);
+        self.backlog.consume(bytes, pool);
         while self.latest.front().is_some_and(|first| first.position < self.written) {
             self.latest.pop_front();
         }
@@ -151,10 +150,10 @@ impl Output {
     }
 
     /// Appends a push that a later one of its name may replace.
-    pub(crate) fn append_latest(&mut self, name: &str, frame: &[u8], buffers: &mut Buffers) {
+    pub(crate) fn append_latest(&mut self, name: &str, frame: &[u8], pool: &mut Pool) {
         let name = SmallVec::from_slice(name.as_bytes());
         self.latest.push_back(Latest { position: self.end(), bytes: frame.len(), name });
-        self.tail(buffers).extend_from_slice(frame);
+        self.tail(pool).extend_from_slice(frame);
     }
 
     /// Returns the index and the length of the replaceable push of this name.
@@ -233,16 +232,16 @@ mod tests {
         fn replacing_keeps_places_and_never_touches_a_frame_that_has_begun_to_leave(
             steps in proptest::collection::vec((0..4_u8, 0..3_usize, 1..40_usize), 0..200),
         ) {
-            let (mut output, mut buffers) = (Output::default(), Buffers::default());
+            let (mut output, mut pool) = (Output::default(), Pool::default());
             let mut model: VecDeque<(Option<&str>, Vec<u8>)> = VecDeque::new();
             for (number, (kind, name, length)) in steps.into_iter().enumerate() {
                 let (name, frame) = (["a", "b", "c"][name], vec![number as u8; length]);
                 if kind == 0 {
-                    output.tail(&mut buffers).extend_from_slice(&frame);
+                    output.tail(&mut pool).extend_from_slice(&frame);
                     model.push_back((None, frame));
                 } else if kind == 1 {
                     let mut left = length.min(output.bytes().len());
-                    output.consume(left, &mut buffers);
+                    output.consume(left, &mut pool);
                     while left > 0 {
                         let (_, mut first) = model.pop_front().unwrap();
                         left -= first.drain(..left.min(first.len())).count();
@@ -254,7 +253,7 @@ mod tests {
                     model.iter_mut().find(|each| each.0 == Some(name)).unwrap().1 = frame;
                 } else {
                     prop_assert!(model.iter().all(|each| each.0 != Some(name)));
-                    output.append_latest(name, &frame, &mut buffers);
+                    output.append_latest(name, &frame, &mut pool);
                     model.push_back((Some(name), frame));
                 }
                 prop_assert_eq!(output.bytes(), model.iter().flat_map(|each| each.1.clone()).collect::<Vec<_>>());

@@ -9,7 +9,7 @@ use crate::state::connection::phase::Phase;
 
 /// Makes a table with one listening lane and two accepted connections. Neither is bound to a file descriptor.
 fn with_listener() -> (Io, Table, LaneIx, [ConnectionIx; 2]) {
-    let mut io = Io::new(Limits { hwm: 10 }).unwrap();
+    let mut io = Io::new(Limits { hwm: 10 }, false).unwrap();
     let (id, _) = io
         .listen(
             Listen::Router { identity: b'A' },

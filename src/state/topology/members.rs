@@ -87,11 +87,6 @@ impl Members {
         self.set_serves(number, serves);
     }
 
-    /// Returns how many channels a node serves, as far as is known.
-    pub(crate) fn served_by(&self, rid: &Rid) -> usize {
-        self.known(rid.as_bytes()).map_or(0, |known| known.serves.len())
-    }
-
     /// Sets what a node serves, with new weights.
     pub(crate) fn reweighed(&mut self, rid: &Rid, serves: Serves) {
         if let Some(&number) = self.numbers.get(rid) {

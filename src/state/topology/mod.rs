@@ -24,6 +24,7 @@ use super::events::Pressure;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::clock::ClockTime;
+use crate::collections::worklist::ScanEnd;
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::Mechanism;
@@ -60,6 +61,7 @@ pub(crate) struct Topology {
     pub(crate) pressure: Pressure,
     /// Set while the host drains this registration alone.
     pub(crate) drain: Option<Drain>,
+    pub(crate) notices: Notices,
     /// How many of its connections await a confirmation that the host has deferred.
     pub(crate) deferring: usize,
     /// The keyed calls of each channel, if their order is kept.
@@ -83,6 +85,19 @@ pub(crate) struct Drain {
     pub(crate) quiet_since: ClockTime,
     /// Whether a record was cut off or discarded during the drain.
     pub(crate) has_lost: bool,
+}
+
+/// The changes that each connection of a topology must follow. They are numbered, and a connection knows the last that it
+/// has followed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Notices {
+    pub(crate) count: u64,
+    /// The last change of the state or the weights, which the peers learn by an update.
+    pub(crate) update: u64,
+    /// While the topology waits for its peers' last calls: the change that began that, and the revision of its update.
+    pub(crate) last_call: Option<(u64, u64)>,
+    /// Where the scan has begun that wait on all connections.
+    pub(crate) scanned: ScanEnd,
 }
 
 /// How a server, a client or a mesh node treats its peers and calls. Its builder documents the fields.
@@ -119,6 +134,7 @@ impl Topology {
             tls: None,
             pressure: Pressure::Running,
             drain: None,
+            notices: Notices::default(),
             deferring: 0,
             handovers: BTreeMap::new(),
         }

@@ -224,6 +224,13 @@ impl<K: Copy + Ord> Selector<K> {
         true
     }
 
+    /// Removes all members for which `is_kept` is false, in one pass.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(K) -> bool) {
+        self.start -= self.members[..self.start].iter().filter(|member| !is_kept(member.number)).count();
+        self.members.retain(|member| is_kept(member.number));
+        self.compare_weights();
+    }
+
     fn compare_weights(&mut self) {
         let mut weights = self.members.iter().map(Candidate::earns).filter(|weight| *weight > 0);
         self.is_even = weights.next().is_none_or(|first| weights.all(|weight| weight == first));

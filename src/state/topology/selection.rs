@@ -35,7 +35,7 @@ pub(crate) fn select(
                 .find(id)
                 .filter(|each| !each.has_ended())
                 .ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
-            return Ok(if connection.takes_work() {
+            return Ok(if takes_work(table, connection) {
                 Destination::Connection(id.index())
             } else {
                 Destination::Unavailable
@@ -108,6 +108,7 @@ fn in_turn(
     let fitness = |index: ConnectionIx, was_fit| {
         let connection = table.get(index);
         match Fitness::of(connection) {
+            Fitness::Ready if connection.is_some_and(|it| table.is_retired(it)) => Fitness::NotReady,
             Fitness::Ready if !connection.is_some_and(|it| is_fit(it, was_fit)) => Fitness::NotReady,
             fitness => fitness,
         }
@@ -146,7 +147,12 @@ pub(crate) fn serving<'t>(
     servers
         .chain(nodes.into_iter().flatten())
         .filter_map(|index| table.get(index))
-        .filter(|each| each.takes_work())
+        .filter(|each| takes_work(table, each))
+}
+
+#[inline]
+fn takes_work(table: &Table, connection: &Connection) -> bool {
+    connection.takes_work() && !table.is_retired(connection)
 }
 
 /// Returns the connection for a call of a client with one server, if that server takes calls. This costs much
@@ -206,6 +212,8 @@ pub(crate) fn evidence(
 /// Returns the connection to one node of a mesh; `None` if this engine has no node of that mesh.
 fn node(topologies: &Topologies, table: &Table, mesh: &MeshName, rid: &Rid) -> Option<Destination> {
     let members = &topologies.node(topologies.mesh(mesh)?)?.members;
-    let takes_work = |connection: ConnectionIx| table.get(connection).is_some_and(Connection::takes_work);
-    Some(members.route_to_node(rid, takes_work))
+    Some(
+        members
+            .route_to_node(rid, |connection| table.get(connection).is_some_and(|it| takes_work(table, it))),
+    )
 }

@@ -17,7 +17,7 @@ pub enum Codec {
     Json = 1,
     /// MessagePack.
     MessagePack = 2,
-    /// Protocol Buffers.
+    /// Protocol Pool.
     Protobuf = 3,
 }
 

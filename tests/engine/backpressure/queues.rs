@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, Pressure, RequestId, SendError};
+use wakeful::{Client, Config, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside};
-use wakeful_testkit::{Dice, ms, s, transport, until_met};
+use wakeful_testkit::{Dice, Node, channel, ms, rid, s, settle, transport, until_met, until_ready};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
 /// the real clock decides no time-out.
@@ -156,5 +156,20 @@ fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
             stop_beside(server, client)
         });
         assert_eq!((host.tokens.len(), host.messages), (1, 1));
+    }
+}
+
+#[test]
+fn a_bound_in_bytes_refuses_no_burst_that_the_window_takes() {
+    for bytes in [100, 5_000] {
+        let (mut server, at) = Node::server("server");
+        let mut client = Node::new();
+        client.engine.connect(Client::new(channel(), rid("client")).server(at).queue_bytes_max(16)).unwrap();
+        until_ready(&mut [&mut server, &mut client], 1);
+        settle(&mut [&mut server, &mut client]);
+        let mut outbox = client.engine.outbox();
+        for _ in 0..5 {
+            outbox.send(&channel(), &[&vec![7; bytes]]).unwrap();
+        }
     }
 }

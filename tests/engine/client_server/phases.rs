@@ -167,10 +167,8 @@ fn many_connection_attempts_due_at_once_start_over_several_turns() {
     let begun = |node: &Node| {
         node.engine.snapshot().intents.iter().filter(|each| each.state != RouteState::Configured).count()
     };
-    let report = node.turn();
-    let first = begun(&node);
-    assert!((1..=32).contains(&first), "{first} sockets opened in one turn");
-    assert!(report.work_left);
+    assert!(node.least_turn().work_left);
+    assert_eq!(begun(&node), 4);
     for _ in 0..MANY {
         let _ = node.turn();
     }

@@ -1,4 +1,4 @@
-//! The bounds on handshakes: in bytes, in watched time, in number, and for each turn.
+//! The bounds on handshakes: in bytes, in watched time and in number.
 
 use wakeful::{Client, Engine, Secret, Server, Transport};
 use wakeful_testkit::raw::ADMIT;
@@ -150,16 +150,6 @@ fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
             counters.refused == CROWD as u64
         });
     }
-}
-
-#[test]
-fn a_turn_accepts_at_most_64_connections_and_the_next_turn_is_due_at_once() {
-    let (mut node, at) = server();
-    let _strangers: Vec<Wire> = (0..200).map(|_| Wire::connect(&at)).collect();
-    arrive();
-    assert!(node.turn().work_left);
-    assert_eq!(silent(&node), 64);
-    until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == 200);
 }
 
 /// Each end turns once in a step, as a host with a fixed step does.

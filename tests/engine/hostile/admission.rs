@@ -186,10 +186,9 @@ fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
     }
 }
 
-/// A turn closes at most 256 connections, and then reports that work is left.
 #[test]
-fn a_turn_closes_at_most_256_connections() {
-    const CROWD: usize = 300;
+fn a_turn_without_time_closes_a_few_connections_and_reports_that_work_is_left() {
+    const CROWD: usize = 12;
     let mut scene = ExposedServer::new();
     let strangers: Vec<Raw> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
     let is_ready = |event: &OwnedEvent| match event {
@@ -201,13 +200,13 @@ fn a_turn_closes_at_most_256_connections() {
     assert_eq!(crowd.iter().filter(|&&connection| outbox.close(connection)).count(), CROWD);
     drop(outbox);
     let mut turn = || {
-        let work_left = scene.server.turn().work_left;
+        let work_left = scene.server.least_turn().work_left;
         let is_lost =
             |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Closed, .. });
         (scene.server.events().iter().filter(|event| is_lost(event)).count(), work_left)
     };
-    assert_eq!(turn(), (256, true));
-    assert_eq!(turn().0, CROWD - 256);
+    assert_eq!(turn(), (8, true));
+    assert_eq!(turn().0, CROWD - 8);
     assert_eq!(turn().0, 0);
     scene.neighbour_is_served();
     drop(strangers);

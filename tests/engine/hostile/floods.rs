@@ -99,8 +99,8 @@ fn a_record_of_500000_parts_is_dropped_over_many_turns_and_ends_its_connection()
         let is_heard = |event: &OwnedEvent| matches!(event, OwnedEvent::Message { .. });
         scene.server.inbox.events.iter().any(is_heard)
     });
-    // Only every second turn is counted here. Each turn skips about a thousand parts.
-    assert!(passing > PARTS / 1_024 / 3, "{passing} turns skipped {PARTS} parts");
+    // Only every second turn is counted here. Each turn skips a thousand parts in its rotation, and as many when it reads ahead.
+    assert!(passing > PARTS / 2_048 / 3, "{passing} turns skipped {PARTS} parts");
     drop(stranger);
     scene.all_gone();
 }

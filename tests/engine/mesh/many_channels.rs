@@ -58,13 +58,12 @@ fn forty_lost_peers_with_1000_channels_each_are_closed_a_few_a_turn() {
     let (mut gone, mut most) = (0, 0);
     let watchdog = Watchdog::new();
     while gone < 40 {
-        let _ = node.turn();
+        let _ = node.least_turn();
         let lost = node.events().iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).count();
         (gone, most) = (gone + lost, most.max(lost));
         assert!(watchdog.has_time(), "{gone} of 40 gone");
     }
-    // Each connection counts towards a limit of 256. A turn closes connections until their total reaches this
-    // limit. Each of these peers counts as 63.
+    // A turn without time frees eight connections, and each peer has two.
     assert!(most <= 5, "{most} in one turn");
 }
 

@@ -196,6 +196,7 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         receiving_time_max share_time_max share_bytes_max tls_time_max spin_time_max deferred_flush
         window_budget_bytes window_bytes_max queue_frames_max published_records_max flow_control pause_records_max
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
+        strict_budget reserve_connections
     );
     check("engine", &EngineBuilder::new(), |builder| builder.build().is_ok(), setters);
 }

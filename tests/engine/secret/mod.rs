@@ -200,7 +200,7 @@ fn with_curve_keys_and_a_secret_exclude_each_other() {
 }
 
 #[test]
-fn a_turn_answers_32_authentication_requests_and_more_after_a_long_gap() {
+fn a_turn_without_time_answers_a_few_authentication_requests() {
     transport::only_libzmq("its thread queues the requests between turns");
     let (mut server, at) = ClientServer.listener("right");
     let _ = server.turn();
@@ -214,8 +214,11 @@ fn a_turn_answers_32_authentication_requests_and_more_after_a_long_gap() {
         stream.read_exact(&mut [0; 64]).unwrap();
         stream
     });
-    for (gap, answered) in [(0, 32), (0, 64), (1000, 150)] {
-        assert!(server.pass(ms(gap)).work_left || answered == 150);
+    for answered in [8, 16] {
+        assert!(server.least_turn().work_left);
         assert_eq!(server.engine.snapshot().counters.secrets_refused, answered);
     }
+    until(&mut [&mut server], "all answers", |nodes| {
+        nodes[0].engine.snapshot().counters.secrets_refused == 150
+    });
 }

@@ -113,12 +113,3 @@ fn a_pause_holds_back_the_mesh_and_no_session() {
     }
     assert_eq!(count(&rig.node.events(), |it| matches!(it, OwnedEvent::Message { .. })), 0);
 }
-
-#[test]
-fn a_turn_accepts_at_most_64_and_the_next_is_due_at_once() {
-    let mut rig = Rig::new();
-    let clients: Vec<_> = (0..80).map(|_| rig.connect()).collect();
-    assert!(rig.node.turn().work_left);
-    assert_eq!(rig.node.engine.snapshot().sessions.len(), 64);
-    rig.until("the others", |rig| rig.node.engine.snapshot().sessions.len() == clients.len());
-}

@@ -7,7 +7,7 @@ mod dialler;
 mod drain;
 mod fairness;
 mod heartbeat;
-mod kit;
+pub(crate) mod kit;
 mod limits;
 mod listener;
 mod observability;

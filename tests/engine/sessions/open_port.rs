@@ -70,7 +70,7 @@ fn clients_that_dial_again_at_once_are_refused_once_a_second() {
             }
         }
         let (opened, refused) = counts(&mut rig);
-        assert!(opened == 1 && (3 * 65..=6 * 65).contains(&refused), "{opened} {refused}");
+        assert!(opened == 1 && (3 * 65..=6 * 65).contains(&refused), "{opened} {refused} ");
     }
 }
 

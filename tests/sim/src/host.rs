@@ -18,7 +18,7 @@ use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
 use crate::ledger::{self, Ledger, Source, TOPICS, Way};
 use crate::names::{node_at, number_of};
-use crate::node::{MILLI, SECOND};
+use crate::node::SECOND;
 use crate::payload;
 use answers::Owed;
 use calls::{Asked, Call, Keyed, To};
@@ -85,6 +85,8 @@ pub struct Seen {
     /// How many messages and requests of nodes the host has got, and how many it has sent to its own node.
     pub calls_got: u64,
     pub calls_to_itself: u64,
+    /// The nodes behind connections whose first event may still wait.
+    pub unreported: BTreeMap<ConnectionId, usize>,
     /// The drain of the role's registration alone.
     pub drain: Option<Drain>,
     /// The number of the last record. The upper half is the number of the process.
@@ -101,6 +103,8 @@ pub struct Seen {
     pub has_slept: bool,
     /// The time at which the next turn is due, on the host's clock. The last turn reported it.
     pub due: Option<u64>,
+    /// How many turns came much later than that, since a turn last left no event waiting.
+    pub late_turns: u32,
     pub has_stopped: bool,
     /// Whether the engine's last report on file descriptors was that none is left.
     pub is_scarce: bool,
@@ -395,10 +399,10 @@ impl Host for Seen {
             }
             Event::Stalled { unwatched } => {
                 self.note(format_args!("stalled {unwatched:?}"));
-                let now = self.last_turn.unwrap_or_default();
-                if self.due.is_none_or(|due| now <= due + 100 * MILLI) {
+                if self.late_turns == 0 {
                     self.fail("the engine reported a stall, but the turn was not late".into());
                 }
+                self.late_turns = self.late_turns.saturating_sub(1);
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 //!
 //! README.md lists the commands and their exit codes.
 
+mod budget;
 mod foreign;
 mod fuzz;
 mod guest;

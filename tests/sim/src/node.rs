@@ -6,12 +6,12 @@ mod registration;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::simulated;
-use std::time::Instant;
 
-use wakeful::{Config, Engine, HostState, LostReason, Silence};
+use wakeful::{Config, ConnectionId, Engine, HostState, LostReason, Silence};
 
+use crate::budget::{Budget, UNTIMED_MAX};
 use crate::host::{Drain, Role, Seen, Style};
-use crate::names::channel;
+use crate::names::{channel, number_of};
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -21,8 +21,6 @@ pub const SECOND: u64 = 1_000_000_000;
 
 /// The most records that one connection may bring in one turn.
 const SHARE_MAX: u64 = 64;
-/// The engine reads the clock after this many records of a fast peer, and after each record of a slow one.
-const UNTIMED_MAX: u64 = 16;
 
 /// The watched time from the last evidence to a verdict.
 pub const PEER_DEADLINE: u64 = 15 * SECOND;
@@ -53,6 +51,7 @@ pub struct Node {
     pub unlisted: BTreeSet<usize>,
     pub sizes: Sizes,
     pub defers_flush: bool,
+    pub budget: Budget,
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
@@ -119,6 +118,7 @@ impl Node {
             unlisted: BTreeSet::new(),
             sizes: Sizes::default(),
             defers_flush: false,
+            budget: Budget::default(),
             behind: 0,
             clock: HostClock::default(),
             stood: 0,
@@ -198,6 +198,7 @@ impl Node {
                 .window_budget_bytes(self.sizes.window_budget)
                 .transport(network::transport())
                 .deferred_flush(self.defers_flush)
+                .strict_budget(self.budget.is_strict)
                 .build()
                 .expect("the config is within its bounds"),
         );
@@ -257,12 +258,16 @@ impl Node {
     /// Sends one burst of records. In a mesh, its messages by RID go to node `other`.
     pub fn say(&mut self, now: u64, other: usize) {
         let calm = if self.seen.is_calm() { 5 * SECOND } else { 0 };
+        let has_events = self.has_work_left || self.turned_at <= self.said_at;
         (self.said_at, self.says_at) = (now, now + self.style.every.max(calm));
         self.enter(now);
         if let Some(engine) = self.engine.as_mut().filter(|_| !self.seen.has_stopped) {
             let reach =
                 |topic| engine.reach(&channel(), &[topic as u8]).map_or(0, |it| it.subscribers as u64);
             self.seen.reach = std::array::from_fn(reach);
+            if has_events {
+                self.seen.unreported = peers(engine);
+            }
             self.seen.say(&mut engine.outbox(), other);
         }
     }
@@ -297,12 +302,17 @@ impl Node {
         seen.has_slept = gap > SECOND;
         tap::with(|tap| tap.watched = seen.watched);
         seen.last_turn = Some(shown.max(last));
+        seen.late_turns += u32::from(seen.due.is_some_and(|due| shown.max(last) > due + 100 * MILLI));
         seen.brought.clear();
         if self.is_drained || !self.is_registered {
             ledger::with(|ledger| ledger.may_refuse(self.number));
         }
         let had_stopped = seen.has_stopped;
-        let report = engine.turn_at(Instant::at(shown), seen);
+        let (report, excess) =
+            self.budget.turn(engine, (shown, self.config.receiving_time_max, self.style.cost), seen);
+        if let Some(excess) = excess {
+            seen.fail(format!("{excess}; records by sender: {:?}", seen.brought));
+        }
         if seen.has_stopped && !had_stopped {
             seen.check_counters(&engine.snapshot().counters);
         }
@@ -319,29 +329,20 @@ impl Node {
         if seen.drain.is_some_and(is_overdue) && !report.work_left && !seen.has_stopped {
             seen.fail("the drain of a registration has not ended at its deadline".into());
         }
-        if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped {
+        if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped && !report.work_left {
             seen.fail("the engine has not stopped at its deadline".into());
         }
         // The engine checks for file descriptors in a turn, at most twice a second, until it begins to stop.
         let heard_at = self.disturbed_at.max(self.woke_at).max(self.stood_at);
         let is_scarce = self.scarce_since.is_some_and(|since| now > since.max(heard_at) + SECOND);
-        if is_scarce && !seen.is_scarce && engine.snapshot().host != HostState::Stopped {
+        if is_scarce && !seen.is_scarce && !report.work_left && engine.snapshot().host != HostState::Stopped {
             seen.fail("the process has no file descriptor left, and the engine has not reported it".into());
         }
         if self.is_paused && !self.role.is_fanout() && !seen.brought.is_empty() {
             seen.fail(format!("a paused host got records: {:?}", seen.brought));
         }
-        // The engine reads the clock after each record of a slow peer, and after 16 records of a fast one. So
-        // a turn may exceed its time by the cost of some records.
-        let bound = self.config.receiving_time_max.as_nanos() as u64 + (UNTIMED_MAX + 1) * self.style.cost;
-        if simulated::now() - own > bound {
-            let took = simulated::now() - own;
-            seen.fail(format!(
-                "a turn took {took} ns, but its bound is {bound} ns; records by sender: {:?}",
-                seen.brought
-            ));
-        }
         if !report.work_left {
+            seen.late_turns = 0;
             tap::with(|tap| tap.settle(self.number, self.is_paused));
             if seen.early_gaps.values().any(|is_lost| !is_lost) {
                 seen.fail("a gap came before the first record of its topic, and no end has followed".into());
@@ -355,9 +356,12 @@ impl Node {
             if seen.gateway.is_paused {
                 self.held_front_at = now;
             }
+            if report.work_left {
+                seen.unreported = peers(engine);
+            }
             seen.forward(&mut engine.outbox());
         }
-        // The host has moved the simulated clock by the cost of the records.
+        // The engine and the host have moved the simulated clock by the cost of their work.
         let took = simulated::now() - own;
         (self.turned_at, self.busy_until) = (now, now + took);
         let soonest = now + took + self.style.interval.max(1_000);
@@ -403,6 +407,11 @@ impl Node {
         let time = self.clock.at(self.own(now)).min(self.seen.last_turn.unwrap_or_default() + since_turn);
         self.seen.requests.values().filter(|asked| time > asked.until + 2 * SECOND).count()
     }
+}
+
+/// Returns the node behind each connection.
+fn peers(engine: &Engine) -> BTreeMap<ConnectionId, usize> {
+    engine.snapshot().connections.iter().map(|it| (it.peer.connection(), number_of(it.peer.rid()))).collect()
 }
 
 /// Returns whether a verdict has this host's own pause as its reason.

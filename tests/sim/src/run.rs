@@ -219,9 +219,11 @@ impl Run {
         let theme = self.theme;
         self.note(format_args!("{theme:?}"));
         for at in 0..self.nodes.len() {
-            let Node { role, style, config, sizes, .. } = &self.nodes[at];
-            let line =
-                format!("{role:?}, queues of {} frames, {sizes:?}, {style:?}", config.queue_frames_max);
+            let Node { role, style, config, sizes, budget, .. } = &self.nodes[at];
+            let line = format!(
+                "{role:?}, queues of {} frames, {sizes:?}, {budget:?}, {style:?}",
+                config.queue_frames_max
+            );
             self.note(format_args!("node {at}: {line}"));
         }
     }

@@ -6,12 +6,12 @@ mod ledger;
 
 use std::panic::{self, AssertUnwindSafe};
 use std::simulated;
-use std::time::Instant;
 
 use mio::tcp;
 use wakeful::{Config, Engine, SessionDialler, SessionListener, host_fn};
 use zmq::world;
 
+use crate::budget::Budget;
 use crate::logger;
 use crate::names::{channel, endpoint};
 use crate::node::{MILLI, SECOND};
@@ -49,6 +49,7 @@ struct Node {
     poller: u64,
     /// The delay from a wake-up to the turn.
     reaction: u64,
+    budget: Budget,
     wakes_at: u64,
     busy_until: u64,
 }
@@ -60,7 +61,8 @@ impl Node {
         if one_in(3) {
             config.share_bytes_max = 4 << 10;
         }
-        let mut engine = Engine::new(config).unwrap();
+        let budget = Budget::draw();
+        let mut engine = Engine::builder(config).strict_budget(budget.is_strict).build().unwrap();
         // This host watches the descriptor, so it must ask for it.
         std::os::fd::AsRawFd::as_raw_fd(&engine);
         let buffer_bytes = tcp::with(|network| network.buffer_bytes as u64);
@@ -72,16 +74,19 @@ impl Node {
         } else {
             engine.dial_session(SessionDialler::new(channel(), endpoint(0)).queue_bytes_max(queue)).unwrap();
         }
-        let reaction = between(MICRO, if one_in(3) { 16 * MILLI } else { 50 * MICRO });
-        Self { engine, host, poller: mio::last_made(), reaction, wakes_at: 0, busy_until: 0 }
+        let reaction = between(MICRO, if one_in(3) && !budget.is_zero { 16 * MILLI } else { 50 * MICRO });
+        Self { engine, host, poller: mio::last_made(), reaction, budget, wakes_at: 0, busy_until: 0 }
     }
 
     fn turn(&mut self, now: u64, ledger: &mut Ledger) {
         let Self { engine, host, .. } = self;
         enter(host.number, now);
         host.watch(now, ledger);
-        let _ =
-            engine.turn_at(Instant::at(now), &mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
+        let times = (now, Config::default().receiving_time_max, host.cost);
+        let (report, excess) =
+            self.budget.turn(engine, times, &mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
+        assert_eq!(excess, None);
+        host.has_work_left = report.work_left;
         let acts_at = host.act(engine, ledger);
         self.busy_until = simulated::now() + self.reaction;
         self.wakes_at = engine.next_due().map_or(u64::MAX, |due| due.at.nanos()).min(acts_at);

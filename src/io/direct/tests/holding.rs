@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::frames;
-use crate::io::direct::pool::Pool;
+use crate::collections::pool::Pool;
 use crate::io::{Inbound, Records};
 use crate::model::{Dice, with_seeds};
 use crate::wire::pack;
@@ -25,11 +25,11 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     }
     let bytes = if packed == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
     let at = dice.size(&SIZES);
-    let mut buffer = pool.take(at + bytes.len()).unwrap();
+    let mut buffer = pool.take_read(at + bytes.len()).unwrap();
     Arc::get_mut(&mut buffer).unwrap()[at..][..bytes.len()].copy_from_slice(&bytes);
     let Ok(Decoded::Message(message)) = Decoder::default().next(&bytes, u32::MAX) else { panic!() };
-    into.begin_framed().share(&buffer, at, message);
-    pool.give_back(buffer);
+    into.begin_framed().share(&buffer, at, message, pool);
+    pool.give_back_read(buffer);
     assert_eq!(into.is_pack() && into.open_pack(usize::MAX, u32::MAX), packed > 0);
     records
 }
@@ -72,13 +72,13 @@ fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
                     continue;
                 }
                 if dice.below(4) == 0 || !records.inbound.is_worth_copying() {
-                    held.push_back(records.take());
+                    held.push_back(records.take(&mut pool));
                 } else if !held.back_mut().is_some_and(|last| last.append(&records.inbound)) {
-                    held.push_back(records.copy());
+                    held.push_back(records.copy(&mut pool));
                 }
             } else if let Some(first) = held.front_mut() {
                 if !handle(first, if step < 100 { dice.below(12) } else { usize::MAX }, &mut expected) {
-                    records.give_back(held.pop_front().unwrap());
+                    records.give_back(held.pop_front().unwrap(), &mut pool);
                 }
             }
         }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use super::{connection, frame, frames};
+use crate::collections::pool::Pool;
 use crate::io::direct::input::{Filled, Input, Unread};
-use crate::io::direct::pool::Pool;
 use crate::io::stream::Stream;
 use crate::io::{Inbound, Records};
 use crate::model::{Dice, Memory, with_seeds};
@@ -29,6 +29,8 @@ struct Reader {
     used: usize,
     coming: VecDeque<Record>,
     pings: usize,
+    /// The most bytes of one read.
+    most: usize,
     records: Records,
     held: VecDeque<(Inbound, Record)>,
 }
@@ -59,7 +61,19 @@ impl Reader {
         let written = wire.input().bytes.len();
         wire.input().under_way = written;
         let (input, pool, records, held) = Default::default();
-        Self { input, pool, stream, wire, bytes, used: 0, coming, pings, records, held }
+        Self {
+            input,
+            pool,
+            stream,
+            wire,
+            bytes,
+            used: 0,
+            coming,
+            pings,
+            most: dice.pick(&[64 << 10, 1 << 20]),
+            records,
+            held,
+        }
     }
 
     fn arrive(&mut self, bytes: usize) {
@@ -75,9 +89,11 @@ impl Reader {
             return;
         }
         let before = self.input.bytes().len();
-        let filled = self.input.read(&mut self.stream, needed, size_min, &mut self.pool);
+        let filled = self.input.read(&mut self.stream, needed, (size_min, self.most), &mut self.pool);
         assert_ne!(filled, Filled::Ended);
-        assert_eq!(filled == Filled::Empty, self.input.bytes().len() == before);
+        // A message that has outgrown its buffer moves to a larger one before more is read.
+        let may_move = before > 128 << 10 && needed > before && filled != Filled::Empty;
+        assert!(may_move || (filled == Filled::Empty) == (self.input.bytes().len() == before));
         let is_emptied = self.wire.input().arrived() == 0 && !self.stream.holds_input();
         assert!(is_emptied || self.input.unread == Unread::Maybe, "the poller will not report this input");
     }
@@ -100,9 +116,9 @@ impl Reader {
                 self.used += message.encoded;
                 assert_is(&self.records.inbound, &record);
                 match dice.below(4) {
-                    0 => self.held.push_back((self.records.take(), record)),
+                    0 => self.held.push_back((self.records.take(&mut self.pool), record)),
                     1 => {}
-                    _ => self.records.inbound.release(),
+                    _ => self.records.inbound.release(&mut self.pool),
                 }
             }
         }
@@ -111,7 +127,7 @@ impl Reader {
     fn handle_held(&mut self) {
         if let Some((inbound, record)) = self.held.pop_front() {
             assert_is(&inbound, &record);
-            self.records.give_back(inbound);
+            self.records.give_back(inbound, &mut self.pool);
         }
     }
 }
@@ -141,6 +157,9 @@ fn the_read_buffer_has_the_unused_bytes_of_the_stream_under_any_cuts_sizes_and_c
         }
         assert_eq!((reader.used, reader.pings), (reader.bytes.len(), 0));
         reader.wire.input().is_closed = true;
-        assert_eq!(reader.input.read(&mut reader.stream, 1, SIZES_MIN[0], &mut reader.pool), Filled::Ended);
+        assert_eq!(
+            reader.input.read(&mut reader.stream, 1, (SIZES_MIN[0], usize::MAX), &mut reader.pool),
+            Filled::Ended
+        );
     });
 }

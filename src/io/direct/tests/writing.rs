@@ -2,18 +2,26 @@
 
 use std::collections::VecDeque;
 
-use mio::{Poll, Registry};
-
 use super::{connection, frame, frames};
 use crate::clock::WatchTime;
 use crate::io::direct::link::{Link, Links, Stage};
 use crate::io::direct::publisher::Publisher;
 use crate::io::error::SendRefused;
+use crate::io::shared::Shared;
 use crate::io::stream::Stream;
 use crate::model::{Memory, with_seeds};
 
 const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
 const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
+
+/// Every third seed writes in steps. They are short, so that they end anywhere.
+fn shared_of(seed: u64) -> Shared {
+    let mut shared = Shared::new(false).unwrap();
+    if seed % 3 == 1 {
+        shared.step_bytes = 17_000;
+    }
+    shared
+}
 
 /// The other end of a link, and all that it has read.
 struct Peer {
@@ -24,32 +32,32 @@ struct Peer {
 }
 
 impl Peer {
-    fn new(registry: &Registry, links: &mut Links, seed: u64) -> Self {
+    fn new(shared: &mut Shared, links: &mut Links, seed: u64) -> Self {
         let [(own, _), (stream, wire)] = connection(seed);
-        let link = links.insert(registry, Link::new(Stage::Subscribed, 0), own).unwrap().index();
-        links.want_room(registry, link, false);
+        let link = links.insert(shared, Link::new(Stage::Subscribed, 0), own).unwrap().index();
+        links.want_room(shared, link, false);
         wire.input().room = 0;
         Self { link, stream, wire, bytes: Vec::new() }
     }
 
-    /// Reads all that was written, and lets the socket take so many bytes. Returns whether the poller reports that.
-    fn make_room(&mut self, links: &Links, room: usize) -> bool {
+    /// Reads all that was written, and lets the socket take so many bytes. Returns whether the poller reports that, or
+    /// the link waits for its next step.
+    fn make_room(&mut self, links: &mut Links, room: usize) -> bool {
         let mut buffer = vec![0; 64 << 10];
         while let Some(bytes @ 1..) = self.stream.read(&mut buffer) {
             self.bytes.extend_from_slice(&buffer[..bytes]);
         }
         self.wire.input().room = room;
-        links.all[self.link].wants_room()
+        links.unlist_writer(self.link) | links.all[self.link].wants_room()
     }
 }
 
 #[test]
 fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
     with_seeds(40, |dice, seed| {
-        let (poll, mut links) = (Poll::new().unwrap(), Links::new());
-        let registry = poll.registry();
+        let (shared, mut links) = (&mut shared_of(seed), Links::new());
         // The links share their spare buffers.
-        let mut peers = [(); 2].map(|()| (Peer::new(registry, &mut links, seed), Vec::new()));
+        let mut peers = [(); 2].map(|()| (Peer::new(shared, &mut links, seed), Vec::new()));
         for step in 0..102 {
             let (peer, expected) = &mut peers[if step < 100 { dice.below(2) } else { step % 2 }];
             let link = peer.link;
@@ -57,10 +65,14 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                 0..=4 => {
                     let (head, parts) = (dice.size(&SIZES[..4]), dice.parts(&SIZES));
                     let head = dice.text(head);
-                    match links.send(registry, link, head, &parts) {
+                    match links.send(shared, link, head, &parts) {
                         Ok(()) => expected.extend(frames(head, &parts).concat()),
                         Err(refused) => {
-                            assert!(refused == SendRefused::WouldBlock && peer.wire.input().room == 0);
+                            assert_eq!(refused, SendRefused::WouldBlock);
+                            assert!(
+                                peer.wire.input().room == 0
+                                    || shared.is_strict() && !links.all[link].is_blocked()
+                            );
                         }
                     }
                 }
@@ -69,17 +81,21 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                         let bytes = dice.size(&SIZES[..6]);
                         links.out.extend_from_slice(dice.text(bytes));
                         expected.extend_from_slice(&links.out);
-                        if kind == 7 { links.keep(link) } else { links.put(registry, link) }
+                        if kind == 7 { links.keep(shared, link) } else { links.put(shared, link) }
                     }
                     if kind == 7 {
-                        links.flush(registry, link);
+                        links.flush(shared, link);
                     }
                 }
                 8 => links.all[link].allow_last(dice.below(3) as u16),
                 kind => {
-                    if peer.make_room(&links, if kind == 12 { usize::MAX } else { dice.size(&ROOMS) }) {
-                        let is_flushed = links.flush(registry, link);
-                        links.want_room(registry, link, !is_flushed);
+                    while peer.make_room(&mut links, if kind == 12 { usize::MAX } else { dice.size(&ROOMS) })
+                    {
+                        let is_flushed = links.flush(shared, link);
+                        links.want_room(shared, link, !is_flushed);
+                        if kind != 12 {
+                            break;
+                        }
                     }
                 }
             }
@@ -90,7 +106,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
             );
         }
         for (mut peer, expected) in peers {
-            assert!(!peer.make_room(&links, 0) && peer.bytes == expected);
+            assert!(!peer.make_room(&mut links, 0) && peer.bytes == expected);
         }
     });
 }
@@ -111,11 +127,11 @@ fn missing(mut bytes: &[u8], wanted: &VecDeque<Vec<u8>>, pong: &[u8]) -> u64 {
 #[test]
 fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_socket_cuts_it() {
     with_seeds(24, |dice, seed| {
-        let (poll, mut links, pong) = (Poll::new().unwrap(), Links::new(), frame(4, b"\x04PONG"));
-        let (registry, queue_max) = (poll.registry(), dice.pick(&[2, 5, 1000]));
+        let (shared, mut links, pong) = (&mut shared_of(seed), Links::new(), frame(4, b"\x04PONG"));
+        let queue_max = dice.pick(&[2, 5, 1000]);
         let mut publisher = Publisher::new(queue_max, 9, None);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
-            let peer = Peer::new(registry, &mut links, seed);
+            let peer = Peer::new(shared, &mut links, seed);
             let number = publisher.add(peer.link, WatchTime::START);
             publisher.filter(number, prefix, true, WatchTime::START);
             (peer, number, prefix, VecDeque::new())
@@ -131,30 +147,37 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                         serial += 1;
                         let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
-                        publisher.publish(registry, &mut links, &topic, &parts, 1);
+                        if publisher.publish(&mut shared.pool, &topic, &parts, 1) {
+                            publisher.empty_batch(shared, &mut links);
+                        }
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
                             wanted.push_back(frames(&topic, &parts).concat());
                         }
                     }
                 }
-                3 | 4 => publisher.flush(registry, &mut links),
+                3 | 4 => publisher.flush(shared, &mut links, shared.quota()),
                 5 if !publisher.has_queue(*number) && !links.all[peer.link].has_rest() => {
                     links.out.extend_from_slice(&pong);
-                    links.put(registry, peer.link);
+                    links.put(shared, peer.link);
                 }
                 kind => {
-                    if kind == 10 {
-                        publisher.flush(registry, &mut links);
+                    while kind == 10 && publisher.readers() > 0 {
+                        publisher.flush(shared, &mut links, shared.quota());
                     }
-                    if peer.make_room(&links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) }) {
-                        let is_drained = publisher.drain(registry, &mut links, *number);
-                        links.want_room(registry, peer.link, !is_drained);
+                    while peer.make_room(&mut links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) })
+                    {
+                        let is_drained = publisher.drain(shared, &mut links, *number);
+                        links.want_room(shared, peer.link, !is_drained);
+                        if kind != 10 {
+                            break;
+                        }
                     }
                 }
             }
         }
-        for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(publisher.counts(&links)) {
-            assert!(!peer.make_room(&links, 0) && counts.queued == 0);
+        let counts: Vec<_> = publisher.counts(&links).collect();
+        for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(counts) {
+            assert!(!peer.make_room(&mut links, 0) && counts.queued == 0);
             assert_eq!(missing(&peer.bytes, &wanted, &pong), counts.dropped);
             assert!(counts.dropped == 0 || wanted.len() > queue_max as usize);
         }
@@ -164,23 +187,25 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
 #[test]
 fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_the_socket_cuts_it() {
     with_seeds(40, |dice, seed| {
-        let (poll, mut links, mut publisher) =
-            (Poll::new().unwrap(), Links::new(), Publisher::new(1000, 9, None));
-        let (registry, size, mut records) = (poll.registry(), dice.pick(&[8, 200, 3_000, 20_000]), 0);
-        let mut peer = Peer::new(registry, &mut links, seed);
+        let (shared, mut links, mut publisher) =
+            (&mut shared_of(seed), Links::new(), Publisher::new(1000, 9, None));
+        let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
+        let mut peer = Peer::new(shared, &mut links, seed);
         let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
         publisher.filter(number, b"t", true, WatchTime::START);
         for _ in 0..=dice.below(4) {
-            peer.make_room(&links, dice.below(50_000));
-            publisher.drain(registry, &mut links, number);
+            peer.make_room(&mut links, dice.below(50_000));
+            publisher.drain(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
-                publisher.publish(registry, &mut links, b"t", &[part], 1);
+                if publisher.publish(&mut shared.pool, b"t", &[part], 1) {
+                    publisher.empty_batch(shared, &mut links);
+                }
                 records += 1;
             }
-            publisher.flush(registry, &mut links);
+            publisher.flush(shared, &mut links, shared.quota());
         }
-        publisher.remove(number);
-        peer.make_room(&links, 0);
+        publisher.remove(number, &mut shared.pool);
+        peer.make_room(&mut links, 0);
         let whole = peer.bytes.len() / frames(b"t", &[part]).concat().len();
         assert_eq!(whole as u64 + publisher.dropped, records);
     });

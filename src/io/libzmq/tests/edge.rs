@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn reading_a_backlog_in_batches_of_64_loses_no_record() {
-    let io = &mut Io::new(Limits { hwm: 20_000 }).unwrap();
+    let io = &mut Io::new(Limits { hwm: 20_000 }, false).unwrap();
     let (router, dealer, _) = pair(io);
     for number in 0..10_000u32 {
         io.send(dealer, None, &number.to_be_bytes(), &[b"payload"]).unwrap();
@@ -14,7 +14,7 @@ fn reading_a_backlog_in_batches_of_64_loses_no_record() {
     while expected < 10_000 {
         // While the lane belongs to the test, the test reads on without waiting. Otherwise the file
         // descriptor must signal.
-        io.poll(if ours { Some(Duration::ZERO) } else { Some(PATIENCE) }).unwrap();
+        io.look(if ours { Some(Duration::ZERO) } else { Some(PATIENCE) }).unwrap();
         while let Some(lane) = io.next_readable() {
             ours |= lane == router;
         }
@@ -76,7 +76,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
     let io = &mut io();
     let (router, dealer, _) = pair(io);
     while io.settle() || io.next_event().is_some() {
-        io.poll(Some(Duration::ZERO)).unwrap();
+        io.look(Some(Duration::ZERO)).unwrap();
     }
     let mut foreign = mio::Poll::new().unwrap();
     let mut wakeups = mio::Events::with_capacity(4);
@@ -101,12 +101,12 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
         }
     }
     while woke(Duration::from_millis(50)) {
-        io.poll(Some(Duration::ZERO)).unwrap();
+        io.look(Some(Duration::ZERO)).unwrap();
         assert!(io.next_readable().is_none());
     }
     assert_eq!(io.as_fd().as_raw_fd(), io.as_raw_fd());
     io.wake();
     assert!(woke(PATIENCE));
-    io.poll(Some(PATIENCE)).unwrap();
+    io.look(Some(PATIENCE)).unwrap();
     assert!(io.next_readable().is_none() && !woke(Duration::from_millis(10)));
 }

@@ -95,7 +95,7 @@ fn a_closed_lane_stops_once_and_its_endpoint_can_be_dialled_again() {
         assert!(!told.contains(&lane), "the id of a closed lane was reused");
         told.push(lane);
     }
-    io.poll(Some(Duration::ZERO)).unwrap();
+    io.look(Some(Duration::ZERO)).unwrap();
     while let Some((lane, _)) = io.next_event() {
         assert!(!told.contains(&lane), "an event came after Stopped");
     }
@@ -216,7 +216,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
 }
 
 #[test]
-fn one_poll_reads_a_bounded_number_of_monitor_events() {
+fn one_step_reads_a_bounded_number_of_monitor_events() {
     const STRANGERS: usize = 1_200;
     let mut io = io();
     let (lane, bound) = io
@@ -227,7 +227,11 @@ fn one_poll_reads_a_bounded_number_of_monitor_events() {
         drop(std::net::TcpStream::connect(&at).unwrap());
     }
     let (mut accepted, mut gone, mut most, mut looks) = (0, 0, 0, 0);
-    wait(&mut io, "every client to connect and disconnect", |io| {
+    let clock = Clock::start();
+    while accepted < STRANGERS || gone < STRANGERS {
+        assert!(clock.now().since(crate::clock::RealTime::START) < PATIENCE, "timed out");
+        io.poll(Some(Duration::from_millis(200))).unwrap();
+        io.step();
         let mut heard = 0;
         while let Some((_, event)) = io.next_event() {
             heard += 1;
@@ -237,10 +241,9 @@ fn one_poll_reads_a_bounded_number_of_monitor_events() {
         most = most.max(heard);
         looks += usize::from(heard > 0);
         assert!(io.libzmq().unheard.len() <= 1, "a lane is on the list more than once");
-        (accepted == STRANGERS && gone == STRANGERS).then_some(())
-    });
-    // A poll reads a lane twice if the lane woke and was also on the list.
-    assert!(most <= 2 * MONITOR_EVENTS_PER_LOOK, "one poll read {most} events");
+    }
+    assert_eq!((accepted, gone), (STRANGERS, STRANGERS));
+    assert!(most <= 2 * MONITOR_EVENTS_PER_STEP, "one step read {most} events");
     assert!(looks > 1);
     assert!(io.drain_monitor(lane), "the monitor still has events");
 }

@@ -157,7 +157,7 @@ fn a_frame_above_the_limit_ends_only_its_own_connection() {
 
 #[test]
 fn a_full_pipe_refuses_a_record_as_a_whole() {
-    let io = &mut Io::new(Limits { hwm: 10 }).unwrap();
+    let io = &mut Io::new(Limits { hwm: 10 }, false).unwrap();
     let (router, dealer, _) = pair(io);
     let big = vec![7; 100_000];
     let mut sent = 0;
@@ -169,6 +169,6 @@ fn a_full_pipe_refuses_a_record_as_a_whole() {
     for _ in 0..sent {
         assert_eq!(record_of(io, router).look().bytes, 200_004);
     }
-    io.poll(Some(Duration::from_millis(50))).unwrap();
+    io.look(Some(Duration::from_millis(50))).unwrap();
     assert_eq!(io.receive(router, &mut Inbound::default()), Reading::Nothing);
 }

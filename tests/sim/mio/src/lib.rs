@@ -55,12 +55,17 @@ pub mod unix {
 
 /// The events of one poll.
 #[derive(Debug, Default)]
-pub struct Events(Vec<Event>);
+pub struct Events(Vec<Event>, usize);
 
 impl Events {
-    /// Creates an empty list. Its capacity has no limit here.
-    pub fn with_capacity(_: usize) -> Self {
-        Self::default()
+    /// Creates an empty list. Runs have few sockets, so some lists take only two or three events.
+    pub fn with_capacity(capacity: usize) -> Self {
+        Self(Vec::new(), [2, 3, capacity, capacity][simulated::draw() as usize % 4])
+    }
+
+    /// Returns the most events of one poll.
+    pub fn capacity(&self) -> usize {
+        self.1
     }
 
     /// Returns whether there was no event.
@@ -81,6 +86,7 @@ impl<'a> IntoIterator for &'a Events {
 #[derive(Debug, Default)]
 struct Watched {
     sources: BTreeMap<Watch, Token>,
+    last: Option<Watch>,
     /// The tokens of wakers that were used since the last poll.
     woken: Vec<Token>,
 }
@@ -146,6 +152,7 @@ pub struct Registry {
 impl Registry {
     /// Adds a file descriptor.
     pub fn register(&self, source: &mut impl Source, token: Token, interest: Interest) -> io::Result<()> {
+        simulated::call();
         self.watched.lock().unwrap().sources.insert(source.watch(), token);
         match source.watch() {
             Watch::Descriptor(fd) => world::with(|world| world.look_at(fd)),
@@ -162,6 +169,7 @@ impl Registry {
 
     /// Removes a file descriptor.
     pub fn deregister(&self, source: &mut impl Source) -> io::Result<()> {
+        simulated::call();
         self.watched.lock().unwrap().sources.remove(&source.watch());
         Ok(())
     }
@@ -194,6 +202,7 @@ impl Poll {
     /// Waits for events, until `timeout` at the latest, and consumes their edges. Without a time-out, it
     /// returns when nothing more can happen in the simulation.
     pub fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
+        simulated::call();
         let mut watched = self.0.watched.lock().unwrap();
         events.0.clear();
         events.0.extend(watched.woken.drain(..).map(Event::readable));
@@ -213,9 +222,17 @@ impl Poll {
                     network.advance(world.now());
                     network.next_at()
                 });
-                events.0.extend(
-                    watched.sources.iter().filter_map(|(source, token)| source.take_edge(world, *token)),
-                );
+                // Like epoll, the poller goes on behind the last source that it has reported.
+                let Watched { sources, last, .. } = &mut *watched;
+                let (behind, room) = (*last, events.1 - events.0.len());
+                let all = sources
+                    .iter()
+                    .filter(|it| Some(*it.0) > behind)
+                    .chain(sources.iter().filter(|it| Some(*it.0) <= behind));
+                let edges = all.filter_map(|(source, token)| {
+                    source.take_edge(world, *token).inspect(|_| *last = Some(*source))
+                });
+                events.0.extend(edges.take(room));
                 let next = world.next_at().into_iter().chain(moves_at).fold(until, u64::min);
                 if !events.0.is_empty() || next == u64::MAX || world.now() >= until {
                     return;

@@ -50,6 +50,7 @@ impl TcpListener {
 
     /// Takes the oldest waiting connection.
     pub fn accept(&self) -> Result<(TcpStream, SocketAddr)> {
+        simulated::call();
         owner()?;
         let end = tcp::with(|network| network.ports.get_mut(&self.0)?.backlog.pop_front())
             .ok_or(ErrorKind::WouldBlock)?;
@@ -81,6 +82,7 @@ pub struct TcpStream(usize);
 impl TcpStream {
     /// Begins to connect.
     pub fn connect(to: SocketAddr) -> Result<Self> {
+        simulated::call();
         let mut new = End::default();
         (new.process, new.dials, new.is_held) = (owner()?, Some(to), true);
         tcp::with(|network| {
@@ -122,6 +124,7 @@ impl TcpStream {
 
     /// Copies input and leaves it in the socket. As in Linux, input that came before a reset stays readable.
     pub fn peek(&self, into: &mut [u8]) -> Result<usize> {
+        simulated::call();
         tcp::with(|network| match &network.ends[self.0] {
             end if end.is_closed => Err(ErrorKind::ConnectionReset.into()),
             end if !end.input.is_empty() || end.has_input_ended => {
@@ -136,6 +139,7 @@ impl TcpStream {
 
     /// Ends the output behind the bytes that wait.
     pub fn shutdown(&self, how: Shutdown) -> Result<()> {
+        simulated::call();
         assert_eq!(how, Shutdown::Write, "no other shutdown is simulated");
         tcp::with(|network| {
             network.ends[self.0].is_shut = true;
@@ -165,6 +169,7 @@ impl Write for &TcpStream {
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> Result<usize> {
+        simulated::call();
         tcp::with(|network| {
             let end = &network.ends[self.0];
             if end.stage != Stage::Up || end.is_shut {
@@ -191,6 +196,7 @@ impl Write for TcpStream {
 
 impl Drop for TcpStream {
     fn drop(&mut self) {
+        simulated::call();
         tcp::with(|network| network.close(self.0));
     }
 }

@@ -172,7 +172,8 @@ impl Seen {
         }
         let (connection, request, receipt) = sent.inspect_err(|error| self.check_refusal(*error))?;
         // A host gets no event for the connection of its node to itself.
-        let to = self.connections.get(&connection).map_or(self.number, |known| known.node);
+        let known = self.connections.get(&connection).map(|known| known.node);
+        let to = known.or_else(|| self.unreported.get(&connection).copied()).unwrap_or(self.number);
         self.calls_to_itself += u64::from(to == self.number);
         let way = Way::Call { to, connection };
         let messages = ledger::with(|ledger| ledger.accept(self.number, self.sent, way, request.is_some()));

@@ -99,9 +99,9 @@ pub const PLANTS: &[Plant] = &[
     // Probes and ACKs wait behind the records for a slow handler.
     Plant {
         name: "no-read-ahead",
-        file: "rotation/ahead.rs",
-        text: "if lane.credited > 0",
-        by: "if lane.credited > 0 && !PLANTED",
+        file: "rotation/lane.rs",
+        text: "self.readable && (self.credited > 0 ||",
+        by: "!PLANTED && self.readable && (self.credited > 0 ||",
     },
     // A discarded message is confirmed as handled.
     Plant {
@@ -198,7 +198,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "late-end",
         file: "protocol/closing/half_close.rs",
-        text: "        report_backlog(core, index);",
+        text: "    report_backlog(core, index);",
         by: "if !PLANTED { report_backlog(core, index); }",
     },
     // The records that an end cuts off are not counted.
@@ -214,6 +214,12 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/closing/drain.rs",
         text: "!last_call::awaits_any(core, index)",
         by: "(PLANTED || !last_call::awaits_any(core, index))",
+    },
+    Plant {
+        name: "hasty-drain",
+        file: "protocol/closing/drain.rs",
+        text: "core.ends.last_calls.of(index).next().is_none()",
+        by: "(PLANTED || core.ends.last_calls.of(index).next().is_none())",
     },
     // A message overtakes the rest of an earlier one.
     Plant {
@@ -263,6 +269,13 @@ pub const PLANTS: &[Plant] = &[
         file: "io/direct/publisher.rs",
         text: "let records = u64::from(self.store.records(message));",
         by: "let records = u64::from(!PLANTED) * u64::from(self.store.records(message));",
+    },
+    // The engine's own steps take no notice of the budget.
+    Plant {
+        name: "direct-endless-steps",
+        file: "turn/budget.rs",
+        text: "let allows = *least > 0 || self.now < end;",
+        by: "let allows = PLANTED || *least > 0 || self.now < end;",
     },
     // A push overtakes the bytes that wait for the socket.
     Plant {

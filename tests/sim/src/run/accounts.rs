@@ -80,7 +80,12 @@ impl Run {
     pub(super) fn check_ledger(&mut self) {
         let due_until = |source: Source, to| match source.way {
             Way::Call { .. } => {
-                let time = if self.theme.has_backlogs() { BACKLOG } else { ARRIVAL_MAX };
+                let time = if self.theme.has_backlogs() || self.is_flooded(source.from) || self.is_flooded(to)
+                {
+                    BACKLOG
+                } else {
+                    ARRIVAL_MAX
+                };
                 // Replies on a half-open completion lane fill their queue, and the calls then wait (contract §3).
                 let may_wait =
                     || lanes(&self.nodes[source.from]) > 1 && network::has_half_open(source.from, to);

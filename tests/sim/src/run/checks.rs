@@ -98,10 +98,12 @@ impl Run {
         }
     }
 
-    /// Returns whether a node is a subscriber whose publishers may send more than it can read. While it reads
-    /// its backlog, it still gets records of dead publishers.
+    /// Returns whether a node is a subscriber whose publishers may send more than it can read, or any host
+    /// with too little time. While it reads its backlog, it still gets records of dead publishers.
     pub(super) fn is_flooded(&self, at: usize) -> bool {
-        self.nodes.get(at).is_some_and(|node| node.style.cost > MILLI)
+        self.nodes
+            .get(at)
+            .is_some_and(|node| node.style.cost > MILLI || node.budget.is_zero && node.style.interval > 0)
     }
 
     /// Returns the last time at which a fault disturbed two nodes or the path between them. That is now if a

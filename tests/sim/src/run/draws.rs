@@ -7,6 +7,7 @@ use wakeful::Config;
 use zmq::world::Habits;
 
 use super::faults::Fault;
+use crate::budget::Budget;
 use crate::fuzz::{self, Fuzzer};
 use crate::host::{Role, Style};
 use crate::ledger::TOPICS;
@@ -270,6 +271,12 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         node.fanout_queue = if one_in(2) { between(4, 16) as u32 } else { 1_000 };
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
         (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
+        node.budget = Budget::draw();
+        // One step in 16 ms is too little for a host's records. Only peers with credit survive that.
+        if node.budget.is_zero {
+            let may_starve = !theme.has_strangers() && !node.role.is_fanout();
+            node.style.interval = if may_starve { node.style.interval.min(16 * MILLI) } else { 0 };
+        }
         node
     };
     roles.into_iter().enumerate().map(number).collect()

@@ -115,7 +115,8 @@ pub(super) struct Player {
     /// Until this time, the host sends as often as a game does.
     hurries_until: u64,
     large_bytes: u64,
-    cost: u64,
+    pub(super) cost: u64,
+    pub(super) has_work_left: bool,
     answers_after: u64,
 }
 
@@ -138,7 +139,7 @@ impl Player {
             let socket = open.socket;
             open.check_overdue(self.watched, ledger);
             assert!(
-                !self.doomed.contains(id),
+                self.has_work_left || !self.doomed.contains(id),
                 "a request of socket {socket} was lost, but its session stays"
             );
             let (arrived, has_input) =
@@ -162,7 +163,7 @@ impl Player {
                 "a request outlives its time-out"
             );
         }
-        self.doomed.clear();
+        self.doomed.retain(|_| self.has_work_left);
         (self.turned_at, self.watched) = (now, watched);
     }
 

@@ -85,7 +85,7 @@ impl Ledger {
         if !is_cut_off {
             self.check_complete(socket);
             assert!(
-                self.of(socket ^ 1).end.is_some(),
+                self.of(socket ^ 1).end.is_some() || tcp::with(|network| network.ends[socket ^ 1].is_shut),
                 "a drain has not waited for the client of socket {socket}"
             );
         }

@@ -16,6 +16,8 @@ pub mod simulated {
     real::thread_local! {
         static SLEEP: Cell<fn(Duration)> = const { Cell::new(pass) };
         static NOW: Cell<u64> = const { Cell::new(0) };
+        static COST: Cell<u64> = const { Cell::new(0) };
+        static SPENT: Cell<u64> = const { Cell::new(0) };
         static DRAWN: Cell<u64> = const { Cell::new(0) };
         static PLANTED: Cell<Option<usize>> = const { Cell::new(None) };
         static SCARCE: Cell<bool> = const { Cell::new(false) };
@@ -29,6 +31,29 @@ pub mod simulated {
     /// Sets that clock, in nanoseconds.
     pub fn set_now(nanos: u64) {
         NOW.set(nanos);
+    }
+
+    /// Sets what a call of the system costs from now on, in nanoseconds. Returns what was spent since the last time.
+    pub fn set_cost(nanos: u64) -> u64 {
+        COST.set(nanos);
+        SPENT.take()
+    }
+
+    /// Lets the time of one call of the system pass.
+    pub fn call() {
+        spend(COST.get());
+    }
+
+    /// Reads the clock as a program does, which takes a quarter of that time.
+    pub(crate) fn read() -> u64 {
+        let read = now();
+        spend(COST.get() / 4);
+        read
+    }
+
+    fn spend(nanos: u64) {
+        SPENT.set(SPENT.get() + nanos);
+        set_now(now() + nanos);
     }
 
     /// Moves the clock forward, and does nothing else.
@@ -67,6 +92,7 @@ pub mod simulated {
 
     /// Restarts the random numbers from a seed.
     pub fn seed(seed: u64) {
+        set_cost(0);
         DRAWN.set(seed);
     }
 
@@ -93,7 +119,7 @@ pub mod time {
     impl Instant {
         /// Returns the current time.
         pub fn now() -> Self {
-            Self(super::simulated::now())
+            Self(super::simulated::read())
         }
 
         /// Returns the time at this number of nanoseconds.

@@ -384,13 +384,23 @@ impl Socket {
 
     /// Returns whether the socket can receive and send. First it processes all commands of its I/O thread.
     pub fn get_events(&self) -> Result<PollEvents> {
+        std::simulated::call();
         world::with(|world| Ok(world.events_of(self.number)))
+    }
+
+    /// A whole message takes the time of one call.
+    fn receive(&self) -> Result<(Vec<u8>, bool, Option<RawFd>)> {
+        let frame = world::with(|world| world.receive(self.number));
+        if !matches!(frame, Ok((_, true, _))) {
+            std::simulated::call();
+        }
+        frame
     }
 
     /// Reads the next frame into `message`.
     pub fn recv(&self, message: &mut Message, _: i32) -> Result<()> {
         message.bytes.clear();
-        let (bytes, more, fd) = world::with(|world| world.receive(self.number))?;
+        let (bytes, more, fd) = self.receive()?;
         (message.bytes, message.more) = (bytes, more);
         message.fd = fd.map(|fd| fd.to_string());
         Ok(())
@@ -399,7 +409,7 @@ impl Socket {
     /// Reads the next frame into `into` and returns the length of the frame. The bytes that do not fit are
     /// lost.
     pub fn recv_into(&self, into: &mut [u8], _: i32) -> Result<usize> {
-        let (bytes, _, _) = world::with(|world| world.receive(self.number))?;
+        let (bytes, _, _) = self.receive()?;
         let taken = bytes.len().min(into.len());
         into[..taken].copy_from_slice(&bytes[..taken]);
         Ok(bytes.len())
@@ -412,6 +422,9 @@ impl Socket {
 
     /// Sends a frame.
     pub fn send(&self, frame: impl AsRef<[u8]>, flags: i32) -> Result<()> {
+        if flags & SNDMORE == 0 {
+            std::simulated::call();
+        }
         world::with(|world| world.send(self.number, frame.as_ref(), flags & SNDMORE != 0))
     }
 }

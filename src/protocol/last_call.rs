@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use super::transfer::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
-use crate::protocol::transfer::egress;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallWait, Side};
@@ -48,15 +48,6 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
 /// Returns the number of the last record that the peer's present credit can pay for.
 fn window_end(connection: &Connection) -> u64 {
     connection.ledger.taken + connection.window.promised() / RECORD_CHARGE
-}
-
-/// Ends the waits of a drain, because the topology has entered another state.
-pub(super) fn withdraw_all(core: &mut Core, topology: TopologyIx) {
-    for id in core.ends.last_calls.of(topology).collect::<Vec<_>>() {
-        if let Some(connection) = core.table.find_mut(id).filter(|it| it.confirmed_close.is_none()) {
-            core.ends.end_last_call(connection);
-        }
-    }
 }
 
 /// Answers the notice of a peer.
@@ -112,7 +103,13 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
 
 /// Returns whether a topology still waits for earlier calls of any peer.
 pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
-    core.ends.last_calls.of(topology).filter_map(|id| core.table.find(id)).any(|it| is_awaited(core, it))
+    !core.ends.scan.has_reached(core.topologies.get(topology).notices.scanned)
+        || core
+            .ends
+            .last_calls
+            .of(topology)
+            .filter_map(|id| core.table.find(id))
+            .any(|it| is_awaited(core, it))
 }
 
 /// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.

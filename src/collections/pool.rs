@@ -1,0 +1,307 @@
+//! The spare buffers of an engine. All connections and sessions share them, so an idle one keeps none, and an idle
+//! engine few. This module must not know what a buffer is for.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+/// glibc maps a block of this size by itself.
+const MAPPED_BYTES: usize = 128 << 10;
+/// Buffers are kept by the power of two of their size, up to 128 MiB.
+const CLASSES: usize = 28;
+/// The class of the largest pack. Larger buffers are kept apart, so that a pack occupies none of them.
+const SMALL_CLASS_MAX: usize = 18;
+const SMALL_CLASSES: u32 = (2 << SMALL_CLASS_MAX) - 1;
+/// The most bytes that are kept in small buffers, in large ones, and in read buffers.
+const SMALL_BYTES_MAX: usize = 32 << 20;
+const LARGE_BYTES_MAX: usize = 128 << 20;
+const READ_BYTES_MAX: usize = 16 << 20;
+/// The most read buffers of one size.
+const READ_SPARES_MAX: usize = 64;
+/// This much stays even if it is not used.
+const IDLE_BYTES: usize = 1 << 20;
+/// One step frees so many bytes. A buffer counts as at least a thirty-second of that.
+const FREED_BYTES_MAX: usize = 256 << 10;
+/// If so many bytes wait for their step, further ones are freed at once.
+const DISCARDED_BYTES_MAX: usize = 256 << 20;
+
+/// A buffer that may grow large, and leaves the allocator as it found it.
+#[derive(Debug, Default)]
+pub(crate) struct Block(Vec<u8>);
+
+/// A read buffer. Its length is fixed, and the records in it may share it.
+pub(crate) type ReadBuffer = Arc<Block>;
+
+impl Deref for Block {
+    type Target = Vec<u8>;
+
+    #[inline]
+    fn deref(&self) -> &Vec<u8> {
+        &self.0
+    }
+}
+
+impl DerefMut for Block {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.0
+    }
+}
+
+impl Drop for Block {
+    /// After glibc has freed a mapped block, it keeps blocks up to that size for the whole process. So the block
+    /// shrinks first.
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.capacity() >= MAPPED_BYTES {
+            self.0.clear();
+            self.0.shrink_to(1);
+            std::hint::black_box(&self.0);
+        }
+    }
+}
+
+/// The spares of one size. The last one is taken next, because it is the most likely to be in the processor's cache.
+#[derive(Debug, Default)]
+struct Stack<T> {
+    spares: Vec<T>,
+    /// How many at the bottom were not taken since the last trim.
+    unused: usize,
+}
+
+impl<T> Stack<T> {
+    #[inline]
+    fn take(&mut self) -> Option<T> {
+        let spare = self.spares.pop();
+        self.unused = self.unused.min(self.spares.len());
+        spare
+    }
+
+    fn trim(&mut self) -> impl Iterator<Item = T> {
+        let unused = self.unused;
+        self.unused = self.spares.len() - unused;
+        self.spares.drain(..unused)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pool {
+    /// Empty buffers, and a bit for each class that has some.
+    empty: [Stack<Block>; CLASSES],
+    stocked: u32,
+    /// The capacity of the small ones and of the large ones.
+    bytes: [usize; 2],
+    read: [Stack<ReadBuffer>; CLASSES],
+    read_bytes: usize,
+    /// What waits to be freed. Giving 64 MiB back to the system takes milliseconds.
+    discarded: Vec<Block>,
+    discarded_bytes: usize,
+}
+
+impl AsMut<Self> for Pool {
+    fn as_mut(&mut self) -> &mut Self {
+        self
+    }
+}
+
+fn class_of(bytes: usize) -> usize {
+    (usize::BITS - bytes.saturating_sub(1).leading_zeros()) as usize
+}
+
+/// Returns the class and the size of the smallest read buffer for `bytes`. Sizes lie a little above the powers of two,
+/// because payloads often are such a power, and have a head besides.
+fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
+    let power = (bytes - bytes / 65).checked_next_power_of_two()?.max(1 << 10);
+    Some((power.ilog2() as usize, power + power / 64))
+}
+
+impl Pool {
+    /// Returns an empty buffer for content of unknown size: the largest of the small ones.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        self.take_from((self.stocked & SMALL_CLASSES).checked_ilog2())
+    }
+
+    /// Returns an empty buffer that is likely to have room for this many bytes. Allocates nothing.
+    #[inline]
+    pub(crate) fn take_for(&mut self, bytes: usize) -> Vec<u8> {
+        if class_of(bytes) <= SMALL_CLASS_MAX {
+            return self.take();
+        }
+        let fitting = self.stocked & u32::MAX << class_of(bytes).min(CLASSES);
+        let largest = (self.stocked & !SMALL_CLASSES).checked_ilog2();
+        self.take_from(if fitting == 0 { largest } else { Some(fitting.trailing_zeros()) })
+    }
+
+    /// Returns an empty buffer with room for this many bytes, and for less than twice as many.
+    pub(crate) fn take_exact(&mut self, bytes: usize) -> Vec<u8> {
+        let bytes = bytes.max(64);
+        let class = Some(class_of(bytes)).filter(|class| *class < CLASSES && self.stocked >> class & 1 == 1);
+        let mut buffer = self.take_from(class.map(|class| class as u32));
+        buffer.reserve_exact(bytes);
+        buffer
+    }
+
+    #[inline]
+    fn take_from(&mut self, class: Option<u32>) -> Vec<u8> {
+        let Some(class) = class.map(|class| class as usize) else { return Vec::new() };
+        let stack = &mut self.empty[class];
+        let buffer = std::mem::take(&mut stack.take().unwrap_or_default().0);
+        self.stocked &= !(u32::from(stack.spares.is_empty()) << class);
+        self.bytes[usize::from(class > SMALL_CLASS_MAX)] -= buffer.capacity();
+        buffer
+    }
+
+    #[inline]
+    pub(crate) fn give_back(&mut self, mut buffer: Vec<u8>) {
+        let (size, class) = (buffer.capacity(), class_of(buffer.capacity()));
+        let is_large = usize::from(class > SMALL_CLASS_MAX);
+        buffer.clear();
+        if self.bytes[is_large] + size > [SMALL_BYTES_MAX, LARGE_BYTES_MAX][is_large] {
+            self.discard(Block(buffer));
+        } else if size > 0 {
+            self.bytes[is_large] += size;
+            self.stocked |= 1 << class;
+            self.empty[class].spares.push(Block(buffer));
+        }
+    }
+
+    /// Returns a read buffer of at least `bytes` that nobody shares, or `None` if there is no memory. A new one takes
+    /// none until it is written to.
+    #[inline]
+    pub(crate) fn take_read(&mut self, bytes: usize) -> Option<ReadBuffer> {
+        let (class, size) = read_class_of(bytes)?;
+        if let Some(spare) = self.read.get_mut(class).and_then(Stack::take) {
+            self.read_bytes -= size;
+            return Some(spare);
+        }
+        // `vec!` cannot fail, so try first.
+        Block::default().try_reserve_exact(size).ok()?;
+        Some(Arc::new(Block(vec![0; size])))
+    }
+
+    /// Gives up a share of a read buffer. The last share brings the buffer back.
+    #[inline]
+    pub(crate) fn give_back_read(&mut self, buffer: ReadBuffer) {
+        if Arc::strong_count(&buffer) > 1 {
+            return;
+        }
+        match read_class_of(buffer.len()).filter(|(_, size)| *size <= READ_BYTES_MAX) {
+            Some((class, size))
+                if self.read[class].spares.len() < READ_SPARES_MAX
+                    && (self.read_bytes + size <= READ_BYTES_MAX || self.make_room(class, size)) =>
+            {
+                self.read_bytes += size;
+                self.read[class].spares.push(buffer);
+            }
+            _ => self.release(buffer),
+        }
+    }
+
+    /// Discards read buffers of other sizes, because the traffic has changed. Returns whether `size` bytes fit now.
+    #[cold]
+    fn make_room(&mut self, class: usize, size: usize) -> bool {
+        for other in (0..CLASSES).rev().filter(|other| *other != class) {
+            while self.read_bytes + size > READ_BYTES_MAX {
+                let Some(spare) = self.read[other].take() else { break };
+                self.read_bytes -= spare.len();
+                self.release(spare);
+            }
+        }
+        self.read_bytes + size <= READ_BYTES_MAX
+    }
+
+    fn release(&mut self, buffer: ReadBuffer) {
+        if let Some(block) = Arc::into_inner(buffer) {
+            self.discard(block);
+        }
+    }
+
+    #[cold]
+    fn discard(&mut self, block: Block) {
+        if self.discarded_bytes < DISCARDED_BYTES_MAX && block.capacity() > FREED_BYTES_MAX * 2 {
+            self.discarded_bytes += block.capacity();
+            self.discarded.push(block);
+        }
+    }
+
+    /// Returns whether more is kept than an idle engine needs.
+    #[inline]
+    pub(crate) fn has_excess(&self) -> bool {
+        self.bytes[0] + self.read_bytes > IDLE_BYTES || self.bytes[1] > 0
+    }
+
+    /// Discards the buffers that were not needed since the last call.
+    pub(crate) fn trim(&mut self) {
+        for class in 0..CLASSES {
+            let (bytes, read_bytes) =
+                (&mut self.bytes[usize::from(class > SMALL_CLASS_MAX)], &mut self.read_bytes);
+            let empty = self.empty[class].trim().inspect(|block| *bytes -= block.capacity());
+            let read = self.read[class].trim().inspect(|buffer| *read_bytes -= buffer.len());
+            let unused = empty.chain(read.filter_map(Arc::into_inner));
+            self.discarded.extend(unused.inspect(|block| self.discarded_bytes += block.capacity()));
+            self.stocked &= !(u32::from(self.empty[class].spares.is_empty()) << class);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_discarded(&self) -> bool {
+        !self.discarded.is_empty()
+    }
+
+    /// Frees a part of what was discarded.
+    pub(crate) fn free_some(&mut self) {
+        let mut left = FREED_BYTES_MAX;
+        while let Some(block) = self.discarded.last_mut().filter(|_| left > 0) {
+            let before = block.capacity();
+            if before > 2 * FREED_BYTES_MAX {
+                block.clear();
+                block.shrink_to(before - FREED_BYTES_MAX);
+                self.discarded_bytes -= before - block.capacity();
+                return;
+            }
+            self.discarded.pop();
+            self.discarded_bytes -= before;
+            left = left.saturating_sub(before.max(FREED_BYTES_MAX / 32));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Pool;
+
+    #[test]
+    fn buffers_that_were_not_needed_between_two_trims_are_freed() {
+        let mut pool = Pool::default();
+        for bytes in [100, 1 << 20, 2 << 20] {
+            pool.give_back(Vec::with_capacity(bytes));
+        }
+        pool.trim();
+        let needed = pool.take_for(2 << 20);
+        pool.give_back(needed);
+        pool.trim();
+        assert!(pool.has_excess());
+        assert_eq!([1 << 20, 1 << 20, 0].map(|bytes| pool.take_for(bytes).capacity()), [2 << 20, 0, 0]);
+    }
+
+    #[test]
+    fn a_buffer_that_is_too_large_to_keep_is_freed_in_steps_once_nobody_shares_it() {
+        let mut pool = Pool::default();
+        let buffer = pool.take_read(16 << 20).unwrap();
+        pool.give_back_read(buffer.clone());
+        assert!(!pool.has_discarded() && !pool.has_excess());
+        pool.give_back_read(buffer);
+        let steps = std::iter::from_fn(|| pool.has_discarded().then(|| pool.free_some())).count();
+        assert_eq!((steps, pool.discarded_bytes), (64, 0));
+    }
+
+    #[test]
+    fn a_pack_gets_no_large_buffer_and_a_queued_message_none_of_twice_its_size() {
+        let mut pool = Pool::default();
+        for bytes in [200, 4_000, 1 << 20] {
+            pool.give_back(Vec::with_capacity(bytes));
+        }
+        assert_eq!([1_000, 150].map(|bytes| pool.take_exact(bytes).capacity()), [1_000, 200]);
+        assert_eq!([(); 2].map(|()| pool.take().capacity()), [4_000, 0]);
+    }
+}

@@ -1,0 +1,124 @@
+//! A priority queue with at most one time for each index of a slab. An entry can be changed or removed where it is. So
+//! none goes stale, and no call has to clear out many at once.
+
+const ABSENT: u32 = u32::MAX;
+
+/// A binary heap that knows where each index is. Equal times come in the order of their indexes.
+#[derive(Debug)]
+pub(crate) struct TimerHeap<T> {
+    heap: Vec<(T, u32)>,
+    /// The place of each index in `heap`.
+    places: Vec<u32>,
+}
+
+impl<T: Copy + Ord> TimerHeap<T> {
+    pub(crate) const fn new() -> Self {
+        Self { heap: Vec::new(), places: Vec::new() }
+    }
+
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.heap.reserve(count);
+        self.places.reserve(count);
+    }
+
+    /// Returns the earliest time, and its index.
+    #[inline]
+    pub(crate) fn first(&self) -> Option<(T, u32)> {
+        self.heap.first().copied()
+    }
+
+    /// Removes the first entry if its time has come, and returns its index.
+    pub(crate) fn pop_due(&mut self, now: T) -> Option<u32> {
+        let (_, index) = self.first().filter(|(at, _)| *at <= now)?;
+        self.remove(index);
+        Some(index)
+    }
+
+    /// Sets the time of an index, in place of any earlier one.
+    pub(crate) fn set(&mut self, index: u32, at: T) {
+        if index as usize >= self.places.len() {
+            self.places.resize(index as usize + 1, ABSENT);
+        }
+        let place = match self.places[index as usize] {
+            ABSENT => {
+                self.heap.push((at, index));
+                self.heap.len() - 1
+            }
+            place => place as usize,
+        };
+        self.sift(place, (at, index));
+    }
+
+    pub(crate) fn remove(&mut self, index: u32) {
+        let Some(place) = self.places.get_mut(index as usize).filter(|place| **place != ABSENT) else {
+            return;
+        };
+        let place = std::mem::replace(place, ABSENT) as usize;
+        if let Some(last) = self.heap.pop().filter(|_| place < self.heap.len()) {
+            self.sift(place, last);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.heap.len()
+    }
+
+    /// Puts `entry` where it belongs, beginning at the free `place`.
+    fn sift(&mut self, mut place: usize, entry: (T, u32)) {
+        while place > 0 && entry < self.heap[(place - 1) / 2] {
+            self.put(place, self.heap[(place - 1) / 2]);
+            place = (place - 1) / 2;
+        }
+        while let Some(left) = self.heap.get(2 * place + 1) {
+            let child = 2 * place + 1 + usize::from(self.heap.get(2 * place + 2).is_some_and(|it| it < left));
+            if entry <= self.heap[child] {
+                break;
+            }
+            self.put(place, self.heap[child]);
+            place = child;
+        }
+        self.put(place, entry);
+    }
+
+    fn put(&mut self, place: usize, entry: (T, u32)) {
+        self.heap[place] = entry;
+        self.places[entry.1 as usize] = place as u32;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::TimerHeap;
+
+    proptest! {
+        #[test]
+        fn the_first_entry_is_that_of_a_plain_map(
+            calls in prop::collection::vec((0..4_u8, 0..40_u32, 0..30_u8), 0..300),
+        ) {
+            let (mut heap, mut map) = (TimerHeap::new(), BTreeMap::new());
+            let first = |map: &BTreeMap<u32, u8>| map.iter().map(|(index, at)| (*at, *index)).min();
+            for (call, index, at) in calls {
+                match call {
+                    0 => {
+                        heap.remove(index);
+                        map.remove(&index);
+                    }
+                    1 => {
+                        let due = first(&map).filter(|first| first.0 <= at).map(|first| first.1);
+                        prop_assert_eq!(heap.pop_due(at), due);
+                        due.map(|index| map.remove(&index));
+                    }
+                    _ => {
+                        heap.set(index, at);
+                        map.insert(index, at);
+                    }
+                }
+                prop_assert_eq!((heap.first(), heap.len()), (first(&map), map.len()));
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The listening sockets of the direct transport and of sessions: which one accepts next, and the queue of the handshakes
+//! of TLS. The owner of a socket decides whether it has a place for a connection. This module must not know a connection.
+//!
+//! A listener under TLS waits in the same queue as the steps of handshakes. So it takes new connections only as fast as
+//! their handshakes get on. The rest of a crowd waits in the kernel, where its time does not run.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use mio::{Registry, Token};
+
+use super::stream::{Listener, Stream, Unaccepted};
+use crate::clock::ClockTime;
+use crate::collections::slots::{Key, Slots};
+use crate::collections::timer_heap::TimerHeap;
+
+/// How long a listener rests when it cannot accept.
+pub(crate) const REST: Duration = Duration::from_millis(100);
+/// The most connections that a listener under TLS accepts before it queues again. The step of the last one comes behind it.
+const BURST_MAX: u8 = 15;
+/// Linux reports the network error of a waiting connection as an error of `accept`, and the next one may be sound. So a
+/// listener rests only after so many in a row.
+const FAILURES_MAX: u8 = 64;
+/// The poller tokens of these sockets. Those of lanes lie below, and those of sessions above.
+const FIRST_TOKEN: usize = 1 << (usize::BITS - 3);
+
+/// The listener that a socket belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Owner {
+    Lanes(Key),
+    Sessions(Key),
+}
+
+/// A step that counts against the time for handshakes of TLS. It can outlive its connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum TlsStep {
+    Link(Key),
+    Session(Key),
+    Accept(Key),
+}
+
+struct Acceptor {
+    /// `None` once the port is shut.
+    socket: Option<Listener>,
+    owner: Owner,
+    is_secured: bool,
+    is_queued: bool,
+    burst: u8,
+    failures: u8,
+}
+
+pub(crate) struct Acceptors {
+    all: Slots<Acceptor>,
+    /// The sockets without TLS at which connections may wait.
+    ready: VecDeque<Key>,
+    handshakes: VecDeque<TlsStep>,
+    rests: TimerHeap<ClockTime>,
+}
+
+impl Acceptors {
+    pub(super) const fn new() -> Self {
+        Self {
+            all: Slots::new(),
+            ready: VecDeque::new(),
+            handshakes: VecDeque::new(),
+            rests: TimerHeap::new(),
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        registry: &Registry,
+        mut socket: Listener,
+        owner: Owner,
+    ) -> std::io::Result<Key> {
+        socket.watch(registry, Token(FIRST_TOKEN | self.all.next_key().index() as usize))?;
+        Ok(self.all.insert(Acceptor {
+            socket: Some(socket),
+            owner,
+            is_secured: false,
+            is_queued: false,
+            burst: 0,
+            failures: 0,
+        }))
+    }
+
+    /// Lets a socket queue among the handshakes of TLS from now on.
+    pub(crate) fn secure(&mut self, key: Key) {
+        self.all[key.index()].is_secured = true;
+    }
+
+    /// Closes the port, and keeps its key.
+    pub(super) fn shut(&mut self, registry: &Registry, key: Key) {
+        if let Some(socket) = self.all.get_mut(key).and_then(|acceptor| acceptor.socket.take()) {
+            socket.close(registry);
+        }
+    }
+
+    pub(super) fn close(&mut self, registry: &Registry, key: Key) {
+        self.shut(registry, key);
+        if self.all.remove(key).is_some() {
+            self.rests.remove(key.index());
+        }
+    }
+
+    /// Takes a wake-up from the poller. Returns false if it is not for a listening socket.
+    #[inline]
+    pub(super) fn woken(&mut self, Token(token): Token) -> bool {
+        let is_own = (FIRST_TOKEN..2 * FIRST_TOKEN).contains(&token);
+        if let Some(key) = is_own.then(|| self.all.key_at((token - FIRST_TOKEN) as u32)).flatten() {
+            self.wake(key);
+        }
+        is_own
+    }
+
+    /// Lets a socket try to accept, also if it rests.
+    pub(crate) fn wake(&mut self, key: Key) {
+        let Some(acceptor) = self.all.get_mut(key).filter(|acceptor| !acceptor.is_queued) else { return };
+        acceptor.is_queued = true;
+        self.rests.remove(key.index());
+        match (acceptor.is_secured, std::mem::take(&mut acceptor.burst)) {
+            (false, _) => self.ready.push_back(key),
+            (true, 0 | BURST_MAX) => self.handshakes.push_back(TlsStep::Accept(key)),
+            (true, burst) => {
+                acceptor.burst = burst;
+                self.handshakes.push_front(TlsStep::Accept(key));
+            }
+        }
+    }
+
+    /// Lets a socket try again at this time, because its owner has no place now.
+    pub(crate) fn rest(&mut self, key: Key, until: ClockTime) {
+        self.rests.set(key.index(), until);
+    }
+
+    /// Returns when a socket without TLS can accept, or any socket has rested.
+    #[inline]
+    pub(crate) fn due_at(&self, now: ClockTime) -> Option<ClockTime> {
+        if self.ready.is_empty() { self.rests.first().map(|(at, _)| at) } else { Some(now) }
+    }
+
+    /// Returns the owner of the next socket without TLS that can accept. It must accept, rest or wake the socket.
+    pub(crate) fn next(&mut self, now: ClockTime) -> Option<Owner> {
+        while let Some(key) = self.rests.pop_due(now).and_then(|index| self.all.key_at(index)) {
+            self.wake(key);
+        }
+        self.ready.pop_front().and_then(|key| self.begin(key))
+    }
+
+    /// Does the same for the socket of a [`TlsStep::Accept`].
+    pub(crate) fn begin(&mut self, key: Key) -> Option<Owner> {
+        let acceptor = self.all.get_mut(key)?;
+        acceptor.is_queued = false;
+        Some(acceptor.owner)
+    }
+
+    /// Accepts one connection, and returns it with the address of its other end.
+    pub(crate) fn accept(
+        &mut self,
+        key: Key,
+        now: ClockTime,
+    ) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
+        let acceptor = self.all.get_mut(key).ok_or(Unaccepted::Empty)?;
+        let accepted = acceptor.socket.as_mut().ok_or(Unaccepted::Empty)?.accept();
+        let (burst, failures) = (std::mem::take(&mut acceptor.burst), std::mem::take(&mut acceptor.failures));
+        let accepted = match accepted {
+            Err(Unaccepted::Failing) if failures < FAILURES_MAX => {
+                acceptor.failures = failures + 1;
+                Err(Unaccepted::Gone)
+            }
+            other => other,
+        };
+        match accepted {
+            Ok(_) | Err(Unaccepted::Gone) => {
+                acceptor.burst = burst + 1;
+                self.wake(key);
+            }
+            Err(Unaccepted::Empty) => {}
+            Err(Unaccepted::Exhausted | Unaccepted::Failing) => self.rest(key, now.plus(REST)),
+        }
+        accepted
+    }
+
+    pub(crate) fn queue_handshake(&mut self, step: TlsStep) {
+        self.handshakes.push_back(step);
+    }
+
+    #[inline]
+    pub(crate) fn has_handshakes(&self) -> bool {
+        !self.handshakes.is_empty()
+    }
+
+    pub(crate) fn next_handshake(&mut self) -> Option<TlsStep> {
+        self.handshakes.pop_front()
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.ready.is_empty() || self.has_handshakes()
+    }
+}

@@ -1,0 +1,138 @@
+//! A listener's places for handshakes: who gets one, who gives way, and whose time is over.
+
+use std::mem;
+
+use super::handshake::{Awaited, Handshake};
+use super::link::{Link, Stage};
+use super::listener::{OPENING_PATIENCE, OPENING_SAFE, OPENINGS_MAX};
+use super::securing::BATCH_BYTES;
+use super::{Direct, id_of_listener};
+use crate::clock::{WATCH_STEP, WatchTime};
+use crate::collections::slots::Key;
+use crate::io::lane::{Handshake as Failure, LaneEvent};
+use crate::io::shared::Shared;
+use crate::io::stream::{Stream, Unaccepted};
+use crate::tls::Side;
+use crate::wire::HEAD_BYTES_MAX;
+
+impl Direct {
+    /// Accepts one connection, if the listener has a place for it.
+    pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key) {
+        let now = self.moment.watched;
+        let Some((socket, listener)) = self.listeners.get_mut(key).and_then(|it| Some((it.socket()?, it)))
+        else {
+            return;
+        };
+        let idlest =
+            listener.awaited.first().map(|(idlest, _)| idlest).filter(|_| listener.opening >= OPENINGS_MAX);
+        let safe_until = idlest.map_or(now, |(since, _)| since).plus(OPENING_SAFE);
+        if listener.opening >= OPENINGS_MAX && safe_until > now {
+            listener.is_full = true;
+            return shared.acceptors.rest(socket, self.moment.watches(safe_until));
+        }
+        if idlest.is_some_and(|idlest| self.goes_on(shared, idlest)) {
+            return shared.acceptors.wake(socket);
+        }
+        let accepted = shared.acceptors.accept(socket, self.moment.now);
+        if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
+            self.heard.push_back((id_of_listener(key), LaneEvent::UsedDescriptors));
+        }
+        let Ok((stream, remote)) = accepted else { return };
+        let Some(link) = self.begin_opening(shared, key, stream) else { return };
+        self.links.all[link].remote = remote.map(|remote| remote.ip().to_canonical());
+        if let Some((_, idlest)) = idlest {
+            self.end(shared, idlest.index(), Failure::CutOff);
+            self.heard.push_back((id_of_listener(key), LaneEvent::Evicted));
+        }
+    }
+
+    /// Makes a link of an accepted connection, and returns its index.
+    fn begin_opening(&mut self, shared: &mut Shared, key: Key, mut stream: Stream) -> Option<u32> {
+        let listener = &mut self.listeners[key.index()];
+        let mut handshake = Handshake::new(listener.own, None);
+        if let Some(tls) = &listener.tls {
+            stream.secure(tls, Side::Listener, BATCH_BYTES).ok()?;
+            handshake.awaited = Awaited::Tls;
+        } else {
+            handshake.begin(&mut self.links.out);
+        }
+        // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
+        let mut link =
+            Link::new(Stage::Shaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
+        (link.listener, link.is_opening) = (Some(key), true);
+        let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
+        self.links.put(shared, link.index());
+        listener.opening += 1;
+        if listener.tls.is_some() {
+            self.queue_tls(shared, link.index());
+        }
+        self.openings.set(link.index(), (self.moment.watched.plus(OPENING_PATIENCE), link));
+        self.await_dialler(link.index());
+        Some(link.index())
+    }
+
+    /// Takes what has arrived on a link that is about to give way. Returns whether that was its dialler's next step.
+    fn goes_on(&mut self, shared: &mut Shared, (since, key): (WatchTime, Key)) -> bool {
+        if self.links.all[key.index()].is_securing() {
+            self.step_tls(shared, key.index());
+            // A long flight takes several steps, and a handshake has a bounded size.
+            if self.links.all.get(key).and_then(Link::stream).is_some_and(Stream::holds_input) {
+                return true;
+            }
+        } else {
+            self.step(shared, key.index());
+        }
+        self.links.all.get(key).is_none_or(|link| !link.is_opening || link.awaited_since != Some(since))
+    }
+
+    /// Ends the oldest link that is opening, unless what has arrived completes its handshake.
+    pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
+        let Some(((_, key), index)) = self.openings.first() else { return };
+        self.step(shared, index);
+        match self.links.all.get(key).filter(|link| link.is_opening) {
+            Some(Link { stage: Stage::Open(_), awaited_since: None, .. }) => {
+                // The caller has not read its first record yet.
+                self.openings.set(index, (self.moment.watched.plus(WATCH_STEP), key));
+            }
+            // The rest of a large first record is the caller's to read, and it has had its time, too.
+            Some(_) => self.end(shared, index, Failure::CutOff),
+            None => {}
+        }
+    }
+
+    /// Notes that the next step of a link's handshake is its dialler's. Bytes that complete no step do not count.
+    pub(super) fn await_dialler(&mut self, index: u32) {
+        let (now, key) = (self.moment.watched, self.links.all.key_at(index));
+        let link = &mut self.links.all[index];
+        let listener = link.listener.filter(|_| link.is_opening).and_then(|key| self.listeners.get_mut(key));
+        if let Some((listener, key)) = listener.zip(key) {
+            link.awaited_since = Some(now);
+            listener.awaited.set(index, (now, key));
+        }
+    }
+
+    /// Notes that the next step is this engine's.
+    pub(super) fn await_nobody(&mut self, index: u32) {
+        let link = &mut self.links.all[index];
+        link.awaited_since = None;
+        if let Some(listener) = link.listener.and_then(|key| self.listeners.get_mut(key)) {
+            listener.awaited.remove(index);
+        }
+    }
+
+    /// Frees the place of a link among the handshakes of its listener.
+    pub(super) fn opened(&mut self, shared: &mut Shared, index: u32) {
+        let link = &mut self.links.all[index];
+        if !mem::take(&mut link.is_opening) {
+            return;
+        }
+        self.openings.remove(index);
+        let Some(listener) = link.listener.and_then(|key| self.listeners.get_mut(key)) else { return };
+        listener.opening -= 1;
+        listener.awaited.remove(index);
+        link.frame_bytes_max = listener.frame_bytes_max;
+        if let Some(socket) = listener.socket().filter(|_| mem::take(&mut listener.is_full)) {
+            shared.acceptors.wake(socket);
+        }
+    }
+}

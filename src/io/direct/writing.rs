@@ -1,0 +1,137 @@
+//! Output that does not leave with a send: the batches of publishers, filters, and what a socket could not take at once.
+
+use super::link::{Link, Stage};
+use super::publisher::Publisher;
+use super::{Direct, key_of_listener};
+use crate::collections::slots::Key;
+use crate::io::error::SendRefused;
+use crate::io::lane::LaneId;
+use crate::io::shared::{Quota, Shared};
+
+impl Direct {
+    /// Returns whether the batch is full.
+    #[inline]
+    pub(in crate::io) fn publish(
+        &mut self,
+        shared: &mut Shared,
+        lane: LaneId,
+        topic: &[u8],
+        parts: &[&[u8]],
+        records: u32,
+    ) -> Result<bool, SendRefused> {
+        let key = key_of_listener(lane);
+        let listener = self.listeners.get_mut(key).filter(|listener| listener.socket().is_some());
+        let publisher =
+            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoLane)?;
+        let is_full = publisher.publish(&mut shared.pool, topic, parts, records);
+        if publisher.readers() > 0 && !std::mem::replace(&mut publisher.is_listed, true) {
+            self.unflushed.push(key);
+        }
+        Ok(is_full)
+    }
+
+    pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, lane: LaneId) {
+        if let Some(publisher) =
+            self.listeners.get_mut(key_of_listener(lane)).and_then(|it| it.publisher.as_mut())
+        {
+            publisher.empty_batch(shared, &mut self.links);
+        }
+    }
+
+    pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, LaneId(key): LaneId) {
+        if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_blocked()) {
+            shared.with_steps_of(usize::MAX, |shared| self.links.flush(shared, key.index()));
+        }
+    }
+
+    #[inline]
+    pub(in crate::io) fn has_output(&self) -> bool {
+        !(self.unflushed.is_empty() && self.links.writers.is_empty())
+    }
+
+    #[inline]
+    pub(in crate::io) fn has_new_output(&self) -> bool {
+        self.unflushed.new_entries() + self.links.writers.new_entries() > 0
+    }
+
+    /// Writes the new output as far as `quota` allows. The rest joins the output that waits.
+    #[inline]
+    pub(in crate::io) fn flush_new(&mut self, shared: &mut Shared, quota: Quota) {
+        while shared.allows(quota) {
+            if let Some(key) = self.unflushed.pop_new() {
+                self.write_batch(shared, key, quota);
+            } else if let Some(index) = self.links.writers.pop_new() {
+                self.write_link(shared, index);
+            } else {
+                return;
+            }
+        }
+        self.unflushed.begin_pass();
+        self.links.writers.begin_pass();
+    }
+
+    /// Writes the output that has waited longest, as far as `quota` allows.
+    pub(in crate::io) fn flush_old(&mut self, shared: &mut Shared, quota: Quota) {
+        while self.has_output() && shared.allows(quota) {
+            self.links.writers.begin_pass();
+            if let Some(index) = self.links.writers.pop() {
+                self.write_link(shared, index);
+            }
+            self.unflushed.begin_pass();
+            if let Some(key) = self.unflushed.pop() {
+                self.write_batch(shared, key, quota);
+            }
+        }
+        self.unflushed.begin_pass();
+        self.links.writers.begin_pass();
+    }
+
+    /// Returns how many subscribers and links have had their step, and how many wait for one.
+    pub(in crate::io) fn progress(&self) -> (u64, u64) {
+        let publishers = self.unflushed.iter().filter_map(|key| self.listeners.get(*key)?.publisher.as_ref());
+        (self.served, (publishers.map(Publisher::readers).sum::<usize>() + self.links.writers.len()) as u64)
+    }
+
+    fn write_batch(&mut self, shared: &mut Shared, key: Key, quota: Quota) {
+        let Some(publisher) = self.listeners.get_mut(key).and_then(|it| it.publisher.as_mut()) else {
+            return;
+        };
+        let before = publisher.readers();
+        publisher.flush(shared, &mut self.links, quota);
+        self.served += (before - publisher.readers()) as u64;
+        publisher.is_listed = publisher.readers() > 0;
+        if publisher.is_listed {
+            self.unflushed.push(key);
+        }
+    }
+
+    fn write_link(&mut self, shared: &mut Shared, index: u32) {
+        self.served += 1;
+        if !self.links.unlist_writer(index) {
+            return;
+        }
+        let link = &self.links.all[index];
+        match link.stage {
+            Stage::Open(_) | Stage::Spoiled(_) => {
+                let was_full = link.wants_room();
+                let has_room = self.drain(shared, index);
+                self.has_new_room |= was_full && has_room;
+            }
+            Stage::Subscribed => _ = self.drain(shared, index),
+            Stage::Closing { .. } => self.go_on_closing(shared, index),
+            Stage::Shaking(_) | Stage::Silent(_) | Stage::Ended => self.links.attend(index),
+        }
+    }
+
+    /// Writes what is queued on a link. Returns whether nothing is left.
+    pub(super) fn drain(&mut self, shared: &mut Shared, index: u32) -> bool {
+        let Link { listener, subscriber, .. } = self.links.all[index];
+        let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
+        let is_drained = match publisher.zip(subscriber) {
+            Some((publisher, number)) => publisher.drain(shared, &mut self.links, number),
+            None => self.links.flush(shared, index),
+        };
+        self.links.want_room(shared, index, !is_drained);
+        is_drained
+    }
+}

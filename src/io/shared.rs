@@ -1,0 +1,91 @@
+//! What lies beneath the lanes of both transports and beneath sessions: the poller, the listening sockets, the spare
+//! buffers, and the size of a step.
+
+use mio::Registry;
+
+use super::acceptor::Acceptors;
+use super::error::IoError;
+use super::poller::Poller;
+use crate::collections::pool::Pool;
+
+/// Under a strict budget, one step reads or writes about this much.
+pub(crate) const STEP_BYTES: usize = 64 << 10;
+/// A write takes about as long as so many more bytes in it.
+const WRITE_BYTES: usize = 16 << 10;
+
+/// So does a look at a queue, if it then writes nothing.
+pub(crate) const LOOK_BYTES: usize = 512;
+
+/// The end of what one step may write.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Quota(u64);
+
+pub(crate) struct Shared {
+    pub(super) poller: Poller,
+    pub(crate) acceptors: Acceptors,
+    pub(crate) pool: Pool,
+    /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
+    pub(crate) step_bytes: usize,
+    /// Whether a beacon waits for its writes. A subscriber's step then completes a message, because only that shows that its
+    /// publisher lives.
+    pub(crate) has_beacon: bool,
+    /// The cost of all writes so far, in bytes.
+    written: u64,
+}
+
+impl Shared {
+    pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
+        Ok(Self {
+            poller: Poller::new(is_strict)?,
+            acceptors: Acceptors::new(),
+            pool: Pool::default(),
+            step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
+            has_beacon: false,
+            written: 0,
+        })
+    }
+
+    #[inline]
+    pub(super) fn registry(&self) -> &Registry {
+        self.poller.registry()
+    }
+
+    /// Returns whether writing is under the budget.
+    #[inline]
+    pub(crate) fn is_strict(&self) -> bool {
+        self.step_bytes != usize::MAX
+    }
+
+    /// Does `work` with steps of at least so many bytes.
+    #[inline]
+    pub(super) fn with_steps_of<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.step_bytes;
+        self.step_bytes = before.max(bytes);
+        let result = work(self);
+        self.step_bytes = before;
+        result
+    }
+
+    /// Begins a step.
+    #[inline]
+    pub(crate) fn quota(&self) -> Quota {
+        Quota(self.written.saturating_add(self.step_bytes as u64))
+    }
+
+    /// Returns whether a step may begin another write.
+    #[inline]
+    pub(crate) fn allows(&self, quota: Quota) -> bool {
+        self.written < quota.0
+    }
+
+    #[inline]
+    pub(crate) fn count_write(&mut self, bytes: usize) {
+        self.count_work(WRITE_BYTES + bytes);
+    }
+
+    /// Counts other work of a step, which takes as long as writing so many bytes.
+    #[inline]
+    pub(crate) fn count_work(&mut self, bytes: usize) {
+        self.written += bytes as u64;
+    }
+}

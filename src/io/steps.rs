@@ -1,0 +1,140 @@
+//! The work that the direct transport leaves to turns, in steps. libzmq's threads do the same by themselves.
+
+use super::direct::Direct;
+use super::lane::LaneId;
+use super::shared::Quota;
+use super::transport::{Io, Lanes};
+use crate::clock::{ClockTime, Moment, RealTime};
+use crate::collections::slots::Key;
+
+/// Evaluates an expression if the direct transport runs.
+macro_rules! on_direct {
+    ($io:ident, $lanes:ident => $call:expr) => {
+        if let Lanes::Direct($lanes) = &mut $io.lanes {
+            $call;
+        }
+    };
+}
+
+impl Io {
+    #[inline]
+    pub(crate) fn begin_turn(&mut self, moment: &Moment) {
+        on_direct!(self, lanes => lanes.begin_turn(moment));
+    }
+
+    /// Lets the listener with this key accept one connection.
+    pub(crate) fn accept(&mut self, listener: Key) {
+        on_direct!(self, lanes => lanes.accept(&mut self.shared, listener));
+    }
+
+    /// Lets the kernel refuse further connections to a listener that is about to close. Otherwise the clients that dial again
+    /// would wait at its port, and its close would reset them all in one call.
+    pub(crate) fn shut_port(&mut self, lane: LaneId) {
+        on_direct!(self, lanes => lanes.shut_port(&mut self.shared, lane));
+    }
+
+    /// Takes a step of the handshake of TLS on the link with this key.
+    pub(crate) fn shake_tls(&mut self, link: Key) {
+        on_direct!(self, lanes => lanes.shake_tls(&mut self.shared, link));
+    }
+
+    /// Begins the turn's work for listeners: the time limits of handshakes, and the subscribers of publishers.
+    #[inline]
+    pub(crate) fn begin_tending(&mut self) {
+        on_direct!(self, lanes => lanes.begin_tending());
+    }
+
+    #[inline]
+    pub(crate) fn has_tending(&self) -> bool {
+        self.own().is_some_and(Direct::has_tending)
+    }
+
+    pub(crate) fn tend(&mut self) {
+        on_direct!(self, lanes => lanes.tend(&mut self.shared));
+    }
+
+    /// Returns when that work needs a turn.
+    #[inline]
+    pub(crate) fn watch_at(&self) -> Option<ClockTime> {
+        self.own()?.watch_at()
+    }
+
+    /// Returns when the time of the first closed lane is over.
+    #[inline]
+    pub(crate) fn closes_at(&self) -> Option<RealTime> {
+        self.own()?.closes_at()
+    }
+
+    /// Ends that lane.
+    pub(crate) fn end_overdue(&mut self) {
+        on_direct!(self, lanes => lanes.end_overdue(&mut self.shared));
+    }
+
+    /// Returns whether a closed listener may have handshakes or subscribers that are still to be closed.
+    #[inline]
+    pub(crate) fn is_closing_listeners(&self) -> bool {
+        self.own().is_some_and(Direct::is_closing_listeners)
+    }
+
+    pub(crate) fn close_some(&mut self) {
+        on_direct!(self, lanes => lanes.close_some(&mut self.shared));
+    }
+
+    /// Lets those steps write what the subscribers of a closed publisher take then, drop the rest, and close their sockets.
+    /// Returns whether there are any.
+    pub(crate) fn give_up(&mut self, lane: LaneId) -> bool {
+        self.own_mut().is_some_and(|lanes| lanes.give_up(lane))
+    }
+
+    /// Returns whether published records, filters or the rest of a message wait for a write.
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        self.own().is_some_and(Direct::has_output)
+    }
+
+    /// Returns whether any of them have come since the last flush.
+    #[inline]
+    pub(crate) fn has_new_output(&self) -> bool {
+        self.own().is_some_and(Direct::has_new_output)
+    }
+
+    #[inline]
+    pub(crate) fn flush_new(&mut self, quota: Quota) {
+        on_direct!(self, lanes => lanes.flush_new(&mut self.shared, quota));
+    }
+
+    pub(crate) fn flush_old(&mut self, quota: Quota) {
+        on_direct!(self, lanes => lanes.flush_old(&mut self.shared, quota));
+    }
+
+    /// Returns how many such writes there were, and how many wait.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        self.own().map_or((0, 0), Direct::progress)
+    }
+
+    /// Writes or queues all that a publisher has gathered.
+    pub(crate) fn empty_batch(&mut self, lane: LaneId) {
+        on_direct!(self, lanes => lanes.empty_batch(&mut self.shared, lane));
+    }
+
+    /// Writes the rest of a lane's message now, if that waits only for its steps.
+    pub(crate) fn hurry(&mut self, lane: LaneId) {
+        on_direct!(self, lanes => lanes.hurry(&mut self.shared, lane));
+    }
+
+    /// Returns whether a lane that had refused a record takes records again, since [`Io::forget_new_room`].
+    #[inline]
+    pub(crate) fn has_new_room(&self) -> bool {
+        self.own().is_some_and(|lanes| lanes.has_new_room)
+    }
+
+    #[inline]
+    pub(crate) fn forget_new_room(&mut self) {
+        on_direct!(self, lanes => lanes.has_new_room = false);
+    }
+
+    /// Returns whether a send on this lane is sure to be refused until that happens.
+    pub(crate) fn is_full(&self, lane: LaneId) -> bool {
+        self.own().is_some_and(|lanes| lanes.is_full(lane))
+    }
+}

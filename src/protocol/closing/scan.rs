@@ -1,0 +1,117 @@
+//! The scan over all connections. A call that concerns many of them changes only their topology or their intents. The scan
+//! then brings each connection up to date, in steps. A connection whose record is handled first is not left behind.
+
+use super::{confirmed_close, teardown};
+use crate::collections::worklist::SCANNED_MAX;
+use crate::liveness::PEER_DEADLINE;
+use crate::protocol::handshake::mesh;
+use crate::protocol::{lifecycle, notices};
+use crate::state::Core;
+use crate::state::connection::Connection;
+use crate::state::connection::phase::Phase;
+use crate::state::dial::intents::IntentPhase;
+use crate::state::ends::Stopping;
+use crate::state::host::Handlers;
+use crate::state::ids::ConnectionIx;
+use crate::state::peer::LostReason;
+use crate::state::schedule::ITEMS_PER_STEP;
+
+/// Under a strict budget, a call takes so many steps of its scan.
+const STEPS_PER_CALL: usize = 4;
+
+/// Goes on to the next connection that is not up to date.
+pub(crate) fn step(core: &mut Core) {
+    for _ in 0..SCANNED_MAX {
+        if core
+            .ends
+            .scan
+            .next()
+            .is_none_or(|index| follow(core, ConnectionIx::of_number(index), ITEMS_PER_STEP))
+        {
+            return;
+        }
+    }
+}
+
+/// Ends a call of the host that has begun a scan: takes it to its end, or under a strict budget a few steps.
+pub(crate) fn after_call(core: &mut Core) {
+    if core.io.shared.is_strict() {
+        return (0..STEPS_PER_CALL).for_each(|_| step(core));
+    }
+    while let Some(index) = core.ends.scan.next() {
+        follow(core, ConnectionIx::of_number(index), usize::MAX);
+    }
+}
+
+/// Begins to make the connections ready that have waited until this host had prepared its handlers. Only a turn may do
+/// this, because the deadline and the first probe of a connection start at the turn's time.
+#[inline]
+pub(crate) fn open_prepared(core: &mut Core) {
+    if core.host.handlers == Handlers::JustPrepared {
+        core.host.handlers = Handlers::Prepared;
+        core.ends.scan.begin(core.table.end());
+    }
+}
+
+/// Brings a connection and its partner up to date before one of its records is handled.
+#[cold]
+pub(crate) fn catch_up(core: &mut Core, index: ConnectionIx) {
+    for lane in core.table.pair(index) {
+        if core.table.get(lane).is_some_and(|it| it.may_bring_work() || it.intent().is_some()) {
+            follow(core, lane, ITEMS_PER_STEP);
+        }
+    }
+}
+
+/// Brings one connection up to date. Returns whether it was not.
+fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
+    let Some(connection) = core.table.get(index) else { return false };
+    if let Some(stopping) = core.ends.stopping(connection.topology) {
+        return stop(core, index, stopping, requests_max);
+    }
+    let is_retired = connection
+        .intent()
+        .map(|intent| core.table.intent(intent))
+        .is_some_and(|intent| intent.phase == IntentPhase::Retired && intent.connection == Some(index))
+        && connection.confirmed_close.is_none()
+        && !matches!(connection.phase(), Phase::Closing(_));
+    let opens = core.host.handlers == Handlers::Prepared && connection.waits_for_host();
+    let has_changed = notices::follow(core, index);
+    if is_retired {
+        let_finish(core, index);
+    } else if opens
+        && core.table.get(index).is_some_and(Connection::waits_for_host)
+        && lifecycle::opened(core, index)
+    {
+        mesh::became_ready(core, index);
+    }
+    has_changed || is_retired || opens
+}
+
+/// Ends new calls on a connection. Its pending requests and queued records get time to finish.
+pub(crate) fn let_finish(core: &mut Core, index: ConnectionIx) {
+    confirmed_close::begin(core, index, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
+}
+
+/// Begins to close a connection of a topology that has stopped, or removes it if its listener is about to close.
+fn stop(core: &mut Core, index: ConnectionIx, stopping: Stopping, requests_max: usize) -> bool {
+    let Some(connection) = core.table.get(index) else { return false };
+    let (phase, Stopping { reason, until, .. }) = (connection.phase(), stopping);
+    if stopping.is_confirmed {
+        let is_left = connection.route().is_some() && !matches!(phase, Phase::Closing(_));
+        if is_left {
+            teardown::remove_accepted(core, index);
+        }
+        return is_left;
+    }
+    let is_closing =
+        connection.confirmed_close.is_some_and(|close| close.reason == reason && close.until <= until);
+    if is_closing || phase == Phase::Fenced || core.table.application_lane_of(index) != index {
+        return false;
+    }
+    confirmed_close::end_requests(core, index, requests_max);
+    if !matches!(phase, Phase::Closing(_)) {
+        confirmed_close::begin(core, index, reason, until);
+    }
+    true
+}

@@ -1,0 +1,103 @@
+//! Peers come before the budget. No processor writes to a hundred sockets in 100 µs.
+
+use std::io::Read;
+use std::net::TcpStream;
+
+use wakeful::{OwnedEvent, Report};
+use wakeful_testkit::raw::{ACK, Raw, channel_request, probe};
+use wakeful_testkit::steps::{lost, next_token};
+use wakeful_testkit::{CHANNEL, Node, arrive, ms, s, settle};
+
+use super::{crowded, hasty};
+use crate::sessions::kit::{PING, Rig, listener, unless_blocked};
+
+const MANY: usize = 100;
+
+/// Checks that a turn leaves work that has just fallen due, and that the turn 450 ms later does it all. `done` counts
+/// what was done since the last count.
+#[track_caller]
+fn catches_up(node: &mut Node, mut done: impl FnMut() -> usize) {
+    let mut turn = |gap| {
+        let Report { was_overdue, .. } = node.pass(gap);
+        arrive();
+        (was_overdue, done())
+    };
+    let [first, second] = [ms(0), ms(450)].map(&mut turn);
+    assert!(!first.0 && first.1 < MANY && second.0, "{first:?}, {second:?}");
+    assert_eq!(first.1 + second.1, MANY);
+    assert_eq!(node.engine.snapshot().counters.turns_overdue, 1);
+    assert!(node.engine.metrics().to_string().contains("\nwakeful_turns_overdue_total 1\n"));
+}
+
+/// Lets time pass in which nothing falls due. The next turn has not come yet.
+fn idle(node: &mut Node, seconds: u64) {
+    for _ in 1..seconds {
+        let _ = node.pass(s(1));
+    }
+    node.now += s(1);
+}
+
+#[test]
+fn no_probe_waits_500_ms_for_the_budget() {
+    let (mut node, mut clients) = crowded(hasty(true), MANY);
+    idle(&mut node, 5);
+    catches_up(&mut node, || clients.iter_mut().map(|client| client.probes().len()).sum());
+}
+
+#[test]
+fn no_ping_waits_500_ms_for_the_budget() {
+    let mut rig = Rig::on(Node::of(hasty(true).build().unwrap()), listener().heartbeat(s(5), s(60)));
+    let clients: Vec<_> = (0..MANY).map(|_| rig.open().0).collect();
+    idle(&mut rig.node, 5);
+    let read = |mut socket: &TcpStream| unless_blocked(socket.read(&mut [0; 64]));
+    catches_up(&mut rig.node, || clients.iter().filter(|socket| read(socket) == Some(PING.len())).count());
+}
+
+#[test]
+fn no_probe_of_a_peer_with_flow_control_waits_500_ms_to_be_read() {
+    let (mut node, at) = super::serving(hasty(true));
+    let mut clients: Vec<Raw> = (0..MANY)
+        .map(|number| {
+            let mut client = Raw::client(&number.to_string(), &at);
+            client.admission.extensions = vec![2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0];
+            client.greet(&mut node);
+            client
+        })
+        .collect();
+    settle(&mut [&mut node]);
+    for client in &mut clients {
+        client.taken(ACK);
+        client.send(&probe(77), &[]);
+    }
+    arrive();
+    catches_up(&mut node, || clients.iter_mut().filter_map(|client| client.got(ACK)).count());
+}
+
+#[test]
+fn no_verdict_waits_500_ms_for_the_budget() {
+    let (mut node, _clients) = crowded(hasty(true), MANY);
+    for _ in 0..149 {
+        let _ = node.pass(ms(100));
+    }
+    settle(&mut [&mut node]);
+    assert_eq!(lost(&node.inbox.events), []);
+    // A verdict follows the first look, the third probe and the second look, and each may wait.
+    for gap in [50, 450].repeat(3) {
+        let _ = node.pass(ms(gap));
+    }
+    assert_eq!(node.ready_peers(), 0);
+    settle(&mut [&mut node]);
+    assert_eq!(node.events().iter().filter(|event| matches!(event, OwnedEvent::Lost { .. })).count(), MANY);
+}
+
+#[test]
+fn no_stop_comes_500_ms_after_the_deadline_of_its_drain() {
+    let (mut node, clients) = crowded(hasty(true), MANY);
+    clients[0].send(&channel_request(1, CHANNEL), &[b"?"]);
+    let _owed = next_token(&mut [&mut node]);
+    node.engine.drain(node.now + s(1)).unwrap();
+    assert!(!node.pass(s(1)).was_overdue && node.pass(ms(450)).was_overdue);
+    let events = node.events();
+    assert_eq!(lost(&events).len(), MANY);
+    assert!(matches!(events.last(), Some(OwnedEvent::Stopped { .. })));
+}

@@ -1,0 +1,89 @@
+//! Work in steps: what a turn without time does, and that no kind of work starves another.
+
+use std::net::TcpStream;
+
+use wakeful::{Event, LostReason, Outbox, OwnedEvent, Transport};
+use wakeful_testkit::steps::{lost, texts};
+use wakeful_testkit::{Node, Watchdog, arrive, ms, s, transport, until};
+
+use super::{CROWD, besieged, builder, crowded, hasty};
+use crate::sessions::kit::{Rig, listener};
+
+fn silent(node: &Node) -> usize {
+    node.engine.snapshot().silent
+}
+
+#[test]
+fn a_turn_without_time_accepts_eight_connections_or_under_a_strict_budget_one() {
+    transport::pin(Transport::Direct);
+    for (is_strict, count) in [(false, 8), (true, 1)] {
+        let (mut node, _strangers) = besieged(builder(is_strict), CROWD);
+        let mut rig = Rig::on(Node::of(builder(is_strict).build().unwrap()), listener());
+        rig.is_quiet();
+        let _clients: Vec<TcpStream> = (0..CROWD).map(|_| rig.connect()).collect();
+        arrive();
+        assert!(node.least_turn().work_left && rig.node.least_turn().work_left);
+        assert_eq!((silent(&node), rig.node.engine.snapshot().sessions.len()), (count, count));
+        until(&mut [&mut node, &mut rig.node], "all are accepted", |nodes| {
+            silent(nodes[0]) == CROWD && nodes[1].engine.snapshot().sessions.len() == CROWD
+        });
+    }
+}
+
+#[test]
+fn a_host_that_turns_rarely_accepts_a_crowd_beyond_its_budget() {
+    transport::pin(Transport::Direct);
+    let (mut node, _strangers) = besieged(hasty(false), 120);
+    arrive();
+    for _ in 0..2 {
+        let _ = node.pass(ms(500));
+    }
+    assert_eq!(silent(&node), 120);
+}
+
+#[test]
+fn a_flood_that_uses_up_each_budget_starves_no_probe_and_no_end() {
+    let (mut node, mut clients) = crowded(hasty(true), 3);
+    let peers = node.engine.snapshot().connections;
+
+    assert!(node.engine.close(peers[2].peer.connection()));
+    node.now += s(5);
+    let mut is_lost = false;
+    for _ in 0..30 {
+        clients[0].message("flood");
+        arrive();
+        let _ = node.engine.turn_at(node.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
+            Event::Message { .. } => std::thread::sleep(ms(1)),
+
+            Event::Lost { reason, .. } => is_lost = reason == LostReason::Closed,
+            _ => {}
+        });
+    }
+    assert!(is_lost && clients[1].probes().len() == 1);
+    assert_eq!(node.engine.snapshot().counters.turns_overdue, 0);
+}
+
+#[test]
+fn turns_without_time_deliver_the_last_messages_of_a_crowd_before_its_ends() {
+    for is_strict in [false, true] {
+        let (mut node, mut clients) = crowded(builder(is_strict), CROWD);
+        for client in &clients {
+            client.message("last");
+        }
+        arrive();
+        clients.iter_mut().for_each(wakeful_testkit::raw::Raw::kill);
+        let watchdog = Watchdog::new();
+        while lost(&node.inbox.events).len() < CROWD {
+            let _ = node.least_turn();
+            watchdog.check("all ends");
+        }
+        let events = node.events();
+        assert_eq!(texts(&events).len(), CROWD);
+        for (at, event) in events.iter().enumerate() {
+            if let OwnedEvent::Lost { peer: gone, .. } = event {
+                let is_its = |it: &OwnedEvent| matches!(it, OwnedEvent::Message { peer, .. } if peer.rid() == gone.rid());
+                assert!(events[..at].iter().any(is_its));
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Calls that reach many peers, with and without a strict budget.
+
+use std::io::Read;
+use std::net::TcpStream;
+
+use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Subscriber, Transport, Weight};
+use wakeful_testkit::fanout::{RawSubscriber, published, ticks};
+use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
+use wakeful_testkit::steps::{lost, next_token};
+use wakeful_testkit::{
+    CHANNEL, Node, Watchdog, any, any_path, arrive, channel, ms, s, settle, transport, until,
+};
+
+use super::{CROWD, builder, crowded};
+use crate::sessions::kit::{HI, Rig, listener, message, unless_blocked};
+
+/// Makes a call with each budget. `reached` counts the peers that have got it since the last count.
+fn reaches_all<P>(
+    scene: impl Fn(bool) -> (Node, P),
+    call: impl Fn(&mut Node, &P),
+    reached: impl Fn(&mut P) -> usize,
+) {
+    let count = |peers: &mut P| {
+        arrive();
+        reached(peers)
+    };
+    let (mut node, mut peers) = scene(false);
+    call(&mut node, &peers);
+    assert_eq!(count(&mut peers), CROWD);
+    let (mut node, mut peers) = scene(true);
+    for flushes in [true, false] {
+        call(&mut node, &peers);
+        let mut sum = count(&mut peers);
+        assert!((1..=8).contains(&sum) && node.engine.next_due().unwrap().at <= node.now, "{sum}");
+        if flushes {
+            node.engine.flush();
+            sum += count(&mut peers);
+        }
+        for _ in 0..3 * CROWD * usize::from(!flushes) {
+            let _ = node.least_turn();
+            let more = count(&mut peers);
+            assert!(more <= 8, "{more}");
+            sum += more;
+        }
+        assert_eq!(sum, CROWD);
+    }
+}
+
+fn updated(clients: &mut [Raw]) -> usize {
+    clients.iter_mut().filter_map(|client| client.got(UPDATE)).count()
+}
+
+#[test]
+fn a_new_weight_reaches_a_few_clients_at_once_and_the_others_with_turns_or_a_flush() {
+    let weight = std::cell::Cell::new(1);
+    reaches_all(
+        |is_strict| crowded(builder(is_strict), CROWD),
+        |node, _| {
+            assert!(
+                node.engine.set_weight(&channel(), Weight::new(weight.replace(weight.get() + 1)).unwrap())
+            );
+        },
+        |clients| updated(clients),
+    );
+}
+
+#[test]
+fn a_push_to_many_reaches_a_few_sessions_at_once_and_the_others_with_turns_or_a_flush() {
+    reaches_all(
+        |is_strict| {
+            let mut rig = Rig::on(Node::of(builder(is_strict).build().unwrap()), listener());
+            let clients: Vec<_> = (0..CROWD).map(|_| rig.open()).collect();
+            (rig.node, clients)
+        },
+        |node, clients| assert_eq!(node.engine.push_many(clients.iter().map(|it| it.1), HI), Ok(CROWD)),
+        |clients| {
+            let read = |mut socket: &TcpStream| unless_blocked(socket.read(&mut [0; 64]));
+            clients.iter().filter(|it| read(&it.0) == Some(message(b"hi").len())).count()
+        },
+    );
+}
+
+#[test]
+fn a_record_reaches_a_few_subscribers_at_once_and_the_others_with_turns_or_a_flush() {
+    transport::pin(Transport::Direct);
+    reaches_all(
+        |is_strict| {
+            let mut node = Node::of(builder(is_strict).build().unwrap());
+            let at =
+                (&node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap()).try_into().unwrap();
+            let subscribers: Vec<_> = (0..CROWD).map(|_| RawSubscriber::new(&at, &[b"t"], 100)).collect();
+            until(&mut [&mut node], "all filters", |nodes| {
+                nodes[0].engine.reach(&ticks(), b"t").is_some_and(|reach| reach.subscribers == CROWD)
+            });
+            settle(&mut [&mut node]);
+            (node, subscribers)
+        },
+        |node, _| node.engine.publish(&ticks(), b"t", &[b"1"]).unwrap(),
+        |subscribers| subscribers.iter().filter_map(RawSubscriber::take).count(),
+    );
+}
+
+#[test]
+fn a_call_that_waits_for_its_step_keeps_its_place_before_later_ones() {
+    let (mut node, mut clients) = crowded(builder(true), CROWD);
+    clients[CROWD - 1].send(&channel_request(1, CHANNEL), &[b"?"]);
+    let token = next_token(&mut [&mut node]);
+    assert!(node.engine.set_weight(&channel(), Weight::new(7).unwrap()));
+    node.engine.reply(token, &[b"later"]).unwrap();
+    let first =
+        clients[CROWD - 1].wait_for(&mut node, "a record", |it| [UPDATE, REPLY].contains(&it.command()));
+    assert_eq!(first.command(), UPDATE);
+
+    let mut rig = Rig::on(Node::of(builder(true).build().unwrap()), listener());
+    let clients: Vec<_> = (0..CROWD).map(|_| rig.open()).collect();
+    assert_eq!(rig.node.engine.push_many(clients.iter().map(|it| it.1), HI), Ok(CROWD));
+    rig.node.engine.push(clients[CROWD - 1].1, Packet::new("m", b"later")).unwrap();
+    rig.sends(&clients[CROWD - 1].0, &[message(b"hi"), message(b"later")].concat());
+}
+
+#[test]
+fn a_drain_takes_effect_at_once_and_ends_in_turns_without_time() {
+    let (mut node, mut clients) = crowded(builder(true), CROWD);
+    node.engine.drain(node.now + s(1)).unwrap();
+    clients[CROWD - 1].send(&channel_request(1, CHANNEL), &[b"?"]);
+    arrive();
+    let at_once = updated(&mut clients);
+    assert!((1..=8).contains(&at_once), "{at_once}");
+    // These clients never close, so the drain runs to its deadline.
+    let (watchdog, mut turns) = (Watchdog::new(), 0);
+    while node.least_turn().work_left {
+        watchdog.check("all clients are told");
+    }
+    arrive();
+    assert_eq!(at_once + updated(&mut clients), CROWD);
+    assert!(clients[CROWD - 1].got(REPLY).is_some(), "the engine has declined the request");
+    node.now += s(1);
+    let _ = node.engine.turn_at(node.now, &mut node.inbox);
+    while !matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })) {
+        let _ = node.least_turn();
+        turns += 1;
+        watchdog.check(format_args!("the stop, after {turns} turns"));
+    }
+    assert_eq!(lost(&node.events()).len(), CROWD);
+}
+
+/// Returns a publisher that has written one step of a large record, and its subscribers.
+fn in_a_large_record() -> (Node, Vec<Node>) {
+    transport::pin(Transport::Direct);
+    let mut node = Node::of(builder(true).build().unwrap());
+    let at: Endpoint =
+        (&node.engine.bind_publisher(Publisher::new(ticks(), any_path())).unwrap()).try_into().unwrap();
+    let mut subscribers: Vec<Node> = (0..4).map(|_| Node::new()).collect();
+    for subscriber in &mut subscribers {
+        subscriber.engine.subscribe(Subscriber::new(ticks()).publisher(at.clone()).filter(b"t")).unwrap();
+    }
+    settle(&mut subscribers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
+    node.engine.publish(&ticks(), b"t", &[&vec![7; 180_000]]).unwrap();
+    (node, subscribers)
+}
+
+fn records(subscribers: &mut [Node]) -> usize {
+    settle(&mut subscribers.iter_mut().collect::<Vec<_>>());
+    subscribers.iter().map(|it| published(&it.inbox.events).len()).sum()
+}
+
+#[test]
+fn a_beacon_lets_each_subscriber_complete_the_record_before_it_in_one_step() {
+    let (mut node, mut subscribers) = in_a_large_record();
+    node.engine.send_beacon(&ticks()).unwrap();
+    for _ in 0..subscribers.len() {
+        let _ = node.least_turn();
+    }
+    assert_eq!(records(&mut subscribers), 4);
+}
+
+#[test]
+fn the_deadline_of_a_drain_drops_nothing_that_has_waited_only_for_the_budget() {
+    let (mut node, mut subscribers) = in_a_large_record();
+    node.engine.drain(node.now + ms(1)).unwrap();
+    node.now += ms(1);
+    until(&mut [&mut node], "the stop", |nodes| {
+        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
+    });
+    assert_eq!((records(&mut subscribers), node.engine.snapshot().counters.published_dropped), (4, 0));
+}
