@@ -25,7 +25,7 @@ const STEPS: u32 = 5 * 60;
 const PLAYERS: usize = 8;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut engine = EngineBuilder::new().build()?;
+    let mut engine = EngineBuilder::new().strict_budget(true).build()?;
     let bound = engine.serve(Server::new(
         ChannelName::new("world")?,
         Rid::new("game")?,
@@ -110,7 +110,7 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
     let world = ChannelName::new("world")?;
     let mut players = Vec::new();
     for number in 1..=PLAYERS {
-        let mut engine = EngineBuilder::new().build()?;
+        let mut engine = EngineBuilder::new().strict_budget(true).build()?;
         let rid = Rid::new(format!("player-{number}"))?;
         engine.connect(Client::new(world.clone(), rid).server(endpoint.clone()))?;
         players.push((engine, Inbox::default()));

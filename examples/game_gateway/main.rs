@@ -109,7 +109,7 @@ fn main() -> Result<()> {
         signal_hook::flag::register(signal, is_interrupted.clone())?;
     }
     let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?, &flags);
-    let mut engine = EngineBuilder::new().build()?;
+    let mut engine = EngineBuilder::new().strict_budget(true).build()?;
     let accounts = start_accounts(gateway.mesh.clone(), gateway.accounts.clone())?;
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
     let begun = Instant::now();

@@ -496,6 +496,8 @@ typedef struct wakeful_counters {
     uint64_t published_dropped;
     // Accepted connections whose stalled handshake gave way to a newer one.
     uint64_t evictions;
+    // Turns that exceeded their budget, because work for peers had waited too long.
+    uint64_t turns_overdue;
 } wakeful_counters;
 
 // What is known of sent messages. If both numbers are 0, the peers have handled all.
@@ -550,7 +552,7 @@ typedef struct wakeful_config {
     uint64_t share_bytes_max;
     // How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     uint64_t share_time_max;
-    // How long one turn receives. Default 2 ms; 100 us to 100 ms.
+    // The budget of `wakeful_turn`, with the host's callback. Default 2 ms; 100 us to 100 ms.
     uint64_t receiving_time_max;
     // What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     uint64_t pause_bytes_max;
@@ -580,10 +582,16 @@ typedef struct wakeful_config {
     uint32_t transport;
     // 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     uint32_t deferred_flush;
-    // How long one turn works on handshakes of TLS. Default 2 ms; 100 us to 100 ms.
+    // Added to that budget while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
     uint64_t tls_time_max;
     // Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
     const struct wakeful_tls *tls;
+    // 1 if writing counts against the budget of a turn, too. A call that reaches many peers then writes to a few, and
+    // leaves the rest to the turns or to `wakeful_flush`.
+    uint32_t strict_budget;
+    // Makes room for so many peers and their file descriptors, so that no turn pauses while a table grows.
+    // Default none; 1 to 1,000,000.
+    uint32_t reserve_connections;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -678,6 +686,8 @@ typedef struct wakeful_report {
     // While the host relocates or drains: the replies that it owes, and the requests for which it waits.
     uint64_t unfinished_replies;
     uint64_t unfinished_requests;
+    // 1 if the turn exceeded its budget, because a probe, a ping, a verdict or a peer's input had waited too long.
+    uint64_t was_overdue;
 } wakeful_report;
 
 // Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts

@@ -75,6 +75,8 @@ pub struct wakeful_counters {
     pub published_dropped: u64,
     /// Accepted connections whose stalled handshake gave way to a newer one.
     pub evictions: u64,
+    /// Turns that exceeded their budget, because work for peers had waited too long.
+    pub turns_overdue: u64,
 }
 
 // SAFETY: Numbers after the size, without padding.
@@ -161,6 +163,7 @@ pub unsafe extern "C" fn wakeful_read_counters(
             unhandled: found.unhandled,
             published_dropped: found.published_dropped,
             evictions: found.evictions,
+            turns_overdue: found.turns_overdue,
         });
         Ok(())
     })

@@ -32,7 +32,7 @@ pub struct wakeful_config {
     pub share_bytes_max: u64,
     /// How long one turn spends on one connection, with the host's callback. Default 250 us; 50 us to 10 ms.
     pub share_time_max: u64,
-    /// How long one turn receives. Default 2 ms; 100 us to 100 ms.
+    /// The budget of `wakeful_turn`, with the host's callback. Default 2 ms; 100 us to 100 ms.
     pub receiving_time_max: u64,
     /// What one socket holds of peers without flow control while the host is paused. Default 64 MiB; 64 KiB to 4 GiB.
     pub pause_bytes_max: u64,
@@ -62,10 +62,16 @@ pub struct wakeful_config {
     pub transport: u32,
     /// 1 if calls between turns wait for the next turn, wait or `wakeful_flush`, so that they share a frame.
     pub deferred_flush: u32,
-    /// How long one turn works on handshakes of TLS. Default 2 ms; 100 us to 100 ms.
+    /// Added to that budget while handshakes of TLS wait. Default 2 ms; 100 us to 100 ms.
     pub tls_time_max: u64,
     /// Puts each registration without a `tls` of its own under TLS, except those of sessions. It may be null.
     pub tls: *const wakeful_tls,
+    /// 1 if writing counts against the budget of a turn, too. A call that reaches many peers then writes to a few, and
+    /// leaves the rest to the turns or to `wakeful_flush`.
+    pub strict_budget: u32,
+    /// Makes room for so many peers and their file descriptors, so that no turn pauses while a table grows.
+    /// Default none; 1 to 1,000,000.
+    pub reserve_connections: u32,
 }
 
 /// What a turn has done.
@@ -82,6 +88,8 @@ pub struct wakeful_report {
     /// While the host relocates or drains: the replies that it owes, and the requests for which it waits.
     pub unfinished_replies: u64,
     pub unfinished_requests: u64,
+    /// 1 if the turn exceeded its budget, because a probe, a ping, a verdict or a peer's input had waited too long.
+    pub was_overdue: u64,
 }
 
 // SAFETY: Numbers and a raw pointer after the size, without padding.
@@ -108,6 +116,8 @@ impl wakeful_config {
             WAKEFUL_TRANSPORT_DIRECT => Transport::Direct,
             _ => return Err(invalid("config", "no transport has this number")),
         });
+        builder =
+            builder.strict_budget(self.strict_budget != 0).reserve_connections(self.reserve_connections);
         if self.window_bytes_max != 0 {
             builder = builder.window_bytes_max(self.window_bytes_max);
         }
@@ -221,6 +231,7 @@ unsafe fn run(
                 bytes: done.bytes,
                 unfinished_replies: unfinished.replies as u64,
                 unfinished_requests: unfinished.requests as u64,
+                was_overdue: done.was_overdue.into(),
             });
         }
         Ok(done.polled()?)

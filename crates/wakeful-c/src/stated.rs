@@ -17,8 +17,17 @@ use crate::status::WAKEFUL_ERROR_INVALID;
 
 const HEADER: &str = include_str!("../include/wakeful.h");
 /// Fields that are no amounts.
-const CHOICES: [&str; 8] =
-    ["size", "role", "flags", "object_role", "generation", "seed", "transport", "deferred_flush"];
+const CHOICES: [&str; 9] = [
+    "size",
+    "role",
+    "flags",
+    "object_role",
+    "generation",
+    "seed",
+    "transport",
+    "deferred_flush",
+    "strict_budget",
+];
 const DAY: u64 = 86_400_000_000_000;
 
 /// Returns the number fields of a struct in the header, each with its comment.
@@ -166,7 +175,7 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_an_engine() 
     let makers = settings! {
         config() => queue_frames_max published_records_max share_bytes_max share_time_max receiving_time_max
             pause_bytes_max pause_records_max snapshot_entries_max connections_max requests_max replies_max
-            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max;
+            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections;
     };
     check("wakeful_config", &makers);
 }

@@ -365,6 +365,23 @@ TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
     assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "order");
 }
 
+TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
+    auto config = sized<wakeful_config>();
+    config.strict_budget = 1;
+    config.reserve_connections = 10;
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), sized<wakeful_config>(), config);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    for (int count = 0; count < 3; ++count) OK(p.near.request(p.orders, "order", 1ns));
+    int completed = 0;
+    while (completed < 3) {
+        const int before = completed;
+        const auto report = p.near.turn_for(0ms, [&](const wakeful::Event& event) {
+            completed += event.kind == WAKEFUL_EVENT_UNANSWERED;
+        });
+        assert(completed <= before + 1 && report.was_overdue == 0 && (report.work_left == 1 || completed == 3));
+    }
+}
+
 TEST(a_deferred_reply_leaves_with_a_flush) {
     auto config = sized<wakeful_config>();
     config.deferred_flush = 1;

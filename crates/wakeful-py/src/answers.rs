@@ -67,13 +67,26 @@ impl Answer<'_> {
 }
 
 /// The answers that wait for room.
-#[derive(Default)]
 pub(crate) struct Unsent {
     answers: Vec<(w::ReplyToken, Kept, usize)>,
     bytes: usize,
+    /// Whether the engine has a strict budget.
+    pub(crate) is_strict: bool,
 }
 
 impl Unsent {
+    pub(crate) fn new(is_strict: bool) -> Self {
+        Self { answers: Vec::new(), bytes: 0, is_strict }
+    }
+
+    /// Sends the calls that were deferred. An engine with a strict budget defers none, and leaves what waits to its turns.
+    #[inline]
+    pub(crate) fn flush(&self, outbox: &mut w::Outbox<'_>) {
+        if !self.is_strict {
+            outbox.flush();
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.answers.len()
     }
@@ -109,7 +122,7 @@ impl Unsent {
         if let Err(refused) = self.send(&mut outbox, token, Answer::Decline(reason), usize::MAX) {
             outbox.forget(refused.token);
         }
-        outbox.flush();
+        self.flush(&mut outbox);
     }
 
     pub(crate) fn retry(&mut self, engine: &mut w::Engine) {
@@ -141,7 +154,7 @@ impl Unsent {
             }
             self.bytes -= bytes;
         }
-        outbox.flush();
+        self.flush(&mut outbox);
     }
 }
 

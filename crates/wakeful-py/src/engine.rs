@@ -91,7 +91,8 @@ impl BaseEngine {
     ) -> PyResult<()> {
         self.0.manage(py, |state| {
             change(&mut state.engine).map_err(errors::state)?;
-            state.engine.flush();
+            state.unsent.flush(&mut state.engine.outbox());
+            state.may_have_backlog |= state.unsent.is_strict;
             Ok(())
         })
     }
@@ -103,9 +104,12 @@ impl BaseEngine {
     #[pyo3(signature = (**options))]
     pub(crate) fn new(py: Python<'_>, options: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
         logs::follow_level(py)?;
-        let ((engine, inbox, has_thread), (abandon, abandoned)) =
+        let ((engine, inbox, has_thread, is_strict), (abandon, abandoned)) =
             (register::engine(Options::new(options)?)?, mpsc::channel());
-        Ok(Self(Shared::new(State::new(engine, inbox, abandoned), abandon, has_thread)?, OnceLock::new()))
+        Ok(Self(
+            Shared::new(State::new(engine, inbox, abandoned, is_strict), abandon, has_thread)?,
+            OnceLock::new(),
+        ))
     }
 
     /// Serves a channel. Returns the endpoint, with the actual port.

@@ -19,8 +19,8 @@ const WEIGHT: w::Weight = match w::Weight::new(100) {
     Err(_) => unreachable!(),
 };
 
-/// Returns the engine, its inbox, and whether it gets a thread.
-pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool)> {
+/// Returns the engine, its inbox, whether it gets a thread, and whether its budget is strict.
+pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, bool)> {
     let mut config = w::Config::default();
     macro_rules! configure {
         ($($field:ident),*) => {$(config.$field = options.take(stringify!($field))?.unwrap_or(config.$field);)*};
@@ -31,12 +31,15 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool)>
         connections_max,
         requests_max,
         replies_max,
-        retry_wait_max
+        retry_wait_max,
+        receiving_time_max
     );
     config.seed = options.take("seed")?;
     let transport = options.take("transport")?.unwrap_or_default();
-    let mut builder = w::Engine::builder(config).transport(transport).deferred_flush(true);
-    apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max);
+    let is_strict: bool = options.take("strict_budget")?.unwrap_or(false);
+    let mut builder =
+        w::Engine::builder(config).transport(transport).deferred_flush(!is_strict).strict_budget(is_strict);
+    apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     let bound = |name, default| match options.take(name)? {
         Some(0) => Err(errors::argument(name, "it must be at least 1")),
         given => Ok(given.unwrap_or(default)),
@@ -44,7 +47,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool)>
     let load = Load { records: bound("inbox_records_max", 1024)?, bytes: bound("inbox_bytes_max", 4 << 20)? };
     let has_thread = options.take("thread")?.unwrap_or(false);
     options.finish()?;
-    Ok((builder.build().map_err(errors::start)?, Inbox::new(load), has_thread))
+    Ok((builder.build().map_err(errors::start)?, Inbox::new(load), has_thread, is_strict))
 }
 
 /// Returns the given RID, or a random one.

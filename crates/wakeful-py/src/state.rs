@@ -64,12 +64,17 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(engine: w::Engine, inbox: Inbox, abandoned: Receiver<w::ReplyToken>) -> Self {
+    pub(crate) fn new(
+        engine: w::Engine,
+        inbox: Inbox,
+        abandoned: Receiver<w::ReplyToken>,
+        is_strict: bool,
+    ) -> Self {
         let now = now();
         Self {
             engine,
             inbox,
-            unsent: Unsent::default(),
+            unsent: Unsent::new(is_strict),
             abandoned,
             followers: HashMap::new(),
             lines: Vec::new(),
@@ -180,7 +185,7 @@ impl State {
         let is_near = now.saturating_duration_since(self.called_at) < BURST_GAP;
         self.burst = if is_near { self.burst.saturating_add(1) } else { 1 };
         self.called_at = now;
-        self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS;
+        self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS || self.unsent.is_strict;
         self.burst > BURST_CALLS
     }
 
@@ -194,7 +199,7 @@ impl State {
         let mut outbox = self.engine.outbox();
         let result = call(&mut outbox, &mut self.unsent);
         if !may_wait {
-            outbox.flush();
+            self.unsent.flush(&mut outbox);
             // The time of the system call is no gap between calls.
             self.called_at = now();
         }

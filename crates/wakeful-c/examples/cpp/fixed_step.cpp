@@ -13,7 +13,13 @@ struct World {
         int distance;
     };
 
-    wakeful::Engine engine;
+    static wakeful_config strict() {
+        auto config = wakeful::sized<wakeful_config>();
+        config.strict_budget = 1;
+        return config;
+    }
+
+    wakeful::Engine engine{strict()};
     std::vector<Move> moves;
     int position = 0;
     bool has_stopped = false;

@@ -55,6 +55,9 @@ class _EngineOptions(TypedDict, total=False):
     window_bytes_max: int
     window_budget_bytes: int
     spin_time_max: float
+    receiving_time_max: float
+    strict_budget: bool
+    reserve_connections: int
     seed: int | None
 
 @type_check_only
