@@ -103,7 +103,13 @@ impl Child {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).unwrap();
+        self.signaller()(signal);
+    }
+
+    /// Returns what sends signals to the process while it is borrowed otherwise.
+    pub fn signaller(&self) -> impl Fn(Signal) + use<> {
+        let id = Pid::from_child(&self.process);
+        move |signal| kill_process(id, signal).unwrap()
     }
 
     pub fn say(&mut self, command: &str) {

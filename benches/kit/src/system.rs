@@ -16,6 +16,11 @@ pub fn processor_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap()
 }
 
+/// Returns the processor time of this thread.
+pub fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
 /// Keeps the processor busy, as a handler with this cost does.
 pub fn spin(cost: Duration) {
     let begin = Instant::now();

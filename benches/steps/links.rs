@@ -1,0 +1,164 @@
+//! The scenes with clients, servers and subscribers.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use wakeful::{Client, Endpoint, Publisher, Weight};
+use wakeful_benchkit::engine::{PATIENCE, any_port, channel, listen, offer, rid};
+use wakeful_benchkit::options::full_or;
+use wakeful_benchkit::process::Child;
+use wakeful_benchkit::table::whole;
+
+use crate::host::Stepper;
+use crate::peers::large_bytes;
+
+/// Starts so many clients of the host. They have dialled when this returns.
+fn start_clients(host: &mut Stepper, role: &str, count: usize) -> Child {
+    let endpoint = listen(&mut host.engine);
+    let mut child = host.start(role, count, &endpoint);
+    child.line("started");
+    child
+}
+
+pub fn clients(host: &mut Stepper) {
+    let (count, channel) = (full_or(5_000, 3), channel());
+    let _child = start_clients(host, "clients", count);
+    host.row(format!("{} clients connect at once", whole(count)), |host| {
+        host.until(|it| it.seen.ready == count);
+        count
+    });
+    host.row("`set_weight`", |host| {
+        assert!(host.call(|engine| engine.set_weight(&channel, Weight::new(7).unwrap())));
+        count
+    });
+    sleep(full_or(Duration::from_secs(6), Duration::ZERO));
+    host.row("the host was 6 s late once", |host| {
+        host.pass(full_or(Duration::from_secs(1), Duration::ZERO));
+        count
+    });
+    let mut metrics = host.engine.metrics();
+    host.row("`metrics_into`", |host| {
+        host.call(|engine| engine.metrics_into(&mut metrics));
+        1
+    });
+
+    assert_eq!(host.seen.lost, 0);
+    host.row("the host drains", |host| {
+        host.call(|engine| engine.drain(Instant::now() + PATIENCE)).unwrap();
+        host.until(|it| it.seen.is_stopped);
+        count
+    });
+}
+
+pub fn killed(host: &mut Stepper) {
+    let count = full_or(5_000, 3);
+    let child = start_clients(host, "clients", count);
+    host.until(|it| it.seen.ready == count);
+    drop(child);
+    host.row("all clients are killed", |host| {
+        host.until(|it| it.seen.lost == count);
+        count
+    });
+}
+
+/// Starts so many servers, and registers a client without any.
+fn start_servers(host: &mut Stepper, count: usize) -> (Child, Vec<Endpoint>) {
+    let mut child = host.start("servers", count, "");
+    let endpoints = child.line("started").split(' ').map(|word| word.parse().unwrap()).collect();
+    host.engine.connect(Client::new(channel(), rid("host")).servers_later()).unwrap();
+    (child, endpoints)
+}
+
+pub fn requests(host: &mut Stepper) {
+    let (count, channel) = (full_or(60_000, 100), channel());
+    let (mut child, endpoints) = start_servers(host, 4);
+    host.engine.set_server_endpoints(&channel, &endpoints).unwrap();
+    host.until(|it| it.seen.ready == 4);
+    host.until_seen(&mut child, count, |host| {
+        let mut left = count;
+        host.until(|it| {
+            left -= offer(left.min(400), || it.engine.request(&channel, &[b"?"], PATIENCE));
+            left == 0
+        });
+    });
+    drop(child);
+    host.row(format!("four servers die with {} requests", whole(count)), |host| {
+        host.until(|it| it.seen.completed == count);
+        count
+    });
+}
+
+pub fn list(host: &mut Stepper) {
+    let (count, channel) = (full_or(2_000, 3), channel());
+    let (_child, endpoints) = start_servers(host, count);
+    host.row(format!("a list of {} servers is set, and cut to one", whole(count)), |host| {
+        host.call(|engine| engine.set_server_endpoints(&channel, &endpoints)).unwrap();
+        host.until(|it| it.seen.ready == count);
+        host.call(|engine| engine.set_server_endpoints(&channel, &endpoints[..1])).unwrap();
+        host.until(|it| it.seen.lost == count - 1);
+        count
+    });
+}
+
+pub fn large(host: &mut Stepper) {
+    let _child = start_clients(host, "large", 1);
+    host.row(format!("records of {} MiB arrive", large_bytes() >> 20), |host| {
+        host.until(|it| it.seen.messages >= 4);
+        host.seen.messages
+    });
+}
+
+pub fn flood(host: &mut Stepper) {
+    let count = full_or(50, 2);
+    let child = start_clients(host, "flooders", count);
+    host.until(|it| it.seen.ready == count && it.seen.messages > 0);
+    host.row(format!("{count} clients flood with 64 B"), |host| {
+        let before = host.seen.messages;
+        host.pass(full_or(Duration::from_secs(3), Duration::from_millis(20)));
+        child.signal(Signal::STOP);
+        host.until(|it| !it.step());
+        host.seen.messages - before
+    });
+}
+
+fn start_subscribers(host: &mut Stepper, count: usize) -> Child {
+    let publisher = Publisher::new(channel(), any_port()).report_subscribers();
+    let endpoint = host.engine.bind_publisher(publisher.queue_bytes_max(16 << 20, 16 << 10)).unwrap();
+    let mut child = host.start("subscribers", count, &endpoint.to_string());
+    host.until_said(&mut child, "started");
+    host.until(|it| it.seen.subscribers == count);
+    // A filter follows the handshake.
+    host.pass(full_or(Duration::from_secs(1), Duration::from_millis(200)));
+    child
+}
+
+pub fn publish(host: &mut Stepper) {
+    let (count, records, channel) = (full_or(1_000, 3), full_or(20, 1), channel());
+    let mut child = start_subscribers(host, count);
+    host.row(format!("one record is published to {} subscribers", whole(count)), |host| {
+        for _ in 0..records {
+            host.until_seen(&mut child, count, |it| {
+                it.call(|engine| engine.publish(&channel, b"price", &[&[7; 100]])).unwrap();
+            });
+        }
+        count * records
+    });
+}
+
+pub fn catch_up(host: &mut Stepper) {
+    let (count, records, channel) = (full_or(100, 2), full_or(1_000, 10), channel());
+    let mut child = start_subscribers(host, count);
+    host.row(format!("{count} subscribers catch up on 8 MB each"), |host| {
+        let signals = child.signaller();
+        host.until_seen(&mut child, count * records, |host| {
+            signals(Signal::STOP);
+            for _ in 0..records {
+                host.call(|engine| engine.publish(&channel, b"price", &[&[7; 8_000]])).unwrap();
+                host.step();
+            }
+            signals(Signal::CONT);
+        });
+        count * records
+    });
+}

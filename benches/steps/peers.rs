@@ -1,0 +1,125 @@
+//! The peers of the host: an engine for each on the direct transport, all on one thread of another process.
+
+use std::os::fd::AsRawFd;
+use std::sync::mpsc::TryRecvError;
+use std::time::{Duration, Instant};
+
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
+use wakeful::{
+    Client, Engine, EngineBuilder, Event, Server, SessionDialler, SessionEvent, Subscriber, Tls, Transport,
+    host_fn,
+};
+use wakeful_benchkit::engine::{any_port, channel, rid};
+use wakeful_benchkit::options::full_or;
+use wakeful_benchkit::process::{commands, say};
+
+/// How often the peers look at their due times and at the commands.
+const TICK: Duration = Duration::from_millis(5);
+
+pub fn large_bytes() -> usize {
+    full_or(64 << 20, 1 << 20)
+}
+
+pub fn play(role: &[&str]) {
+    let [role, count, endpoint, pems] = *role else { unreachable!() };
+    let tls = pems.replace('~', "\n").split_once('#').map(|(authority, own)| {
+        let (chain, key) = own.split_once('#').unwrap();
+        Tls::new().authorities(authority).unwrap().certificate(chain, key).unwrap()
+    });
+    let (mut engines, mut endpoints) = (Vec::new(), Vec::new());
+    for number in 0..count.parse().unwrap() {
+        let builder = EngineBuilder::new().transport(Transport::Direct);
+        let mut engine = tls.iter().cloned().fold(builder, EngineBuilder::tls).build().unwrap();
+        let name = format!("peer-{number}");
+        match role {
+            "servers" => {
+                endpoints
+                    .push(engine.serve(Server::new(channel(), rid(&name), any_port())).unwrap().to_string());
+            }
+            "subscribers" => {
+                let subscriber = Subscriber::new(channel()).publisher(endpoint.parse().unwrap());
+                engine.subscribe(subscriber.filter(b"")).unwrap();
+            }
+            "sessions" => {
+                let dialler = SessionDialler::new(channel(), endpoint.parse().unwrap());
+                // They only answer the host's pings.
+                let dialler = dialler.heartbeat(Duration::from_secs(3_600), Duration::from_secs(7_200));
+                engine.dial_session(tls.iter().cloned().fold(dialler, SessionDialler::tls)).unwrap();
+            }
+            _ => {
+                let client = Client::new(channel(), rid(&name)).server(endpoint.parse().unwrap());
+                engine.connect(client.queue_bytes_max(1 << 20)).unwrap();
+            }
+        }
+        engines.push(engine);
+    }
+    let payload = match role {
+        "flooders" => vec![7; 64],
+        "large" => vec![7; large_bytes()],
+        _ => Vec::new(),
+    };
+    run(engines, &endpoints.join(" "), &payload);
+}
+
+/// Turns each engine when it needs that. With a payload, each sends it as often as it can. A command is the number of
+/// further events after which the process says so.
+fn run(mut engines: Vec<Engine>, endpoints: &str, payload: &[u8]) {
+    let (commands, channel, mut poll) = (commands(), channel(), Poll::new().unwrap());
+    let (mut events, mut awaited) = (Events::with_capacity(1_024), None);
+    let turn = |engine: &mut Engine, awaited: &mut Option<usize>| {
+        let mut host = host_fn(|event, _| match event {
+            // A request waits until this process is killed.
+            Event::Request { token, .. } => {
+                _ = token.claim();
+                *awaited = awaited.map(|left| left.saturating_sub(1));
+            }
+            Event::Published { .. } | Event::Session(SessionEvent::Message { .. }) => {
+                *awaited = awaited.map(|left| left.saturating_sub(1));
+            }
+            _ => {}
+        });
+        engine.turn(&mut host).polled().unwrap();
+        if !payload.is_empty() {
+            let mut outbox = engine.outbox();
+            (0..256).find(|_| outbox.send(&channel, &[payload]).is_err());
+        }
+        engine.next_due().map(|due| due.at)
+    };
+    let mut due = Vec::new();
+    for (number, engine) in engines.iter_mut().enumerate() {
+        poll.registry()
+            .register(&mut SourceFd(&engine.as_raw_fd()), Token(number), Interest::READABLE)
+            .unwrap();
+        due.push(turn(engine, &mut awaited));
+    }
+    say(&format!("started {endpoints}"));
+    let mut tick = Instant::now();
+    loop {
+        // A stop by a signal interrupts it.
+        let _ = poll.poll(&mut events, Some(if payload.is_empty() { TICK } else { Duration::ZERO }));
+        for Token(number) in events.iter().map(mio::event::Event::token) {
+            due[number] = turn(&mut engines[number], &mut awaited);
+        }
+        let now = Instant::now();
+        if now >= tick || !payload.is_empty() {
+            tick = now + TICK;
+            for (engine, due) in engines.iter_mut().zip(&mut due) {
+                if !payload.is_empty() || due.is_some_and(|at| at <= now) {
+                    *due = turn(engine, &mut awaited);
+                }
+            }
+        }
+        match commands.try_recv() {
+            Ok(count) => {
+                awaited = Some(count.parse().unwrap());
+                say("counting");
+            }
+            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Disconnected) => std::process::exit(0),
+        }
+        if awaited.take_if(|left| *left == 0).is_some() {
+            say("seen");
+        }
+    }
+}
