@@ -14,6 +14,10 @@ extern crate self as wakeful;
 
 #[path = "../../../src/flow/assembly.rs"]
 mod assembly;
+#[path = "../../../src/collections"]
+mod collections {
+    pub mod pool;
+}
 #[path = "../../../src/endpoint.rs"]
 mod endpoint;
 #[path = "../../wakeful-etcd/src/entry.rs"]

@@ -2,6 +2,7 @@
 //! bytes again.
 
 use crate::assembly::Assembly;
+use crate::collections::pool::Pool;
 use crate::wire::calls::{self, GivenUp};
 use crate::wire::credit::{self, Terms};
 use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, limit, pack};
@@ -87,10 +88,11 @@ fn pieces(bytes: &[u8]) -> Option<()> {
     let length = pack::packed_bytes(u16::from_be_bytes([high, low]).into(), parts.into());
     assert_eq!(pack::read_preamble(bytes).is_some(), length == bytes.len());
     let (preamble, rest) = bytes.split_at_checked(length)?;
-    let mut assembly = Assembly::begin(Vec::new(), preamble, pack::read_preamble(preamble).unwrap().2, false);
-    let is_whole =
-        rest.split_inclusive(|byte| *byte == 0).all(|piece| assembly.add(piece)) && assembly.is_complete();
+    let pool = &mut Pool::default();
+    let mut assembly = Assembly::begin(preamble, pack::read_preamble(preamble).unwrap().2, false, pool);
+    let is_whole = rest.split_inclusive(|byte| *byte == 0).all(|piece| assembly.add(piece, pool))
+        && assembly.is_complete();
     assert_eq!(is_whole, pack::cut(bytes, 0).is_some_and(|one| one.end == bytes.len()));
-    assert!(!is_whole || assembly.into_bytes() == bytes);
+    assert!(!is_whole || assembly.into_bytes(pool) == bytes);
     Some(())
 }

@@ -107,7 +107,7 @@ TEST(structs_of_an_older_or_newer_header_work) {
     newer.known.size = offsetof(wakeful_config, share_bytes_max);
     Engine older(newer.known);
 
-    wakeful_report report{offsetof(wakeful_report, bytes), 7, 7, 7, 7, 7, 7};
+    wakeful_report report{offsetof(wakeful_report, bytes), 7, 7, 7, 7, 7, 7, 7};
     OK(wakeful_turn(engine.get(), ignore, nullptr, &report));
     assert(report.size == offsetof(wakeful_report, bytes) && report.held == 0 && report.bytes == 7);
 

@@ -375,9 +375,8 @@ TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
     int completed = 0;
     while (completed < 3) {
         const int before = completed;
-        const auto report = p.near.turn_for(0ms, [&](const wakeful::Event& event) {
-            completed += event.kind == WAKEFUL_EVENT_UNANSWERED;
-        });
+        const auto report = p.near.turn_for(
+            0ms, [&](const wakeful::Event& event) { completed += event.kind == WAKEFUL_EVENT_UNANSWERED; });
         assert(completed <= before + 1 && report.was_overdue == 0 && (report.work_left == 1 || completed == 3));
     }
 }

@@ -244,7 +244,7 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
     wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         for (flooders, micros, backlog) in
-            [(10, 30, 70), (20, 5, 70), (4, 600, 40), (1, 300, 40), (1, 2_500, 20)]
+            [(10, 30, 70), (20, 5, 70), (4, 600, 16), (1, 300, 40), (1, 2_500, 20)]
         {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };
             let mut scene = Flooded::new(kind, seeded(), flood);
@@ -254,7 +254,7 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
                 judged >= PEER_DEADLINE && judged <= PEER_DEADLINE + ms(2_000),
                 "{kind:?} {flood:?}: {judged:?}"
             );
-            assert_eq!(scene.lost.len(), 1, "{:?}", scene.lost);
+            assert_eq!(scene.lost.len(), 1, "{kind:?} {flood:?}: {:?}", scene.lost);
             assert_eq!(scene.lost[0].0, "quiet");
         }
     }

@@ -376,6 +376,16 @@ impl Node {
         }
     }
 
+    /// Turns until no work is left, but not for ever.
+    pub fn work_off(&mut self, now: u64) {
+        for _ in 0..100 {
+            self.turn(now);
+            if !self.has_work_left {
+                return;
+            }
+        }
+    }
+
     /// Stops the engine, and checks that it has no request and no connection left.
     pub fn stop(&mut self, now: u64) {
         self.enter(now);

@@ -391,7 +391,7 @@ impl Run {
         // The direct transport closes its sockets in turns: each end waits for the other.
         for _ in 0..if network::transport() == Transport::Direct { 3 } else { 1 } {
             for at in 0..self.nodes.len() {
-                self.nodes[at].turn(self.now);
+                self.nodes[at].work_off(self.now);
                 self.judge(at);
             }
             self.pass_a_second();
