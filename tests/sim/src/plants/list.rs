@@ -221,6 +221,14 @@ pub const PLANTS: &[Plant] = &[
         text: "core.ends.last_calls.of(index).next().is_none()",
         by: "(PLANTED || core.ends.last_calls.of(index).next().is_none())",
     },
+    Plant {
+        name: "hasty-drain",
+        file: "protocol/closing/drain.rs",
+        text: "if is_complete {",
+        by: "if is_complete && !PLANTED {",
+
+    },
+
     // A message overtakes the rest of an earlier one.
     Plant {
         name: "direct-overtakes",
