@@ -120,6 +120,7 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["exposed", bind, guard] => crate::aborts::serve(bind, guard),
         ["heartbeat", at] => crate::aborts::send_a_heartbeat(&at.parse().unwrap()),
         ["fork"] => fork::play(),
+        ["fork", "deferred"] => fork::play_deferred(),
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         ["allocator", kind] => crate::memory::play(kind == "mesh"),
         ["price"] => descriptor_counts::say(),

@@ -37,6 +37,26 @@ fn each_part_of_an_engine_takes_the_documented_number_of_file_descriptors() {
     );
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn a_reservation_grows_the_kernels_table_of_file_descriptors_and_keeps_none_open() {
+    child::alone(|| {
+        let table = || {
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse::<u32>().ok()).unwrap()
+        };
+        child::limit(1_000);
+        // The second count is more than the process may have.
+        for (count, least) in [(300, 300), (5_000, 1_000)] {
+            let before = child::descriptors();
+            assert!(table() < least, "{}", table());
+            let _engine = transport::builder(Config::default()).reserve_connections(count).build().unwrap();
+            assert!(table() >= least, "{}", table());
+            assert_eq!(child::descriptors() - before, 2);
+        }
+    });
+}
+
 /// Creates one part after another, and prints how many descriptors each took.
 pub fn say() {
     transport::only_libzmq("`direct.rs` has the numbers of the direct transport");

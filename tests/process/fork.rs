@@ -8,10 +8,11 @@ use std::{process, thread};
 
 use wakeful::{
     Client, Config, Endpoint, Engine, HostState, Inbox, Publisher, RegisterError, Registration, SendError,
-    Server, StateError,
+    Server, StateError, Transport,
 };
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{channel, rid, transport};
+use wakeful_testkit::steps::texts;
+use wakeful_testkit::{Node, any, channel, rid, seeded, settle, transport, until_ready};
 
 use crate::child;
 use crate::exhaustion::{round_trips, shake_hands};
@@ -89,4 +90,36 @@ fn check_inert(mut engine: Engine) {
     engine.stop(&mut inbox);
     assert_eq!(inbox.pop(), None, "the copy's host gets no event");
     drop(engine);
+}
+
+#[test]
+#[ignore = "needs a C compiler"]
+fn a_child_that_fills_a_deferred_queue_writes_nothing_to_its_parents_socket() {
+    let mut scene = child::start_with(&["fork", "deferred"], &[("LD_PRELOAD", &child::shim())]);
+    assert_eq!(scene.said("child"), "refused");
+    assert_eq!(scene.said("arrived"), "parent");
+}
+
+/// Forks while a message waits for its flush. The child sends more than the queue's bound.
+pub fn play_deferred() {
+    // A child has none of libzmq's threads, so only the direct transport could write.
+    transport::pin(Transport::Direct);
+    let mut server = Node::new();
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
+    client
+        .engine
+        .connect(Client::new(channel(), rid("client")).server(at).queue_bytes_max(16 << 10))
+        .unwrap();
+    until_ready(&mut [&mut client, &mut server], 1);
+    settle(&mut [&mut client, &mut server]);
+    client.engine.send(&channel(), &[b"parent"]).unwrap();
+    if parent_id() == 0 {
+        let error = (0..40).find_map(|_| client.engine.send(&channel(), &[&[b'c'; 500]]).err());
+        println!("child: {}", if error == Some(SendError::ShuttingDown) { "refused" } else { "not refused" });
+        process::exit(0);
+    }
+    rustix::process::wait(rustix::process::WaitOptions::empty()).unwrap();
+    settle(&mut [&mut client, &mut server]);
+    println!("arrived: {}", texts(&server.events()).join(" "));
 }
