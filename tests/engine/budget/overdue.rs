@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use wakeful::{OwnedEvent, Report};
+use wakeful::{OwnedEvent, Report, Transport};
 use wakeful_testkit::raw::{ACK, Raw, channel_request, probe};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{CHANNEL, Node, arrive, ms, s, settle};
+use wakeful_testkit::{CHANNEL, Node, arrive, ms, s, settle, transport, wait_until};
 
 use super::{crowded, hasty};
 use crate::sessions::kit::{PING, Rig, listener, unless_blocked};
@@ -42,6 +42,27 @@ fn no_probe_waits_500_ms_for_the_budget() {
     let (mut node, mut clients) = crowded(hasty(true), MANY);
     idle(&mut node, 5);
     catches_up(&mut node, || clients.iter_mut().map(|client| client.probes().len()).sum());
+}
+
+#[test]
+fn no_probe_waits_500_ms_behind_a_large_record() {
+    transport::pin(Transport::Direct);
+    let (mut node, mut clients) = crowded(hasty(true), 10);
+    let ask = |client: &Raw| {
+        client.send(&channel_request(1, CHANNEL), &[b"?"]);
+        next_token(&mut [&mut node])
+    };
+    let tokens: Vec<_> = clients.iter().map(ask).collect();
+    idle(&mut node, 5);
+    for token in tokens {
+        node.engine.reply(token, &[&vec![7; 500_000]]).unwrap();
+    }
+    for gap in [0, 450] {
+        let _ = node.pass(ms(gap));
+    }
+    for client in &mut clients {
+        wait_until("a probe, without a further turn", || !client.probes().is_empty());
+    }
 }
 
 #[test]

@@ -3,16 +3,14 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Subscriber, Transport, Weight};
+use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Subscriber, Transport, Weight};
 use wakeful_testkit::fanout::{RawSubscriber, published, ticks};
 use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{
-    CHANNEL, Node, Watchdog, any, any_path, arrive, channel, ms, s, settle, transport, until,
-};
+use wakeful_testkit::{CHANNEL, Node, Watchdog, any, arrive, channel, ms, s, settle, transport, until};
 
-use super::{CROWD, builder, crowded};
-use crate::sessions::kit::{HI, Rig, listener, message, unless_blocked};
+use super::{CROWD, builder, crowded, hasty};
+use crate::sessions::kit::{HI, LARGEST, Rig, closing, listener, message, unless_blocked};
 
 /// Makes a call with each budget. `reached` counts the peers that have got it since the last count.
 fn reaches_all<P>(
@@ -147,15 +145,15 @@ fn a_drain_takes_effect_at_once_and_ends_in_turns_without_time() {
 /// Returns a publisher that has written one step of a large record, and its subscribers.
 fn in_a_large_record() -> (Node, Vec<Node>) {
     transport::pin(Transport::Direct);
-    let mut node = Node::of(builder(true).build().unwrap());
+    let mut node = Node::of(hasty(true).build().unwrap());
     let at: Endpoint =
-        (&node.engine.bind_publisher(Publisher::new(ticks(), any_path())).unwrap()).try_into().unwrap();
+        (&node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap()).try_into().unwrap();
     let mut subscribers: Vec<Node> = (0..4).map(|_| Node::new()).collect();
     for subscriber in &mut subscribers {
         subscriber.engine.subscribe(Subscriber::new(ticks()).publisher(at.clone()).filter(b"t")).unwrap();
     }
     settle(&mut subscribers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
-    node.engine.publish(&ticks(), b"t", &[&vec![7; 180_000]]).unwrap();
+    node.engine.publish(&ticks(), b"t", &[&vec![7; 1_000_000]]).unwrap();
     (node, subscribers)
 }
 
@@ -168,7 +166,8 @@ fn records(subscribers: &mut [Node]) -> usize {
 fn a_beacon_lets_each_subscriber_complete_the_record_before_it_in_one_step() {
     let (mut node, mut subscribers) = in_a_large_record();
     node.engine.send_beacon(&ticks()).unwrap();
-    for _ in 0..subscribers.len() {
+    // One step is for the poller, which reports room.
+    for _ in 0..=subscribers.len() {
         let _ = node.least_turn();
     }
     assert_eq!(records(&mut subscribers), 4);
@@ -183,4 +182,34 @@ fn the_deadline_of_a_drain_drops_nothing_that_has_waited_only_for_the_budget() {
         matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
     });
     assert_eq!((records(&mut subscribers), node.engine.snapshot().counters.published_dropped), (4, 0));
+}
+
+#[test]
+fn the_removal_of_a_publisher_drops_nothing_that_has_waited_only_for_the_budget() {
+    let (mut node, mut subscribers) = in_a_large_record();
+    node.engine.unregister(&Registration::Publisher(ticks())).unwrap();
+    node.now += ms(200);
+    settle(&mut [&mut node]);
+    assert_eq!((records(&mut subscribers), node.engine.snapshot().counters.published_dropped), (4, 0));
+}
+
+#[test]
+fn the_deadline_of_a_drain_cuts_off_no_push_that_has_waited_only_for_the_budget() {
+    const PUSHES: usize = 8;
+    let mut rig = Rig::on(Node::of(hasty(true).build().unwrap()), listener().queue_bytes_max(1 << 20));
+    let clients: Vec<_> = (0..4).map(|_| rig.open()).collect();
+    for _ in 0..PUSHES {
+        assert_eq!(
+            rig.node.engine.push_many(clients.iter().map(|it| it.1), Packet::new("m", LARGEST)),
+            Ok(4)
+        );
+    }
+    rig.node.engine.drain(rig.node.now + ms(1)).unwrap();
+    rig.node.now += ms(1);
+    rig.until("the stop", |rig| matches!(rig.node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })));
+    let all = [message(LARGEST).repeat(PUSHES), closing(4, "")].concat();
+    for (socket, _) in &clients {
+        let read = rig.read(socket, usize::MAX);
+        assert!(read == all, "{} of {} bytes", read.len(), all.len());
+    }
 }
