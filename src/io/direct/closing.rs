@@ -17,7 +17,7 @@ use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
-use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, Linger};
+use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, Linger, ORDERLY};
 use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
 
@@ -238,9 +238,20 @@ impl Direct {
         }
     }
 
-    /// Ends the first closing link.
+    /// Ends the first closing link. If its last bytes have waited only for the budget, its peer gets the time to read them:
+    /// any input after the close would reset the connection.
     pub(in crate::io) fn end_overdue(&mut self, shared: &mut Shared) {
-        if let Some((_, index)) = self.closing.first() {
+        let Some((_, index)) = self.closing.first() else { return };
+        let is_finishing =
+            |link: &Link| matches!(link.stage, Stage::Closing { writing: Writing::Finishing, .. });
+        if shared.is_strict() && is_finishing(&self.links.all[index]) {
+            shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
+            match self.links.all.at(index) {
+                Some(link) if is_finishing(link) => self.remove(shared, index),
+                Some(_) => self.closing.set(index, self.clock.now().plus(ORDERLY)),
+                None => {}
+            }
+        } else {
             self.cut_off(shared, index);
         }
     }

@@ -347,7 +347,7 @@ impl Publisher {
         };
         let Some(link) = subscriber.link else { return self.drop_runs(number) };
         // A socket that has refused bytes is tried again when it has room, or before a drop.
-        if subscriber.waiting() > self.frames_max {
+        if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_blocked()) {
             self.make_room(shared, links, number);
         }
         let is_clear = may_write && !self.has_queue(number) && !links.all[link].has_rest();

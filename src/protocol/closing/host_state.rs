@@ -213,14 +213,11 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
             core.ends.stopping[at].is_confirmed = true;
             core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
         }
-        Step::CloseListeners(at) => core
-            .ends
-            .stopping
-            .remove(at)
-            .lanes
-            .into_iter()
-            .flatten()
-            .for_each(|lane| close_listening(core, lane)),
+        Step::CloseListeners(at) => {
+            let Stopping { topology, lanes, .. } = core.ends.stopping.remove(at);
+            core.topologies.get_mut(topology).last_subscribing = None;
+            lanes.into_iter().flatten().for_each(|lane| close_listening(core, lane));
+        }
         Step::CloseLinks => core.io.close_some(),
         Step::EndPublisher(at) => publishing::end(core, at),
         Step::Finish => finish(core),
@@ -282,7 +279,11 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
-    core.topologies.remove(topology);
+    if let (TopologyEnd::Subscriber(state), Some(_)) =
+        (core.topologies.remove(topology), core.ends.stopping(topology))
+    {
+        core.topologies.get_mut(topology).last_subscribing = Some(Box::new(state));
+    }
 }
 
 /// Changes the state of this host to any state but `Stopped`, and notifies all peers. `until` is the deadline

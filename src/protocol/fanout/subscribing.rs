@@ -113,11 +113,8 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     }
     let Core { table, topologies, events, watch, .. } = core;
     let connection = table.get(index)?;
-    let (source, Topology { end: TopologyEnd::Subscriber(state), totals, .. }) =
-        (connection.source.as_ref()?, topologies.get_mut(connection.topology))
-    else {
-        return None;
-    };
+    let (source, (state, totals)) =
+        (connection.source.as_ref()?, topologies.get_mut(connection.topology).subscriber_accounts()?);
     let at = state.run_on(connection.run?, connection.id, watch.moment().watched, |id| {
         table.find(id).is_some_and(Connection::may_deliver)
     })?;
@@ -175,10 +172,7 @@ pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
 #[cold]
 pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
     let Some(Connection { source: Some(source), topology, .. }) = core.table.get(index) else { return };
-    let Topology { end: TopologyEnd::Subscriber(state), totals, .. } = core.topologies.get_mut(*topology)
-    else {
-        return;
-    };
+    let Some((state, totals)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
         core.stats.counters.unsubscribed += missed;

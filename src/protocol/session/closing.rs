@@ -8,6 +8,7 @@ use super::output;
 use crate::clock::WATCH_STEP;
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
+use crate::io;
 
 use crate::rotation::Looked;
 use crate::state::Core;
@@ -200,6 +201,19 @@ pub(crate) fn input_ended(core: &mut Core, key: Key) {
 pub(super) fn cut_off(core: &mut Core, key: Key) {
     core.unbudgeted(|core| output::flush(core, key));
     remove(core, key);
+}
+
+/// Does the same when the time of a stop is over. If the last bytes have waited only for the budget, the other end gets the
+/// time to read them: any input after the close would reset the connection.
+pub(super) fn end_at_stop(core: &mut Core, key: Key) {
+    let has_output = |core: &Core| core.sessions.links.get(key).is_some_and(|link| !link.output.is_empty());
+    let has_waited = core.io.shared.is_strict() && has_output(core);
+    core.unbudgeted(|core| output::flush(core, key));
+    if has_waited && !has_output(core) {
+        core.sessions.limits.set(key.index(), (core.watch.moment().now.plus(io::ORDERLY), key));
+    } else {
+        remove(core, key);
+    }
 }
 
 /// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.

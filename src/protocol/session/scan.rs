@@ -34,7 +34,7 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
         _ => {}
     }
     match core.sessions.closes_at.filter(|_| core.sessions.links.get(key).is_some()) {
-        Some(at) if at <= core.watch.moment().now => closing::cut_off(core, key),
+        Some(at) if at <= core.watch.moment().now => closing::end_at_stop(core, key),
         Some(at) => core.sessions.set_limit(key, at),
         None => return is_removed || is_leaving,
     }

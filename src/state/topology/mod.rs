@@ -59,6 +59,8 @@ pub(crate) struct Topology {
     pub(crate) tls: Option<Secured>,
     /// The pressure that the host has set for this registration alone.
     pub(crate) pressure: Pressure,
+    /// What an unregistered subscriber knew, until its last connection has reported what it drops.
+    pub(crate) last_subscribing: Option<Box<Subscribing>>,
     /// Set while the host drains this registration alone.
     pub(crate) drain: Option<Drain>,
     pub(crate) notices: Notices,
@@ -133,6 +135,7 @@ impl Topology {
             secret: None,
             tls: None,
             pressure: Pressure::Running,
+            last_subscribing: None,
             drain: None,
             notices: Notices::default(),
             deferring: 0,
@@ -203,6 +206,16 @@ impl Topology {
 
     pub(crate) fn is_mesh(&self) -> bool {
         matches!(self.name, TopologyName::RouteMesh(_))
+    }
+
+    /// Returns the state of a subscriber, also of one that was just unregistered, and its totals.
+    pub(crate) fn subscriber_accounts(&mut self) -> Option<(&mut Subscribing, &mut Totals)> {
+        let state = if let TopologyEnd::Subscriber(state) = &mut self.end {
+            state
+        } else {
+            self.last_subscribing.as_deref_mut()?
+        };
+        Some((state, &mut self.totals))
     }
 
     /// Returns whether this end offers a channel to its peers.

@@ -1,6 +1,6 @@
 //! Calls that reach many peers, with and without a strict budget.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Subscriber, Transport, Weight};
@@ -206,10 +206,43 @@ fn the_deadline_of_a_drain_cuts_off_no_push_that_has_waited_only_for_the_budget(
     }
     rig.node.engine.drain(rig.node.now + ms(1)).unwrap();
     rig.node.now += ms(1);
-    rig.until("the stop", |rig| matches!(rig.node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })));
+    settle(&mut [&mut rig.node]);
+    // Input must not meet a closed socket, whose reset would destroy the pushes.
+    for (socket, _) in &clients {
+        (&*socket).write_all(&message(b"late")).unwrap();
+    }
     let all = [message(LARGEST).repeat(PUSHES), closing(4, "")].concat();
     for (socket, _) in &clients {
         let read = rig.read(socket, usize::MAX);
         assert!(read == all, "{} of {} bytes", read.len(), all.len());
     }
+    rig.node.now += ms(200);
+    rig.until("the stop", |rig| matches!(rig.node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })));
+}
+
+#[test]
+fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
+    const RECORDS: u64 = 200;
+    let mut publishers: Vec<Node> = (0..8).map(|_| Node::new()).collect();
+    let mut subscriber = Subscriber::new(ticks()).filter(b"t").numbered();
+    for publisher in &mut publishers {
+        let at = publisher.engine.bind_publisher(Publisher::new(ticks(), any()).numbered()).unwrap();
+        subscriber = subscriber.publisher((&at).try_into().unwrap());
+    }
+    let mut node = Node::of(hasty(true).build().unwrap());
+    node.engine.subscribe(subscriber).unwrap();
+    settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
+    // The numbers of a publisher count from its first record on.
+    publishers.iter_mut().for_each(|it| it.engine.publish(&ticks(), b"t", &[b"x"]).unwrap());
+    settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
+    for publisher in &mut publishers {
+        let mut outbox = publisher.engine.outbox();
+        (0..RECORDS).for_each(|_| outbox.publish(&ticks(), b"t", &[b"x"]).unwrap());
+    }
+    arrive();
+    let _ = node.least_turn();
+    node.engine.unregister(&Registration::Subscriber(ticks())).unwrap();
+    settle(&mut [&mut node]);
+    let missed = node.engine.snapshot().counters.published_missed;
+    assert_eq!(records(&mut [node]) as u64 + missed, 8 * (1 + RECORDS));
 }
