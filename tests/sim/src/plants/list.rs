@@ -226,9 +226,7 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/closing/drain.rs",
         text: "if is_complete {",
         by: "if is_complete && !PLANTED {",
-
     },
-
     // A message overtakes the rest of an earlier one.
     Plant {
         name: "direct-overtakes",

@@ -23,20 +23,27 @@ pub struct Departures {
     pub published: BTreeMap<Process, u64>,
     /// The tick of the first piece of a request whose number follows in the next piece, by the number of its end.
     begun: BTreeMap<usize, u64>,
+    /// The tick at which a frame began that is offered to its socket in steps, by the number of its end.
+    offered: BTreeMap<usize, u64>,
 }
 
 impl Departures {
+    /// Notes that the first bytes of a frame are offered, and its last ones are not.
+    pub(crate) fn offer_part(&mut self, end: End) {
+        self.offered.entry(end.number).or_insert(self.tick);
+    }
     fn note_request(&mut self, from: Process, payload: &[u8], tick: u64) {
         self.requests.extend(payload.first_chunk().map(|number| ((from, u64::from_be_bytes(*number)), tick)));
     }
 
     pub(crate) fn note(&mut self, End { number, own, peer }: End, record: &[impl AsRef<[u8]>], now: u64) {
         let (head, payload) = (record[0].as_ref(), record.get(1).map_or(&[][..], AsRef::as_ref));
+        let offered = self.offered.remove(&number);
         let Some(kind) = command(head).filter(|_| own < ENGINES_MAX) else { return };
         self.tick += 1;
-        let tick = self.tick;
+        let tick = offered.unwrap_or(self.tick);
         match kind {
-            LAST_CALL => return self.last_calls.extend([((own, peer), tick)]),
+            LAST_CALL => return self.last_calls.extend([((own, peer), self.tick)]),
             PACK => {
                 let requests = unpack(head).filter(|(head, _)| is_request(head));
                 requests.for_each(|(_, parts)| self.note_request(own, parts, tick));

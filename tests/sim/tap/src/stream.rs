@@ -84,6 +84,9 @@ impl Tap {
         }
         stream.unparsed.drain(..used);
         stream.parsed += used;
+        if stream.is_admitted && !stream.unparsed.is_empty() {
+            self.departures.offer_part(end);
+        }
     }
 
     /// Notes that an end has read all bytes before this offset.
