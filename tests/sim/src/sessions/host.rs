@@ -272,8 +272,15 @@ impl Player {
             SessionEnd::PeerClosed(reason) => {
                 ledger.check_complete(socket);
                 match reason {
-                    CloseReason::Heartbeat => theirs == Some(SessionEnd::Silent),
-                    CloseReason::ProtocolError => theirs == Some(SessionEnd::UnfinishedFrame),
+                    CloseReason::Heartbeat | CloseReason::ProtocolError => {
+                        let named = if reason == CloseReason::Heartbeat {
+                            SessionEnd::Silent
+                        } else {
+                            SessionEnd::UnfinishedFrame
+                        };
+                        ledger.of(socket ^ 1).announced = Some(named);
+                        theirs.is_none_or(|theirs| theirs == named)
+                    }
                     // The listener's session stays open behind its notice.
                     CloseReason::Drain => {
                         use SessionEnd::{Closed, Drained, Stopped};
@@ -303,6 +310,10 @@ impl Player {
             _ => false,
         };
         assert!(is_right, "socket {socket} closed without a cause: {end:?}; the other end: {theirs:?}");
+        assert!(
+            ledger.of(socket).announced.is_none_or(|named| named == end),
+            "socket {socket} has announced another end"
+        );
         ledger.verdicts += u64::from(end == SessionEnd::Silent);
         ledger.of(socket).end = Some(end);
         self.closed.push(id);

@@ -15,6 +15,8 @@ pub(super) struct Account {
     /// The payloads that calls have accepted and the other host has not got, and whether each is a request.
     pub(super) sent: VecDeque<(Vec<u8>, bool)>,
     pub(super) end: Option<SessionEnd>,
+    /// The end that its closing notice has named. Under a strict budget the notice can leave before the host has its event.
+    pub(super) announced: Option<SessionEnd>,
 }
 
 #[derive(Default)]

@@ -24,7 +24,7 @@ pub struct Departures {
     /// The tick of the first piece of a request whose number follows in the next piece, by the number of its end.
     begun: BTreeMap<usize, u64>,
     /// The tick at which a frame began that is offered to its socket in steps, by the number of its end.
-    offered: BTreeMap<usize, u64>,
+    pub(crate) offered: BTreeMap<usize, u64>,
 }
 
 impl Departures {

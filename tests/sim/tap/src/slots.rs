@@ -21,7 +21,8 @@ impl Tap {
                 self.owed_acks.remove(&end.number);
                 self.buffered.retain(|(at, gist)| !(*at == end && gist.is_probe));
             }
-            Some(PACK | PIECE | 16..) => {
+            // A frame that is offered in steps has had its slot since the first.
+            Some(PACK | PIECE | 16..) if !self.departures.offered.contains_key(&end.number) => {
                 assert!(self.owed_acks.get(&end.number) != Some(&true), "payload took the slot of an ACK")
             }
             _ => {}
