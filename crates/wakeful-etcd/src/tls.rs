@@ -217,5 +217,6 @@ impl ServerCertVerifier for Verifier {
 
 #[allow(deprecated, reason = "the other provider has post-quantum key exchange, but a much longer build")]
 fn provider() -> CryptoProvider {
-    crypto::ring::default_provider()
+    use crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..crypto::ring::default_provider() }
 }
