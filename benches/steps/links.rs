@@ -102,9 +102,10 @@ pub fn list(host: &mut Stepper) {
 }
 
 pub fn large(host: &mut Stepper) {
-    let _child = start_clients(host, "large", 1);
+    let child = start_clients(host, "large", 1);
     host.row(format!("records of {} MiB arrive", large_bytes() >> 20), |host| {
         host.until(|it| it.seen.messages >= 4);
+        child.signal(Signal::STOP);
         host.seen.messages
     });
 }
