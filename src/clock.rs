@@ -11,6 +11,7 @@
 //! A turn adds at most one [`WATCH_STEP`] of watched time. The rest of a longer gap is unwatched time, and
 //! never counts against a peer. So the engine needs no suspend detection and no second clock.
 
+use std::hash::{Hash, Hasher};
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
@@ -38,16 +39,31 @@ impl Default for ClockTime {
 impl ClockTime {
     /// The time at which the engine was created.
     pub(crate) const START: Self = Self(NonZeroU64::MIN);
+    pub(crate) const END: Self = Self(NonZeroU64::MAX);
 
     /// Returns this time plus `span`. Saturates after five centuries.
     #[must_use]
+    #[inline]
     pub(crate) const fn plus(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(nanos(span)))
+        self.plus_nanos(nanos(span))
     }
 
     /// Returns the time from `earlier` to this, or zero if `earlier` is not earlier.
+    #[inline]
     pub(crate) const fn since(self, earlier: Self) -> Duration {
-        Duration::from_nanos(self.0.get().saturating_sub(earlier.0.get()))
+        Duration::from_nanos(self.nanos_since(earlier))
+    }
+
+    /// Code that runs in every turn computes in nanoseconds, because a `Duration` costs a division.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn plus_nanos(self, nanos: u64) -> Self {
+        Self(self.0.saturating_add(nanos))
+    }
+
+    #[inline]
+    pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
+        self.0.get().saturating_sub(earlier.0.get())
     }
 }
 
@@ -69,6 +85,23 @@ impl RealTime {
     /// Returns the time from `earlier` to this, or zero if `earlier` is not earlier.
     pub(crate) const fn since(self, earlier: Self) -> Duration {
         self.0.since(earlier.0)
+    }
+
+    #[must_use]
+    #[inline]
+    pub(crate) const fn plus_nanos(self, nanos: u64) -> Self {
+        Self(self.0.plus_nanos(nanos))
+    }
+
+    #[inline]
+    pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
+        self.0.nanos_since(earlier.0)
+    }
+
+    /// Returns whether this is `earlier`, or less than `span` later.
+    #[inline]
+    pub(crate) const fn is_within(self, span: Duration, earlier: Self) -> bool {
+        self.0.0.get().wrapping_sub(earlier.0.0.get()) < nanos(span)
     }
 
     /// Returns this reading as the time of a turn, or of a call between turns.
@@ -93,44 +126,111 @@ impl WatchTime {
 
     /// Returns the watched time from `earlier` to this, or zero if `earlier` is not earlier.
     pub(crate) const fn since(self, earlier: Self) -> Duration {
-        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+        Duration::from_nanos(self.nanos_since(earlier))
+    }
+
+    #[inline]
+    pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
     }
 }
 
 /// Converts a span to whole nanoseconds. Saturates after five centuries.
-const fn nanos(span: Duration) -> u64 {
-    let whole = span.as_nanos();
-    if whole > u64::MAX as u128 { u64::MAX } else { whole as u64 }
+#[inline]
+pub(crate) const fn nanos(span: Duration) -> u64 {
+    if span.as_secs() >= u64::MAX / 1_000_000_000 { u64::MAX } else { span.as_nanos() as u64 }
 }
 
 /// The monotonic clock, counted from the creation of the engine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Instant,
+    /// The [`stamp`] of the origin, if stamps count nanoseconds here.
+    origin_stamp: Option<u64>,
+    /// The last result of [`Clock::instant_again`].
+    converted: (ClockTime, Instant),
 }
 
 impl Clock {
     /// Returns a clock that starts now.
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
     pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
+        Self::at_origin(Instant::now())
+    }
+
+    fn at_origin(origin: Instant) -> Self {
+        let counts_nanos =
+            |span: u64| stamp(origin + Duration::from_nanos(span)).wrapping_sub(stamp(origin)) == span;
+        let origin_stamp =
+            [1, 999_999_999, 86_400_000_000_007].into_iter().all(counts_nanos).then(|| stamp(origin));
+        Self { origin, origin_stamp, converted: (ClockTime::START, origin) }
     }
 
     /// Reads the clock.
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
+    #[inline]
     pub(crate) fn now(&self) -> RealTime {
-        RealTime(self.at(Instant::now()))
+        RealTime(self.of_reading(Instant::now()))
+    }
+
+    #[inline]
+    fn of_reading(&self, reading: Instant) -> ClockTime {
+        match self.origin_stamp {
+            Some(origin) => ClockTime::START.plus_nanos(stamp(reading).saturating_sub(origin)),
+            None => self.at(reading),
+        }
     }
 
     /// Returns the instant at which this clock shows `time`.
+    #[inline]
     pub(crate) fn instant(&self, time: ClockTime) -> Instant {
         self.origin + time.since(ClockTime::START)
+    }
+
+    /// Does the same for a time that is often the same as in the last call.
+    #[inline]
+    pub(crate) fn instant_again(&mut self, time: ClockTime) -> Instant {
+        if self.converted.0 != time {
+            self.converted = (time, self.instant(time));
+        }
+        self.converted.1
     }
 
     /// Returns what this clock showed at `instant`. An instant before the start counts as the start.
     pub(crate) fn at(&self, instant: Instant) -> ClockTime {
         ClockTime::START.plus(instant.saturating_duration_since(self.origin))
     }
+}
+
+/// Returns the sum of the seconds and nanoseconds in an instant, in nanoseconds.
+///
+/// A subtraction of instants takes twice the instructions of a reading, and only `Hash` shows their fields. The standard
+/// library does not promise those, so each clock checks its stamps once, and subtracts if they are anything else.
+#[inline]
+fn stamp(instant: Instant) -> u64 {
+    struct Sum(u64);
+
+    impl Hasher for Sum {
+        fn write(&mut self, _: &[u8]) {}
+
+        #[inline]
+        fn write_i64(&mut self, seconds: i64) {
+            self.0 = self.0.wrapping_add(seconds.unsigned_abs().wrapping_mul(1_000_000_000));
+        }
+
+        #[inline]
+        fn write_u32(&mut self, nanos: u32) {
+            self.0 = self.0.wrapping_add(nanos.into());
+        }
+
+        fn finish(&self) -> u64 {
+            self.0
+        }
+    }
+
+    let mut sum = Sum(0);
+    instant.hash(&mut sum);
+    sum.0
 }
 
 /// A turn's view of time: one reading of the clock, and the watched time that results.
@@ -140,17 +240,20 @@ pub(crate) struct Moment {
     pub(crate) now: ClockTime,
     /// All watched time up to this turn.
     pub(crate) watched: WatchTime,
-    /// The clock time since the turn before.
-    pub(crate) gap: Duration,
+    /// The clock time since the turn before, in nanoseconds.
+    pub(crate) gap_nanos: u64,
     /// The time of the last turn that came after a gap of more than one step. Without such a gap, the time of
     /// the start. All time from `watching_since` to `now` was watched.
     pub(crate) watching_since: ClockTime,
 }
 
 impl Moment {
+    pub(crate) fn gap(&self) -> Duration {
+        Duration::from_nanos(self.gap_nanos)
+    }
     /// Returns when the next turn must come, so that the watched time reaches `until` without a gap.
     pub(crate) fn watches(&self, until: WatchTime) -> ClockTime {
-        self.now.plus(until.since(self.watched).min(WATCH_AGAIN))
+        self.now.plus_nanos(until.nanos_since(self.watched).min(nanos(WATCH_AGAIN)))
     }
 }
 
@@ -158,13 +261,12 @@ impl Moment {
 #[derive(Debug)]
 pub(crate) struct Watch {
     moment: Moment,
-    /// The time of the turn before the last one.
-    before: ClockTime,
+
     /// The two turns around the last gap that was longer than [`NOTED_GAP`].
     last_gap: (ClockTime, ClockTime),
     stalls: u64,
     unwatched: Duration,
-    longest_gap: Duration,
+    longest_gap_nanos: u64,
     /// The last stalls. The newest is at `stalls - 1`, modulo the length.
     recent_stalls: [Stall; STALLS_KEPT],
 }
@@ -187,42 +289,40 @@ const STALLS_KEPT: usize = 16;
 impl Watch {
     /// Returns a watch that starts at `now` with no watched time.
     pub(crate) fn start(now: ClockTime) -> Self {
-        let moment = Moment { now, watched: WatchTime::START, gap: Duration::ZERO, watching_since: now };
+        let moment = Moment { now, watched: WatchTime::START, gap_nanos: 0, watching_since: now };
         let recent_stalls = [Stall { until: now, unwatched: Duration::ZERO }; STALLS_KEPT];
         Self {
             moment,
-            before: now,
+
             last_gap: (now, now),
             stalls: 0,
             unwatched: Duration::ZERO,
-            longest_gap: Duration::ZERO,
+            longest_gap_nanos: 0,
             recent_stalls,
         }
     }
 
     /// Takes a turn's clock reading. If the clock went back, no time has passed.
+    #[inline]
     pub(crate) fn advance(&mut self, now: ClockTime) -> Moment {
-        let now = now.max(self.moment.now);
-        let gap = now.since(self.moment.now);
-        let has_gap = gap > WATCH_STEP;
-        self.longest_gap = self.longest_gap.max(gap);
-        self.before = self.moment.now;
-        if gap > NOTED_GAP {
-            self.last_gap = (self.before, now);
+        let moment = &mut self.moment;
+        let gap = now.nanos_since(moment.now);
+        if gap > nanos(NOTED_GAP) {
+            self.last_gap = (moment.now, now);
+            if gap > nanos(WATCH_STEP) {
+                moment.watching_since = now;
+            }
         }
-        self.moment = Moment {
-            now,
-            watched: self.moment.watched.plus(gap.min(WATCH_STEP)),
-            gap,
-            watching_since: if has_gap { now } else { self.moment.watching_since },
-        };
-        self.moment
+        self.longest_gap_nanos = self.longest_gap_nanos.max(gap);
+        (moment.now, moment.gap_nanos) = (now.max(moment.now), gap);
+        moment.watched.0 += gap.min(nanos(WATCH_STEP));
+        *moment
     }
 
     /// Counts this turn as a stall. The caller has checked that the turn came more than [`LATENESS_ALLOWED`]
     /// late, and more than one step after the last turn. Returns how much time was not watched.
     pub(crate) fn note_stall(&mut self) -> Duration {
-        let unwatched = self.moment.gap.saturating_sub(WATCH_STEP);
+        let unwatched = self.moment.gap().saturating_sub(WATCH_STEP);
         self.recent_stalls[self.stalls as usize % STALLS_KEPT] = Stall { until: self.moment.now, unwatched };
         self.stalls += 1;
         self.unwatched += unwatched;
@@ -230,6 +330,7 @@ impl Watch {
     }
 
     /// Returns the last turn's moment.
+    #[inline]
     pub(crate) fn moment(&self) -> Moment {
         self.moment
     }
@@ -237,7 +338,7 @@ impl Watch {
     /// Returns how long work that fell `due` has waited, from the first turn that could do it.
     pub(crate) fn waited(&self, due: ClockTime) -> Duration {
         let (now, (fell_asleep, woke)) = (self.moment.now, self.last_gap);
-        now.since(if due > self.before {
+        now.since(if due.plus_nanos(self.moment.gap_nanos) > now {
             now
         } else if due > fell_asleep {
             due.max(woke)
@@ -264,7 +365,7 @@ impl Watch {
 
     /// Returns the longest gap between two turns.
     pub(crate) fn longest_gap(&self) -> Duration {
-        self.longest_gap
+        Duration::from_nanos(self.longest_gap_nanos)
     }
 }
 
@@ -283,10 +384,10 @@ mod tests {
         let after_sleep = watch.advance(at(3.0 * 3600.0));
         assert_eq!(after_sleep.watched, WatchTime::START.plus(Duration::from_millis(1400)));
         assert_eq!(after_sleep.watching_since, after_sleep.now);
-        assert_eq!((watch.stalls(), watch.note_stall()), (0, after_sleep.gap - WATCH_STEP));
+        assert_eq!((watch.stalls(), watch.note_stall()), (0, after_sleep.gap() - WATCH_STEP));
         assert_eq!(watch.stalls(), 1);
-        assert_eq!(watch.longest_gap(), after_sleep.gap);
-        assert_eq!(watch.unwatched(), after_sleep.gap - WATCH_STEP);
+        assert_eq!(watch.longest_gap(), after_sleep.gap());
+        assert_eq!(watch.unwatched(), after_sleep.gap() - WATCH_STEP);
     }
 
     #[test]
@@ -302,7 +403,7 @@ mod tests {
         let mut watch = Watch::start(at(5.0));
         watch.advance(at(6.0));
         let back = watch.advance(at(2.0));
-        assert_eq!((back.now, back.gap), (at(6.0), Duration::ZERO));
+        assert_eq!((back.now, back.gap()), (at(6.0), Duration::ZERO));
         assert_eq!(watch.moment(), back);
     }
 
@@ -336,9 +437,20 @@ mod tests {
     }
 
     #[test]
+    fn a_reading_is_the_same_with_stamps_and_without() {
+        let clock = Clock::start();
+        for nanos in [0, 1, 999_999_999, 1_000_000_000, 123_456_789_012, 1 << 60] {
+            let reading = clock.origin + Duration::from_nanos(nanos);
+            for each in [clock, Clock { origin_stamp: None, ..clock }] {
+                assert_eq!(each.of_reading(reading), ClockTime::START.plus_nanos(nanos));
+            }
+        }
+    }
+
+    #[test]
     fn time_before_the_start_reads_as_the_start() {
         let early = Clock::start();
-        let late = Clock { origin: early.origin + Duration::from_secs(9) };
+        let late = Clock::at_origin(early.origin + Duration::from_secs(9));
         assert_eq!(late.at(early.origin), ClockTime::START);
         assert!(early.now() >= RealTime::START);
     }

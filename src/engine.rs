@@ -7,12 +7,12 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::time::{Duration, Instant};
 use std::{fmt, process};
 
-use crate::clock::{Clock, ClockTime, RealTime, Watch};
+use crate::clock::{Clock, ClockTime, RealTime, Watch, nanos};
 use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
+use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker, Woken};
 use crate::logs::{self, About, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
@@ -39,13 +39,13 @@ pub use builder::EngineBuilder;
 /// that only read, such as [`Engine::snapshot`], do not stop it. The parent's engine goes on. On the copy,
 /// calls that register or send fail with `ShuttingDown`. Calls that change the host's state fail with
 /// `Stopped`. `wait` returns at once. If the fork happens within [`Host::on_event`], the engine notices it
-/// only after that call. With [`EngineBuilder::deferred_flush`], [`Engine::send`] does not notice it while a message
+/// only after that turn. With [`EngineBuilder::deferred_flush`], [`Engine::send`] does not notice it while a message
 /// only joins deferred ones. Such a message never leaves the copy.
 pub struct Engine {
     core: Core,
 
-    /// The process that made the engine.
-    process: u32,
+    /// The process that made the engine, and a time before the last check that this is still it.
+    process: (u32, RealTime),
     /// Whether the last poll failed.
     is_blind: bool,
     /// When the last poll returned, and whether it was a wait that no turn has followed.
@@ -59,6 +59,8 @@ const _: () = assert!(LAST_RECORDS.as_millis() + ORDERLY.as_millis() < DROP_TIME
 /// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
 const DROP_STEP: Duration = Duration::from_millis(100);
 
+/// No fork is done within this time, so a check for one holds that long.
+const FORK_TIME_MIN: Duration = Duration::from_micros(20);
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
 
@@ -86,7 +88,12 @@ impl Engine {
         if core.tuning.reserved_connections > 0 {
             core.reserve(core.tuning.reserved_connections as usize);
         }
-        Ok(Self { core, process: process::id(), is_blind: false, polled: (RealTime::START, false) })
+        Ok(Self {
+            core,
+            process: (process::id(), RealTime::START),
+            is_blind: false,
+            polled: (RealTime::START, false),
+        })
     }
 
     /// Returns the transport that the engine was built with.
@@ -214,11 +221,10 @@ impl Engine {
     ///
     /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
     /// `docs/loop.md` says how closely a turn keeps its budget.
+    #[inline]
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        let report = self.run(begun.as_clock(), begun, None, host);
-        self.core.io.show_wakeup();
-        report
+        self.run(begun.as_clock(), begun, None, host)
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
@@ -244,7 +250,6 @@ impl Engine {
             was_overdue |= last.was_overdue;
             begun = self.core.clock.now();
             if !last.work_left || last.poll_error.is_some() || begun >= end {
-                self.core.io.show_wakeup();
                 return Report { records, bytes, held, was_overdue, ..last };
             }
         }
@@ -263,11 +268,10 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        let report = self.run(self.core.clock.at(now), begun, None, host);
-        self.core.io.show_wakeup();
-        report
+        self.run(self.core.clock.at(now), begun, None, host)
     }
 
+    #[inline(never)]
     fn run<H: Host + ?Sized>(
         &mut self,
         now: ClockTime,
@@ -275,31 +279,31 @@ impl Engine {
         end: Option<RealTime>,
         host: &mut H,
     ) -> Report {
-        let polled = if self.has_just_polled(now, begun) {
-            Ok(())
-        } else {
+        self.check_process_at(begun);
+        let (is_fresh, mut poll_error) = (self.has_just_polled(now, begun), None);
+        if !is_fresh {
             self.polled.0 = begun;
-            self.poll(Some(Duration::ZERO))
-        };
+            poll_error = self.poll(Some(Duration::ZERO)).err();
+        }
         self.polled.1 = false;
-        let report = turn::run(&mut self.core, now, Budget { begun, end }, host);
-        self.core.stats.turns.add(self.core.clock.now().since(begun));
+        let report = turn::run(&mut self.core, now, Budget { begun, end, is_fresh }, host);
         if report.work_left {
             self.core.io.wake();
         }
-        Report { poll_error: polled.err(), ..report }
+        self.core.io.show_wakeup();
+        Report { poll_error, ..report }
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
     /// A poller of the host needs every poll, because only a poll lets the descriptor fall silent and rise again.
+    #[inline]
     fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
         let (at, was_wait) = self.polled;
         now == begun.as_clock()
-            && begun.since(at) < POLL_INTERVAL
+            && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
             && !self.core.io.is_watched()
             && (was_wait || self.core.rotation.work_left())
-            && self.process == process::id()
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
@@ -311,32 +315,62 @@ impl Engine {
     /// Turns go on without the poller. They do the work that is due, but find new input on a socket only
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+        let mut begun = self.check_process();
         if self.core.sending.is_deferred {
-            flushing::flush_open(self.core());
+            flushing::flush_open(self.for_records());
+            begun = self.core.clock.now();
         }
-        let due = turn::next_due_between_turns(self.core());
-        if matches!(due, Some((_, DueReason::WorkLeft))) && !self.is_blind && !self.core.io.is_watched() {
-            self.core.io.deliver_wakeup();
-            return Ok(());
+        let due = match turn::next_due_between_turns(&mut self.core, begun) {
+            Some((_, DueReason::WorkLeft)) if !self.is_blind && !self.core.io.is_watched() => {
+                self.core.io.deliver_wakeup();
+                return Ok(());
+            }
+            Some((at, _)) if at <= self.core.watch.moment().now => Some(ClockTime::START),
+            Some((at, _)) => Some(at),
+            None => self.core.io.closes_at().map(RealTime::as_clock),
+        };
+        let mut limit = due.map_or(u64::MAX, |at| at.nanos_since(begun.as_clock()));
+        limit = if self.core.io.is_woken() { 0 } else { timeout.map_or(limit, |it| limit.min(nanos(it))) };
+        let mut spun = None;
+        if !self.core.tuning.spin_time_max.is_zero() && limit > 0 {
+            spun = self.spin(begun, &mut limit)?;
         }
-        let begun = self.core.clock.now();
-        let closing = if due.is_none() { self.core.io.closes_at().map(RealTime::as_clock) } else { None };
-        let limit = due.map(|(at, _)| at).or(closing).map(|at| at.since(begun.as_clock()));
-        let limit = limit.into_iter().chain(timeout).min();
-        let spin_max = limit.unwrap_or(Duration::MAX).min(self.core.tuning.spin_time_max);
-        let mut spun = Duration::ZERO;
-        while spun < spin_max && !self.core.io.has_work() && !self.core.io.is_woken() {
-            self.poll_own(Some(Duration::ZERO))?;
-            // ZeroMQ's I/O thread may need this processor to bring the input.
-            std::thread::yield_now();
-            spun = self.core.clock.now().since(begun);
-        }
-        let limit = if self.core.io.is_woken() { Some(Duration::ZERO) } else { limit };
-        let polled = self.poll_own(limit.map(|limit| limit.saturating_sub(spun)));
+        let (polled, at) = match spun {
+            Some(at) => (Ok(()), at),
+            None => {
+                (self.poll((limit < u64::MAX).then(|| Duration::from_nanos(limit))), self.core.clock.now())
+            }
+        };
         self.core.io.deliver_wakeup();
-        self.polled = (self.core.clock.now(), true);
-        self.core.sending.steps.waited = self.polled.0.since(begun);
+        (self.polled, self.core.sending.steps.waited) = ((at, true), at.nanos_since(begun));
         polled
+    }
+
+    /// Polls without sleeping, and takes that time off the `limit` of a wait. Returns when it polled last, if that ends the wait.
+    fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
+        let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
+        let (mut now, mut polled_at) = (begun, None);
+        while now < end {
+            // A read finds its input one system call sooner. The turn should not have to poll again, so it gets half the interval.
+            let is_polled = polled_at.is_some_and(|at| now.is_within(POLL_INTERVAL / 2, at));
+            let has_work = if let Some(has_input) = is_polled.then(|| self.core.io.read_likely()).flatten() {
+                has_input
+            } else {
+                polled_at = Some(now);
+                self.poll(Some(Duration::ZERO))?;
+                self.core.io.has_work() || self.core.io.is_woken()
+            };
+            if has_work {
+                self.core.schedule.idle_until = None;
+                return Ok(polled_at);
+            }
+            self.core.io.yield_to_threads();
+            now = self.core.clock.now();
+        }
+        if *limit < u64::MAX {
+            *limit = limit.saturating_sub(now.nanos_since(begun));
+        }
+        Ok(None)
     }
 
     /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
@@ -361,7 +395,8 @@ impl Engine {
     /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a
     /// turn due. Work that is left is due now.
     pub fn next_due(&mut self) -> Option<NextDue> {
-        let (at, reason) = turn::next_due_between_turns(self.core())?;
+        let now = self.check_process();
+        let (at, reason) = turn::next_due_between_turns(&mut self.core, now)?;
         Some(NextDue { at: self.core.clock.instant(at), reason })
     }
 
@@ -369,7 +404,8 @@ impl Engine {
     /// file descriptor becomes readable. The engine checks for such work when the outbox is dropped. So one
     /// outbox for a burst of calls costs less than one for each call.
     pub fn outbox(&mut self) -> Outbox<'_> {
-        Outbox::between_turns(self.core())
+        self.check_process();
+        Outbox::between_turns(self.for_records(), None)
     }
 
     /// Stops the engine in an orderly way. To finish accepted work first, use [`Outbox::drain`].
@@ -400,11 +436,11 @@ impl Engine {
         host_state::finish_stops(core, now);
         while self.core.host.undone.is_some() && !std::thread::panicking() {
             let begun = self.core.clock.now();
-            let due = turn::next_due(&mut self.core).map_or(time, |(at, _)| at.since(now));
+            let due = turn::next_due(self.core()).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = turn::run(&mut self.core, now, Budget { begun, end: Some(end) }, host);
+            let _ = turn::run(&mut self.core, now, Budget { begun, end: Some(end), is_fresh: false }, host);
         }
         sessions::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core, until);
@@ -412,7 +448,7 @@ impl Engine {
         self.core.ends.publishers.clear();
         host_state::finish_stops(&mut self.core, until);
         monitor::drain_events(&mut self.core);
-        turn::deliver_to_the_last(&mut self.core, host);
+        turn::deliver_to_the_last(self.changed(), host);
     }
 
     /// Returns a copy of what the engine knows now.
@@ -463,43 +499,77 @@ impl Engine {
     }
 
     /// Returns the core, for every call that changes something. In a forked child this stops the core first.
+    #[inline]
     fn core(&mut self) -> &mut Core {
-        if self.process != process::id() {
-            self.process = process::id();
-            logs::write(
-                About::Host,
-                Level::Error,
-                anonymous!("a fork has copied this engine: the copy is stopped"),
-            );
-            host_state::abandon(&mut self.core);
-        }
+        self.check_process();
+        self.changed()
+    }
+
+    #[inline]
+    fn changed(&mut self) -> &mut Core {
+        self.core.schedule.note_change();
+        self.for_records()
+    }
+
+    /// Returns the core for calls that note their changes themselves.
+    #[inline]
+    fn for_records(&mut self) -> &mut Core {
+        self.core.schedule.idle_until = None;
         &mut self.core
+    }
+
+    /// Stops the core if this is a forked child. Returns the time.
+    #[inline]
+    fn check_process(&mut self) -> RealTime {
+        let now = self.core.clock.now();
+        self.check_process_at(now);
+        now
+    }
+
+    /// Does the same for a call that has just read the clock.
+    #[inline]
+    fn check_process_at(&mut self, now: RealTime) {
+        if !now.is_within(FORK_TIME_MIN, self.process.1) {
+            let id = process::id();
+            if std::mem::replace(&mut self.process, (id, now)).0 != id {
+                self.abandon();
+            }
+        }
+    }
+
+    #[cold]
+    fn abandon(&mut self) {
+        logs::write(
+            About::Host,
+            Level::Error,
+            anonymous!("a fork has copied this engine: the copy is stopped"),
+        );
+        host_state::abandon(self.changed());
     }
 
     /// Polls, and logs the first of several failures in a row.
     fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        self.core();
-        self.poll_own(timeout)
+        let polled = self.core.io.wait(timeout);
+        match polled {
+            Ok(Woken::Nothing) => {}
+            Ok(Woken::Input) => self.core.schedule.idle_until = None,
+            _ => _ = self.changed(),
+        }
+        let was_blind = std::mem::replace(&mut self.is_blind, polled.is_err());
+        polled.map(drop).inspect_err(|error| {
+            if !was_blind {
+                self.log_blindness(*error);
+            }
+        })
     }
 
-    /// Polls in a call that has checked for a fork already.
-    fn poll_own(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let polled = self.core.io.poll(timeout);
-        match polled {
-            Err(error) if !self.is_blind => {
-                self.core.log(
-                    About::Host,
-                    Level::Error,
-                    anonymous!(
-                        "polling fails, so new input on a socket is found only after a send on it: {}",
-                        error
-                    ),
-                );
-            }
-            _ => {}
-        }
-        self.is_blind = polled.is_err();
-        polled
+    #[cold]
+    fn log_blindness(&mut self, error: IoError) {
+        self.core.log(
+            About::Host,
+            Level::Error,
+            anonymous!("polling fails, so new input on a socket is found only after a send on it: {}", error),
+        );
     }
 }
 

@@ -400,6 +400,14 @@ impl fmt::Display for Registration {
     }
 }
 
+impl ChannelName {
+    /// Returns whether two names share their text, which is quicker to tell than whether they are equal.
+    #[inline]
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        std::ptr::eq(self.as_str().as_ptr(), other.as_str().as_ptr())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 use std::io::Write;
 use std::time::{Duration, Instant};
+use wakeful::Pressure;
 
 use wakeful::{
     ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot, Transport,
@@ -220,6 +221,17 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
         stream.write_all(&[zmtp::greeting(), zmtp::ready("DEALER", b""), records.concat()].concat()).unwrap();
         stream
     };
+    // A held message keeps its read buffer, so the next read takes another. That must not first happen in the second crowd.
+    server.engine.set_pressure(Pressure::Paused);
+    let _early = [2 * PEERS, 2 * PEERS + 1].map(|number| {
+        let (stream, mut held) = (dial(number), 0);
+        wait_until("its message", || {
+            held += server.engine.turn_at(server.now, &mut host).held;
+            held > 0
+        });
+        stream
+    });
+    server.engine.set_pressure(Pressure::Running);
     let [_first, (_second, each)] = [0..PEERS, PEERS..2 * PEERS].map(|crowd| {
         let mut streams = Vec::with_capacity(PEERS);
         let counted = allocation_counter::measure(|| {
@@ -228,7 +240,7 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
                 streams.push(dial(number));
                 wait_until("its message", || {
                     let _ = server.engine.turn_at(server.now, &mut host);
-                    host.messages > number
+                    host.messages > number + 2
                 });
             }
             // Spare buffers go after two idle seconds.

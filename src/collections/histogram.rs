@@ -23,15 +23,15 @@ pub(crate) const BOUNDS: [Duration; 15] = {
 pub(crate) struct Histogram {
     /// The last count is for spans above every bound.
     counts: [u64; BOUNDS.len() + 1],
-    sum: Duration,
+    sum_nanos: u128,
 }
 
 impl Histogram {
     #[inline]
-    pub(crate) fn add(&mut self, span: Duration) {
-        let bucket = BOUNDS.iter().take_while(|bound| **bound < span).count();
+    pub(crate) fn add(&mut self, nanos: u64) {
+        let bucket = BOUNDS.iter().take_while(|bound| (bound.as_nanos() as u64) < nanos).count();
         self.counts[bucket] += 1;
-        self.sum += span;
+        self.sum_nanos += u128::from(nanos);
     }
 
     /// Returns the number of spans.
@@ -41,7 +41,7 @@ impl Histogram {
 
     /// Returns the sum of all spans.
     pub(crate) fn sum(&self) -> Duration {
-        self.sum
+        Duration::new((self.sum_nanos / 1_000_000_000) as u64, (self.sum_nanos % 1_000_000_000) as u32)
     }
 
     /// Returns each bound, and how many spans were not longer.
@@ -62,7 +62,7 @@ mod tests {
     fn a_span_counts_in_every_bucket_whose_bound_it_does_not_exceed() {
         let mut histogram = Histogram::default();
         for nanos in [0, 1_000, 1_001, 3_000, 10_000_000_000, 10_000_000_001] {
-            histogram.add(Duration::from_nanos(nanos));
+            histogram.add(nanos);
         }
         let cumulated = histogram.cumulated();
         assert_eq!(cumulated[0], (Duration::from_micros(1), 2));

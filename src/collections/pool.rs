@@ -85,6 +85,8 @@ impl<T> Stack<T> {
 
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
+    /// A small buffer that is handed out next. Most traffic needs no other, and no account is kept of this one.
+    next: Block,
     /// Empty buffers, and a bit for each class that has some.
     empty: [Stack<Block>; CLASSES],
     stocked: u32,
@@ -92,6 +94,8 @@ pub(crate) struct Pool {
     bytes: [usize; 2],
     read: [Stack<ReadBuffer>; CLASSES],
     read_bytes: usize,
+    /// The one read buffer that may wait although little of it is used.
+    waiting: Option<ReadBuffer>,
     /// What waits to be freed. Giving 64 MiB back to the system takes milliseconds.
     discarded: Vec<Block>,
     discarded_bytes: usize,
@@ -103,28 +107,35 @@ impl AsMut<Self> for Pool {
     }
 }
 
+#[inline]
 fn class_of(bytes: usize) -> usize {
     (usize::BITS - bytes.saturating_sub(1).leading_zeros()) as usize
 }
 
 /// Returns the class and the size of the smallest read buffer for `bytes`. Sizes lie a little above the powers of two,
 /// because payloads often are such a power, and have a head besides.
+#[inline(always)]
 fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
-    let power = (bytes - bytes / 65).checked_next_power_of_two()?.max(1 << 10);
-    Some((power.ilog2() as usize, power + power / 64))
+    let class = class_of(bytes - bytes / 65).max(10);
+    let power = 1_usize.checked_shl(class as u32)?;
+    Some((class, power + power / 64))
 }
 
 impl Pool {
     /// Returns an empty buffer for content of unknown size: the largest of the small ones.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take(&mut self) -> Vec<u8> {
-        self.take_from((self.stocked & SMALL_CLASSES).checked_ilog2())
+        if self.next.capacity() > 0 {
+            std::mem::take(&mut self.next.0)
+        } else {
+            self.take_from((self.stocked & SMALL_CLASSES).checked_ilog2())
+        }
     }
 
     /// Returns an empty buffer that is likely to have room for this many bytes. Allocates nothing.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_for(&mut self, bytes: usize) -> Vec<u8> {
-        if class_of(bytes) <= SMALL_CLASS_MAX {
+        if bytes <= 1 << SMALL_CLASS_MAX {
             return self.take();
         }
         let fitting = self.stocked & u32::MAX << class_of(bytes).min(CLASSES);
@@ -134,6 +145,7 @@ impl Pool {
 
     /// Returns an empty buffer with room for this many bytes, and for less than twice as many.
     pub(crate) fn take_exact(&mut self, bytes: usize) -> Vec<u8> {
+        self.stock_next();
         let bytes = bytes.max(64);
         let class = Some(class_of(bytes)).filter(|class| *class < CLASSES && self.stocked >> class & 1 == 1);
         let mut buffer = self.take_from(class.map(|class| class as u32));
@@ -141,7 +153,7 @@ impl Pool {
         buffer
     }
 
-    #[inline]
+    #[inline(never)]
     fn take_from(&mut self, class: Option<u32>) -> Vec<u8> {
         let Some(class) = class.map(|class| class as usize) else { return Vec::new() };
         let stack = &mut self.empty[class];
@@ -151,11 +163,26 @@ impl Pool {
         buffer
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn give_back(&mut self, mut buffer: Vec<u8>) {
+        buffer.clear();
+        let is_largest = || (self.stocked & SMALL_CLASSES) as usize / 4 < buffer.capacity();
+        if self.next.capacity() == 0 && buffer.capacity() <= 1 << SMALL_CLASS_MAX && is_largest() {
+            self.next.0 = buffer;
+        } else {
+            self.stock_next();
+            self.stock(buffer);
+        }
+    }
+
+    fn stock_next(&mut self) {
+        let buffer = std::mem::take(&mut self.next.0);
+        self.stock(buffer);
+    }
+
+    fn stock(&mut self, buffer: Vec<u8>) {
         let (size, class) = (buffer.capacity(), class_of(buffer.capacity()));
         let is_large = usize::from(class > SMALL_CLASS_MAX);
-        buffer.clear();
         if self.bytes[is_large] + size > [SMALL_BYTES_MAX, LARGE_BYTES_MAX][is_large] {
             self.discard(Block(buffer));
         } else if size > 0 {
@@ -167,33 +194,51 @@ impl Pool {
 
     /// Returns a read buffer of at least `bytes` that nobody shares, or `None` if there is no memory. A new one takes
     /// none until it is written to.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_read(&mut self, bytes: usize) -> Option<ReadBuffer> {
         let (class, size) = read_class_of(bytes)?;
         if let Some(spare) = self.read.get_mut(class).and_then(Stack::take) {
             self.read_bytes -= size;
             return Some(spare);
         }
+        Self::new_read(size)
+    }
+
+    #[cold]
+    fn new_read(size: usize) -> Option<ReadBuffer> {
         // `vec!` cannot fail, so try first.
         Block::default().try_reserve_exact(size).ok()?;
         Some(Arc::new(Block(vec![0; size])))
     }
 
     /// Gives up a share of a read buffer. The last share brings the buffer back.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn give_back_read(&mut self, buffer: ReadBuffer) {
         if Arc::strong_count(&buffer) > 1 {
             return;
         }
-        match read_class_of(buffer.len()).filter(|(_, size)| *size <= READ_BYTES_MAX) {
-            Some((class, size))
-                if self.read[class].spares.len() < READ_SPARES_MAX
-                    && (self.read_bytes + size <= READ_BYTES_MAX || self.make_room(class, size)) =>
-            {
-                self.read_bytes += size;
-                self.read[class].spares.push(buffer);
-            }
-            _ => self.release(buffer),
+        let (class, size) = (buffer.len().checked_ilog2().unwrap_or(0) as usize, buffer.len());
+        if size <= READ_BYTES_MAX
+            && self.read[class].spares.len() < READ_SPARES_MAX
+            && (self.read_bytes + size <= READ_BYTES_MAX || self.make_room(class, size))
+        {
+            self.read_bytes += size;
+            self.read[class].spares.push(buffer);
+        } else {
+            self.release(buffer);
+        }
+    }
+
+    /// Returns whether records may wait in a read buffer that they hardly fill. One buffer at a time may, which saves a busy
+    /// peer's records a copy.
+    pub(crate) fn lets_wait(&mut self, buffer: &ReadBuffer) -> bool {
+        self.end_waiting();
+        Arc::ptr_eq(self.waiting.get_or_insert_with(|| buffer.clone()), buffer)
+    }
+
+    fn end_waiting(&mut self) {
+        if let Some(free) = self.waiting.take_if(|it| Arc::strong_count(it) == 1) {
+            self.give_back_read(free);
         }
     }
 
@@ -210,6 +255,7 @@ impl Pool {
         self.read_bytes + size <= READ_BYTES_MAX
     }
 
+    #[cold]
     fn release(&mut self, buffer: ReadBuffer) {
         if let Some(block) = Arc::into_inner(buffer) {
             self.discard(block);
@@ -232,6 +278,9 @@ impl Pool {
 
     /// Discards the buffers that were not needed since the last call.
     pub(crate) fn trim(&mut self) {
+        self.stock_next();
+        self.end_waiting();
+
         for class in 0..CLASSES {
             let (bytes, read_bytes) =
                 (&mut self.bytes[usize::from(class > SMALL_CLASS_MAX)], &mut self.read_bytes);

@@ -70,6 +70,7 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value. The caller must hold at most 2^32 values.
+    #[inline(always)]
     pub(crate) fn insert(&mut self, value: T) -> Key {
         let generation = self.next;
         self.next = generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
@@ -78,6 +79,7 @@ impl<T> Slots<T> {
         Key { generation, index: to_index(index) }
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: Key) -> Option<&T> {
         match self.slab.get(key.index as usize) {
             Some((generation, value)) if *generation == key.generation => Some(value),
@@ -85,6 +87,7 @@ impl<T> Slots<T> {
         }
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         match self.slab.get_mut(key.index as usize) {
             Some((generation, value)) if *generation == key.generation => Some(value),
@@ -92,6 +95,7 @@ impl<T> Slots<T> {
         }
     }
 
+    #[inline(always)]
     pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
         self.contains(key).then(|| self.slab.remove(key.index as usize).1)
     }
@@ -106,20 +110,32 @@ impl<T> Slots<T> {
         self.slab.retain(|_, (_, value)| wanted(value));
     }
 
+    #[inline]
     pub(crate) fn contains(&self, key: Key) -> bool {
         self.get(key).is_some()
     }
 
     /// Returns the value that is at `index` now, whatever its key is.
+    #[inline]
     pub(crate) fn at(&self, index: u32) -> Option<&T> {
         self.slab.get(index as usize).map(|(_, value)| value)
     }
 
+    #[inline]
     pub(crate) fn at_mut(&mut self, index: u32) -> Option<&mut T> {
         self.slab.get_mut(index as usize).map(|(_, value)| value)
     }
 
+    /// Returns the value that is at `index` now, with its key.
+    #[inline]
+    pub(crate) fn entry_at(&mut self, index: u32) -> Option<(Key, &mut T)> {
+        self.slab
+            .get_mut(index as usize)
+            .map(|(generation, value)| (Key { generation: *generation, index }, value))
+    }
+
     /// Returns the key of the value that is at `index` now.
+    #[inline]
     pub(crate) fn key_at(&self, index: u32) -> Option<Key> {
         self.slab.get(index as usize).map(|(generation, _)| Key { generation: *generation, index })
     }
@@ -169,6 +185,7 @@ impl<T> IndexMut<u32> for Slots<T> {
     }
 }
 
+#[inline]
 fn to_index(place: usize) -> u32 {
     u32::try_from(place).expect("the caller holds at most 2^32 values")
 }

@@ -35,20 +35,28 @@ impl<T: Copy + Ord> TimerHeap<T> {
     }
 
     /// Sets the time of an index, in place of any earlier one.
+    #[inline(always)]
     pub(crate) fn set(&mut self, index: u32, at: T) {
         if index as usize >= self.places.len() {
             self.places.resize(index as usize + 1, ABSENT);
         }
         let place = match self.places[index as usize] {
             ABSENT => {
+                let place = self.heap.len();
                 self.heap.push((at, index));
-                self.heap.len() - 1
+                self.places[index as usize] = place as u32;
+                // Most times are later than all before them.
+                if place == 0 || self.heap[(place - 1) / 2] <= (at, index) {
+                    return;
+                }
+                place
             }
             place => place as usize,
         };
         self.sift(place, (at, index));
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, index: u32) {
         let Some(place) = self.places.get_mut(index as usize).filter(|place| **place != ABSENT) else {
             return;

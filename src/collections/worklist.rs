@@ -1,75 +1,92 @@
 //! Lists that are worked off in passes, and scans over a slab. Both can stop anywhere, and go on in a later turn.
 
-use std::collections::VecDeque;
-
 /// A queue whose first entries belong to the pass that is under way. What joins it meanwhile is *new*, and waits for the
 /// next pass. So a pass ends even if each entry comes back.
 #[derive(Debug)]
 pub(crate) struct Worklist<T> {
-    queue: VecDeque<T>,
-    in_pass: usize,
+    /// Those before `first` are taken. A ring would need no moves, but each of its calls costs twice as much.
+    entries: Vec<T>,
+    first: usize,
+    pass_end: usize,
 }
 
 impl<T> Default for Worklist<T> {
     fn default() -> Self {
-        Self { queue: VecDeque::new(), in_pass: 0 }
+        Self { entries: Vec::new(), first: 0, pass_end: 0 }
     }
 }
 
-impl<T> Worklist<T> {
+impl<T: Copy> Worklist<T> {
     pub(crate) fn reserve(&mut self, count: usize) {
-        self.queue.reserve(count);
+        self.entries.reserve(2 * count);
     }
 
     #[inline]
     pub(crate) fn push(&mut self, entry: T) {
-        self.queue.push_back(entry);
+        self.entries.push(entry);
     }
 
     /// Adds all new entries to the pass.
     #[inline]
     pub(crate) fn begin_pass(&mut self) {
-        self.in_pass = self.queue.len();
+        self.pass_end = self.entries.len();
     }
 
     #[inline]
     pub(crate) fn is_in_pass(&self) -> bool {
-        self.in_pass > 0
+        self.first < self.pass_end
     }
 
     /// Takes the next entry of the pass.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<T> {
-        self.in_pass = self.in_pass.checked_sub(1)?;
-        self.queue.pop_front()
+        self.is_in_pass().then(|| self.pop_first())
     }
 
     /// Takes a new entry: the first if no pass is under way, and otherwise the last.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn pop_new(&mut self) -> Option<T> {
-        match self.in_pass {
-            0 => self.queue.pop_front(),
-            _ if self.new_entries() > 0 => self.queue.pop_back(),
-            _ => None,
+        if !self.has_new() {
+            None
+        } else if self.entries.len() == 1 || self.is_in_pass() {
+            self.entries.pop()
+        } else {
+            self.pass_end += 1;
+            Some(self.pop_first())
         }
+    }
+
+    fn pop_first(&mut self) -> T {
+        let entry = self.entries[self.first];
+        self.first += 1;
+        if 2 * self.first >= self.entries.len() {
+            self.entries.drain(..self.first);
+            self.pass_end -= std::mem::take(&mut self.first);
+        }
+        entry
+    }
+
+    #[inline]
+    pub(crate) fn has_new(&self) -> bool {
+        self.pass_end < self.entries.len()
     }
 
     #[inline]
     pub(crate) fn new_entries(&self) -> usize {
-        self.queue.len() - self.in_pass
+        self.entries.len() - self.pass_end
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.entries.is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.queue.len()
+        self.entries.len() - self.first
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.queue.iter()
+        self.entries[self.first..].iter()
     }
 }
 

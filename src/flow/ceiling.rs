@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, nanos};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The ceiling must limit the lane in this many periods in a row.
@@ -19,17 +19,17 @@ const CYCLES_MIN: u32 = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
     pub(crate) count: u64,
-    /// How long the last wait for input took.
-    pub(crate) waited: Duration,
+    /// How many nanoseconds the last wait for input took.
+    pub(crate) waited: u64,
 }
 
 impl Steps {
     /// Notes the time since the last turn. The waits of a host with its own poller are unknown, so it has no steps.
     #[inline]
-    pub(crate) fn note(&mut self, gap: Duration, has_own_poller: impl FnOnce() -> bool) {
-        if gap >= STEP_MIN {
-            let away = gap.saturating_sub(std::mem::take(&mut self.waited));
-            self.count += u64::from(away >= STEP_MIN && !has_own_poller());
+    pub(crate) fn note(&mut self, gap_nanos: u64, has_own_poller: impl FnOnce() -> bool) {
+        if gap_nanos >= nanos(STEP_MIN) {
+            let away = gap_nanos.saturating_sub(std::mem::take(&mut self.waited));
+            self.count += u64::from(away >= nanos(STEP_MIN) && !has_own_poller());
         }
     }
 }

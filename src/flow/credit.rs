@@ -27,6 +27,7 @@ impl Credit {
         is_valid
     }
 
+    #[inline]
     pub(super) fn available(&self) -> u64 {
         let allowance = if self.may_exceed { CLOSING_ALLOWANCE } else { 0 };
         self.limit.saturating_add(allowance).saturating_sub(self.sent)
@@ -39,10 +40,18 @@ impl Credit {
 
     /// Returns the most that the next frame may cost. A listener may bound frames by its window, so the closing
     /// allowance is not spent at once.
+    #[inline]
     pub(super) fn frame_cost_max(&self) -> u64 {
         self.available().min(self.window().max(HEAD_BYTES_MAX as u64))
     }
 
+    /// Returns whether the next frame may have this cost.
+    #[inline]
+    pub(super) fn pays_at_once(&self, cost: u64) -> bool {
+        cost <= HEAD_BYTES_MAX as u64 && self.sent + cost <= self.limit || cost <= self.frame_cost_max()
+    }
+
+    #[inline]
     pub(super) fn spend(&mut self, cost: u64) {
         debug_assert!(cost <= self.available());
         self.sent += cost;
@@ -55,6 +64,7 @@ impl Credit {
     }
 
     /// Returns the window of the last grant. A peer can name any limit, so the result has a bound.
+    #[inline]
     pub(crate) fn window(&self) -> u64 {
         self.limit.saturating_sub(self.consumed).min(u32::MAX.into())
     }

@@ -64,6 +64,7 @@ impl Load {
         }
     }
 
+    #[inline]
     pub(super) fn take(&mut self, other: Self) {
         self.small -= other.small;
         self.small_bytes -= other.small_bytes;
@@ -72,8 +73,16 @@ impl Load {
 }
 
 impl Entry {
+    #[inline]
     pub(super) fn new(bytes: Vec<u8>, serial: u64, is_pack: bool) -> Self {
         Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_pack }
+    }
+
+    /// Counts a record that was written.
+    #[inline(always)]
+    pub(super) fn count(&mut self, packed: usize, is_small: bool) {
+        self.records += 1;
+        self.load.add(packed, is_small);
     }
 
     /// Removes the request with this correlation, unless it has begun to leave. Returns its packed size.
@@ -91,23 +100,55 @@ impl Entry {
         }
     }
 
+    #[inline]
     pub(super) fn rest(&self) -> &[u8] {
         &self.bytes[self.at..]
     }
 
     /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit. Under credit, a record of more
     /// than `piece_bytes_max` leaves in pieces.
+    #[inline(always)]
     pub(super) fn send(
         &mut self,
         credit: Option<&Credit>,
         piece_bytes_max: usize,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
-        let (mut end, mut records) = (self.bytes.len(), self.records);
+        let (end, records) = (self.bytes.len(), self.records);
+        if self.is_pack && credit.is_none_or(|credit| credit.pays_at_once(frame_cost(end - self.at, records)))
+        {
+            return self.send_pack(end, records, transmit);
+        }
+        self.send_other(credit, piece_bytes_max, transmit)
+    }
+
+    /// Sends the next records of a pack, up to `end`.
+    #[inline(always)]
+    fn send_pack(
+        &mut self,
+        end: usize,
+        records: u32,
+        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<Option<u64>, Refusal> {
+        // The bytes before `at` have left, so the beginning of a pack can take their place.
+        let frame = &mut self.bytes[self.at - FIRST_AT..end];
+        frame[..FIRST_AT].copy_from_slice(&pack::BEGINNING);
+        transmit(Outgoing::Payload(frame, &[]))?;
+        Ok(Some(self.advance(end, records)))
+    }
+
+    /// Does the same as [`Entry::send`] for a large record, and for a pack that the credit does not pay for.
+    #[inline(never)]
+    fn send_other(
+        &mut self,
+        credit: Option<&Credit>,
+        piece_bytes_max: usize,
+        transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<Option<u64>, Refusal> {
         if let Some(credit) = credit {
-            let cost = frame_cost(end - self.at, records);
-            let is_in_pieces =
-                !self.is_pack && (self.at > FIRST_AT || end - self.at > piece_bytes_max.saturating_mul(2));
+            let cost = frame_cost(self.rest().len(), self.records);
+            let is_in_pieces = !self.is_pack
+                && (self.at > FIRST_AT || self.rest().len() > piece_bytes_max.saturating_mul(2));
             if is_in_pieces || cost > credit.frame_cost_max() {
                 // A large part of a pack leaves at once, because unused credit is missing on a long link.
                 let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
@@ -117,25 +158,21 @@ impl Entry {
                 if !self.is_pack {
                     return self.send_piece(credit, piece_bytes_max, transmit);
                 }
-                (end, records) = self.fitting(credit.frame_cost_max());
+                let (end, records) = self.fitting(credit.frame_cost_max());
+                return if records == 0 { Ok(None) } else { self.send_pack(end, records, transmit) };
             }
         }
-        if records == 0 {
-            return Ok(None);
-        }
-        if self.is_pack {
-            // The bytes before `at` have left, so the beginning of a pack can take their place.
-            let frame = &mut self.bytes[self.at - FIRST_AT..end];
-            frame[..FIRST_AT].copy_from_slice(&pack::BEGINNING);
-            transmit(Outgoing::Payload(frame, &[]))?;
-        } else {
-            let record = self.record_at(self.at);
-            let parts: SmallVec<[&[u8]; 8]> = record.each_part().collect();
-            transmit(Outgoing::Payload(record.head, &parts))?;
-        }
+        let record = self.record_at(self.at);
+        transmit(Outgoing::Payload(record.head, &record.each_part().collect::<SmallVec<[&[u8]; 8]>>()))?;
+        Ok(Some(self.advance(self.bytes.len(), 1)))
+    }
+
+    /// Notes that the records up to `end` have left, and returns their cost.
+    #[inline]
+    fn advance(&mut self, end: usize, records: u32) -> u64 {
         let cost = frame_cost(end - self.at, records);
         (self.at, self.records) = (end, self.records - records);
-        Ok(Some(cost))
+        cost
     }
 
     fn send_piece(
@@ -179,6 +216,7 @@ impl Entry {
     }
 }
 
+#[inline]
 pub(super) fn frame_cost(packed: usize, records: u32) -> u64 {
     credit::cost_of_packed(packed as u64, records) + FRAME_CHARGE
 }

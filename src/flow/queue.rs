@@ -43,6 +43,9 @@ pub(crate) struct SendQueue {
     bytes_max: u64,
     /// The largest pack to send; 0 if the peer takes none.
     pack_bytes_max: u32,
+    /// The smallest packed size that joins no pack, and the smallest that is not small.
+    packed_end: usize,
+    small_end: usize,
     /// Under credit: the largest pack or piece that this engine wants to write at once.
     frame_bytes_max: u32,
     credit: Option<Credit>,
@@ -61,6 +64,8 @@ impl Default for SendQueue {
             bytes: 0,
             bytes_max: u64::MAX,
             pack_bytes_max: 0,
+            packed_end: 0,
+            small_end: 0,
             frame_bytes_max: u32::MAX,
             credit: None,
             is_stuck: false,
@@ -72,7 +77,7 @@ impl SendQueue {
     /// Sets the largest pack of a peer without credit.
     pub(crate) fn allow_packs(&mut self, bytes_max: u32) {
         if self.credit.is_none() {
-            self.pack_bytes_max = bytes_max.min(SENT_BYTES_MAX as u32);
+            self.limit_packs(bytes_max.min(SENT_BYTES_MAX as u32));
         }
     }
 
@@ -84,7 +89,7 @@ impl SendQueue {
     /// Puts the queue under credit. Records then wait here, so it also takes the transport's `frames`.
     pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16, carries_replies: bool) {
         self.credit = Some(Credit::new(terms.limit));
-        self.pack_bytes_max = terms.pack_bytes_max.min(PACK_BYTES_MAX as u32);
+        self.limit_packs(terms.pack_bytes_max.min(PACK_BYTES_MAX as u32));
         self.capacity = Load::of_packs(PACKS_MAX + usize::from(frames), frames.into());
         if carries_replies {
             self.capacity.small *= REPLY_RECORDS_FACTOR as u32;
@@ -94,7 +99,15 @@ impl SendQueue {
 
     /// Cuts the payload of a queue under credit into frames of about this size.
     pub(crate) fn limit_frames(&mut self, bytes_max: u32) {
-        (self.frame_bytes_max, self.pack_bytes_max) = (bytes_max, self.pack_bytes_max.min(bytes_max));
+        self.frame_bytes_max = bytes_max;
+        self.limit_packs(self.pack_bytes_max.min(bytes_max));
+    }
+
+    fn limit_packs(&mut self, bytes_max: u32) {
+        let most = if self.credit.is_some() { PACKED_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let end = (bytes_max as usize + 1).saturating_sub(FIRST_AT);
+        (self.pack_bytes_max, self.packed_end, self.small_end) =
+            (bytes_max, end.min(most + 1), end.min(SMALL_BYTES_MAX + 1));
     }
 
     /// Bounds the queue in bytes. Small records count only their own bytes, so that they get in behind an upload.
@@ -122,7 +135,7 @@ impl SendQueue {
     }
 
     /// Returns whether the queue takes a record of this packed size.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_room(&self, packed: usize) -> bool {
         if self.is_small(packed) { self.takes_small() } else { self.takes_large() }
     }
@@ -169,16 +182,19 @@ impl SendQueue {
             && (self.is_small(packed) || self.bytes <= self.bytes_max / 2)
     }
 
+    #[inline]
     pub(crate) fn has_payload(&self) -> bool {
         !self.entries.is_empty()
     }
 
     /// Returns a serial before which all records have left; `None` if none waits.
+    #[inline]
     pub(crate) fn first_serial(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.serial)
     }
 
     /// Returns whether the last flush ended for lack of a slot.
+    #[inline]
     pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck
     }
@@ -191,35 +207,70 @@ impl SendQueue {
     /// Returns whether a record of this packed size joins a pack.
     #[inline]
     pub(crate) fn packs(&self, packed: usize) -> bool {
-        let most = if self.credit.is_some() { PACKED_BYTES_MAX } else { SMALL_BYTES_MAX };
-        packed <= most && packed + FIRST_AT <= self.pack_bytes_max as usize
+        packed < self.packed_end
     }
 
     #[inline]
     fn is_small(&self, packed: usize) -> bool {
-        packed <= SMALL_BYTES_MAX && packed + FIRST_AT <= self.pack_bytes_max as usize
+        packed < self.small_end
     }
 
-    /// Returns whether a record of this packed size joins the last pack. If not, the caller should flush first.
+    /// Counts a record of this packed size as part of the last pack, if it joins that. Returns the pack, to which the caller
+    /// must append it. Otherwise the caller should flush first.
     #[inline(always)]
-    pub(crate) fn joins(&self, packed: usize) -> bool {
-        self.entries.back().is_some_and(|last| {
-            last.is_pack
-                && self.packs(packed)
-                && last.bytes.len() + packed <= self.pack_bytes_max as usize
-                && (self.credit.is_some() || last.records < SENT_RECORDS_MAX)
-        })
+    pub(crate) fn join(&mut self, packed: usize) -> Option<&mut Vec<u8>> {
+        let (packs, is_small) = (self.packs(packed), self.is_small(packed));
+        let last = self.entries.back_mut()?;
+        let joins = last.is_pack
+            && packs
+            && last.bytes.len() + packed <= self.pack_bytes_max as usize
+            && (self.credit.is_some() || last.records < SENT_RECORDS_MAX);
+        if !joins {
+            return None;
+        }
+        last.count(packed, is_small);
+        self.load.add(packed, is_small);
+        self.bytes += packed as u64;
+        Some(&mut last.bytes)
     }
 
-    /// Copies a record of this packed size into the queue. `serial` counts the records of the lane.
-    #[inline]
-    pub(crate) fn push(&mut self, serial: u64, head: &[u8], parts: &[&[u8]], packed: usize, pool: &mut Pool) {
-        if !self.joins(packed) {
-            let mut bytes = pool.take_for(FIRST_AT + packed);
-            bytes.reserve_exact(FIRST_AT + packed);
-            self.entries.push_back(Entry::new(bytes, serial, self.packs(packed)));
+    /// Does the same with `write`, and also begins a pack in an empty queue. `serial` counts the records of the lane.
+    #[inline(always)]
+    pub(crate) fn pack(
+        &mut self,
+        serial: u64,
+        packed: usize,
+        pool: &mut Pool,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        if self.has_payload() || !self.packs(packed) {
+            return self.join(packed).map(write).is_some();
         }
-        self.append(packed, |pack| pack::put(pack, head, parts));
+        self.add_entry(serial, packed, pool, write);
+        true
+    }
+
+    /// Copies any record of this packed size into the queue.
+    pub(crate) fn push(&mut self, serial: u64, head: &[u8], parts: &[&[u8]], packed: usize, pool: &mut Pool) {
+        let write = |pack: &mut Vec<u8>| pack::put(pack, head, parts);
+        if self.join(packed).map(write).is_none() {
+            self.add_entry(serial, packed, pool, write);
+        }
+    }
+
+    #[inline(always)]
+    fn add_entry(&mut self, serial: u64, packed: usize, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) {
+        let (mut bytes, is_small) = (pool.take_for(FIRST_AT + packed), self.is_small(packed));
+        if bytes.capacity() < FIRST_AT + packed {
+            bytes.reserve_exact(FIRST_AT + packed);
+        }
+        bytes.extend_from_slice(&pack::BEGINNING);
+        write(&mut bytes);
+        let mut entry = Entry::new(bytes, serial, self.packs(packed));
+        entry.count(packed, is_small);
+        self.entries.push_back(entry);
+        self.load.add(packed, is_small);
+        self.bytes += packed as u64;
     }
 
     /// Removes a request, unless it has begun to leave. Returns whether it did.
@@ -233,20 +284,10 @@ impl SendQueue {
         self.entries[at].load.take(load);
         self.load.take(load);
         self.bytes -= packed as u64;
-        self.remove_if_empty(at, pool);
+        if let Some(entry) = self.entries[at].rest().is_empty().then(|| self.entries.remove(at)).flatten() {
+            self.free(entry, pool);
+        }
         true
-    }
-
-    /// Lets `write` add a record of this packed size to the last pack, which it [joins](Self::joins).
-    #[inline(always)]
-    pub(crate) fn append(&mut self, packed: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let is_small = self.is_small(packed);
-        let Some(last) = self.entries.back_mut() else { return };
-        write(&mut last.bytes);
-        last.records += 1;
-        last.load.add(packed, is_small);
-        self.load.add(packed, is_small);
-        self.bytes += packed as u64;
     }
 
     /// Sends a plain record without a copy into the queue, if nothing waits and credit allows. Returns whether
@@ -306,6 +347,17 @@ impl SendQueue {
         self.settle(result)
     }
 
+    /// Does the same for a queue without control records.
+    #[inline(always)]
+    pub(crate) fn flush_payload<T: AsMut<Pool>>(
+        &mut self,
+        transport: &mut T,
+        mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<(), TransportLost> {
+        let result = self.send_payload(transport, &mut transmit);
+        self.settle(result)
+    }
+
     /// Drops the payload that waits. It is never sent.
     pub(crate) fn drop_payload(&mut self, pool: &mut Pool) {
         for entry in std::mem::take(&mut self.entries) {
@@ -320,17 +372,20 @@ impl SendQueue {
         (self.controls, self.is_stuck) = (Controls::default(), false);
     }
 
+    #[inline]
     fn settle(&mut self, sent: Result<(), Refusal>) -> Result<(), TransportLost> {
         self.is_stuck = sent == Err(Refusal::NoSlot);
         if sent == Err(Refusal::Lost) { Err(TransportLost) } else { Ok(()) }
     }
 
+    #[inline]
     fn spend(&mut self, cost: u64) {
         if let Some(credit) = &mut self.credit {
             credit.spend(cost);
         }
     }
 
+    #[inline(always)]
     fn send_payload<T: AsMut<Pool>>(
         &mut self,
         transport: &mut T,
@@ -342,21 +397,19 @@ impl SendQueue {
                 transmit(transport, frame)
             });
             let Some(cost) = (if sent == Err(Refusal::Later) { None } else { sent? }) else { break };
-            self.bytes -= (before - entry.rest().len()) as u64;
-            self.remove_if_empty(0, transport.as_mut());
+            let left = entry.rest().len();
+            self.bytes -= (before - left) as u64;
             self.spend(cost);
+            if let Some(entry) = (left == 0).then(|| self.entries.pop_front()).flatten() {
+                self.free(entry, transport.as_mut());
+            }
         }
         Ok(())
     }
 
-    #[inline]
-    fn remove_if_empty(&mut self, at: usize, pool: &mut Pool) {
-        if !self.entries[at].rest().is_empty() {
-            return;
-        }
-        if let Some(entry) = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) } {
-            self.load.take(entry.load);
-            pool.give_back(entry.bytes);
-        }
+    #[inline(always)]
+    fn free(&mut self, entry: Entry, pool: &mut Pool) {
+        self.load.take(entry.load);
+        pool.give_back(entry.bytes);
     }
 }

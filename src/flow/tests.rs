@@ -26,7 +26,7 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
     if !pack::is_pack(head) {
         return vec![(head.to_vec(), parts.iter().map(|part| part.to_vec()).collect())];
     }
-    pack::check(head, 256 << 10, u32::MAX).unwrap();
+    pack::open(head, 256 << 10, u32::MAX).unwrap();
     let records = std::iter::successors(pack::cut(head, pack::FIRST_AT), |last| pack::cut(head, last.end));
     records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
 }

@@ -135,7 +135,7 @@ impl Window {
 
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         let (began, consumed) = self.epoch;
-        let took = moment.now.since(began).saturating_sub(moment.gap.min(WATCH_STEP));
+        let took = moment.now.since(began).saturating_sub(moment.gap().min(WATCH_STEP));
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
         } else if self.consumed - consumed < self.size * 3 / 4 {

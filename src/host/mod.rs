@@ -13,6 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
+use crate::requests::deadlines::Patience;
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
@@ -286,15 +287,16 @@ pub struct Unclaimed<'a> {
 pub(crate) struct Slot {
     token: Cell<Option<ReplyToken>>,
     was_refused: Cell<bool>,
-    status: RequestStatus,
+    patience: Patience,
 }
 
 impl Slot {
-    pub(crate) const fn new(status: RequestStatus, token: ReplyToken) -> Self {
-        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false), status }
+    pub(crate) const fn new(patience: Patience, token: ReplyToken) -> Self {
+        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false), patience }
     }
 
     /// Returns the token if the host has neither used nor claimed it, with the reason to decline the request.
+    #[inline]
     pub(crate) fn left(self) -> Option<(ReplyToken, DeclineReason)> {
         let was_refused = self.was_refused.get();
         let reason = if was_refused { DeclineReason::InternalFailure } else { DeclineReason::NotConfigured };
@@ -356,7 +358,7 @@ impl<'a> Unclaimed<'a> {
 
     /// Returns the time left and whether the caller has cancelled. After a claim, ask [`Outbox::request_status`].
     pub fn status(&self) -> RequestStatus {
-        self.slot.status
+        self.slot.patience.status()
     }
 }
 

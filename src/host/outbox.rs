@@ -1,6 +1,7 @@
 //! The outbox, and what it finishes when calls between turns are over. Its public calls are in `engine/calls`.
 
 use super::Answerable;
+use crate::clock::RealTime;
 use crate::error::SendError;
 use crate::protocol::receiving::intake;
 use crate::protocol::tasks;
@@ -19,15 +20,19 @@ pub struct Outbox<'a> {
     pub(crate) core: &'a mut Core,
     /// Whether the outbox was lent between turns.
     pub(crate) between_turns: bool,
+    /// When it was lent, if that was for one call.
+    pub(crate) called_at: Option<RealTime>,
 }
 
 impl<'a> Outbox<'a> {
+    #[inline]
     pub(crate) fn in_turn(core: &'a mut Core) -> Self {
-        Self { core, between_turns: false }
+        Self { core, between_turns: false, called_at: None }
     }
 
-    pub(crate) fn between_turns(core: &'a mut Core) -> Self {
-        Self { core, between_turns: true }
+    #[inline]
+    pub(crate) fn between_turns(core: &'a mut Core, called_at: Option<RealTime>) -> Self {
+        Self { core, between_turns: true, called_at }
     }
 
     pub(crate) fn answer<T: Answerable>(
@@ -46,7 +51,9 @@ impl<'a> Outbox<'a> {
         answered.inspect_err(|error| self.note_refusal(*error)).map_err(|error| ReplyError { error, token })
     }
 
+    #[cold]
     pub(crate) fn note_refusal(&mut self, error: SendError) {
+        self.core.schedule.note_change();
         if self.between_turns && error == SendError::WouldBlock {
             intake::catch_up(self.core);
         }
@@ -83,8 +90,9 @@ impl Drop for Outbox<'_> {
 }
 
 /// Returns whether a call between turns has made the next turn due earlier than the host knows.
+#[inline(never)]
 fn is_due_sooner(core: &mut Core) -> bool {
-    tasks::next_due(core).is_some_and(|(due, _)| {
-        due <= core.watch.moment().now || core.schedule.reported.is_none_or(|told| due < told)
+    tasks::survey(core).due.is_some_and(|(due, _)| {
+        due <= core.watch.moment().now || core.schedule.reported.is_none_or(|(told, _)| due < told)
     })
 }

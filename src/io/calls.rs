@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::error::{IoError, SendRefused};
+use crate::io::anchor::Anchor;
 
 /// Sends the frames of one record: all of them, or none if ZeroMQ refuses the first.
 pub(super) fn send_whole(
@@ -10,10 +11,17 @@ pub(super) fn send_whole(
     to: Option<&[u8]>,
     head: &[u8],
     parts: &[&[u8]],
+    anchor: &mut Anchor,
 ) -> Result<(), SendRefused> {
-    let give = |frame: &[u8], more: bool| {
+    let mut give = |frame: &[u8], more: bool| {
         let more = if more { zmq::SNDMORE } else { 0 };
-        retry(|| socket.send(frame, zmq::DONTWAIT | more))
+        retry(|| {
+            let mut copy = zmq::Message::from(frame);
+            if Anchor::may_take(frame.len()) && anchor.offer(&mut copy) {
+                copy = zmq::Message::from(frame);
+            }
+            socket.send(copy, zmq::DONTWAIT | more)
+        })
     };
     let more = !parts.is_empty();
     let mut sent = match to {

@@ -11,6 +11,9 @@ use crate::wire::zmtp::{self, Message};
 /// alive.
 pub(super) const BUFFER_PARTS: usize = 4;
 
+/// Fewer bytes are always copied, because that costs less than another buffer for the next read.
+const KEPT_BYTES_MIN: usize = 8 << 10;
+
 #[derive(Debug, Default)]
 pub(super) struct Framed {
     /// The read buffer, in which the record begins at `at`. Without one, the record is in `own`.
@@ -18,6 +21,8 @@ pub(super) struct Framed {
     at: usize,
     own: Vec<u8>,
     pub(super) message: Message,
+    /// Whether its link has no further input.
+    pub(super) is_last: bool,
 }
 
 impl Framed {
@@ -31,7 +36,16 @@ impl Framed {
         (self.at, self.message) = (at, message);
     }
 
-    #[inline]
+    /// Does the same for the last message of a buffer.
+    #[inline(always)]
+    pub(super) fn take(&mut self, buffer: ReadBuffer, at: usize, message: Message, pool: &mut Pool) {
+        (self.at, self.message) = (at, message);
+        if let Some(before) = self.buffer.replace(buffer) {
+            pool.give_back_read(before);
+        }
+    }
+
+    #[inline(always)]
     fn bytes(&self) -> &[u8] {
         &self.buffer.as_ref().map_or(&self.own, |buffer| buffer)[self.at..][..self.message.encoded]
     }
@@ -41,26 +55,29 @@ impl Framed {
     pub(super) fn split(&self) -> (&[u8], Parts<'_>) {
         let (head, frames) = zmtp::next_frame(self.bytes()).unwrap_or_default();
         let first = zmtp::next_frame(frames).unwrap_or_default().0;
-        (head, Parts { first, frames: Frames::Encoded { frames, count: self.message.parts } })
+        (head, Parts { first, count: self.message.parts.into(), frames: Frames::Encoded(frames) })
     }
 
     /// Returns the last frame.
-    #[inline]
+    #[inline(always)]
     pub(super) fn last(&self) -> &[u8] {
         &self.bytes()[self.message.encoded - self.message.last..]
     }
 
     /// Copies the record out of the read buffer, unless it fills a good part of it.
     pub(super) fn set_aside(&mut self, pool: &mut Pool) {
-        let Self { buffer, at, own, message } = self;
-        if let Some(buffer) = buffer.take_if(|buffer| message.encoded < buffer.len() / BUFFER_PARTS) {
+        let Self { buffer, at, own, message, .. } = self;
+        if let Some(buffer) = buffer.take_if(|buffer| {
+            message.encoded < buffer.len() / BUFFER_PARTS
+                && !(message.encoded >= KEPT_BYTES_MIN && pool.lets_wait(buffer))
+        }) {
             *own = pool.take_exact(message.encoded);
             own.extend_from_slice(&buffer[std::mem::take(at)..][..message.encoded]);
             pool.give_back_read(buffer);
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn clear(&mut self, pool: &mut Pool) {
         (self.at, self.message) = (0, Message::default());
         if let Some(buffer) = self.buffer.take() {

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use super::anchor::{Anchor, FRAME_BYTES_MIN};
 use super::calls::retry;
 use super::framed::Framed;
 use super::parts::{Frames, Parts};
@@ -13,8 +14,7 @@ use crate::wire::zmtp;
 
 /// The most frames of a record that are kept: the head and 255 payload parts (WIRE.md).
 const FRAMES_MAX: usize = 256;
-/// The most bytes of earlier records that stay allocated when no new record came.
-const LEFT_BYTES_MAX: usize = 2 << 20;
+
 /// The most excess frames of a record that one receive discards. That takes about 0.1 ms.
 const PASSED_OVER_MAX: usize = 1024;
 
@@ -65,14 +65,31 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
+    #[inline]
+    pub(crate) fn of_one(record: Received<'a>) -> Self {
+        Self { record, pack: &[], at: 0, end: 0, left: 1 }
+    }
+
+    /// Checks a frame that begins like a pack, and stands at its first record. Returns `None` unless it is valid.
+    #[inline(always)]
+    pub(crate) fn of_pack(frame: &'a [u8], bytes_max: usize, records_max: u32) -> Option<Self> {
+        let (first, left) = pack::open(frame, bytes_max, records_max).ok()?;
+        Some(Self { record: Received::packed(first), pack: frame, at: pack::FIRST_AT, end: first.end, left })
+    }
+
+    #[inline]
+    pub(crate) fn is_pack(&self) -> bool {
+        !self.pack.is_empty()
+    }
+
     /// Returns the current record.
     #[inline]
-    pub(crate) fn record(&self) -> Received<'a> {
-        self.record
+    pub(crate) fn record(&self) -> &Received<'a> {
+        &self.record
     }
 
     /// Moves to the next record. Returns whether there is one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn go_on(&mut self) -> bool {
         if self.left <= 1 {
             return false;
@@ -85,9 +102,42 @@ impl<'a> Walk<'a> {
         true
     }
 
+    /// Passes on the head and the payload of the next records, from the current one on, for as long as `take` takes them. It gets
+    /// only records with one part and a head of `head_length`, and no more once it has `most` records or bytes. Returns how many it
+    /// took, their bytes, and whether any record is left.
+    #[inline(always)]
+    pub(crate) fn take_run(
+        &mut self,
+        head_length: usize,
+        most: (u32, u64),
+        mut take: impl FnMut(&'a [u8], Parts<'a>) -> bool,
+    ) -> (u32, u64, bool) {
+        let all = self.pack.get(self.at..).unwrap_or_default();
+        let (mut rest, mut allowed, least) = (all, most.0, (all.len() as u64).saturating_sub(most.1));
+        while allowed > 0 && rest.len() as u64 > least {
+            let Some((Packed { head, lengths, parts, .. }, next)) = pack::cut_single(rest, head_length)
+            else {
+                break;
+            };
+            if !take(head, Parts { first: parts, count: 1, frames: Frames::Packed { lengths, parts } }) {
+                break;
+            }
+            (rest, allowed) = (next, allowed - 1);
+        }
+        let records = most.0 - allowed;
+        (self.end, self.left) = (self.pack.len() - rest.len(), self.left - records + 1);
+        (records, (all.len() - rest.len() - records as usize * pack::packed_bytes(0, 1)) as u64, self.go_on())
+    }
+
     /// Returns the remainder of the pack, including the current record.
+    #[inline]
     pub(crate) fn rest(&self) -> Rest {
-        Rest { at: self.at, records: self.left, bytes: (self.pack.len() - self.at) as u64 }
+        let bytes = if self.is_pack() {
+            self.pack.len() - self.at
+        } else {
+            pack::packed_bytes(self.record.bytes, self.record.parts.len())
+        };
+        Rest { at: self.at, records: self.left, bytes: bytes as u64 }
     }
 }
 
@@ -120,16 +170,19 @@ pub(crate) struct Received<'a> {
 }
 
 impl<'a> Received<'a> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn packed(record: Packed<'a>) -> Self {
         let Packed { head, lengths, parts, .. } = record;
         let first = match pack::split_length(lengths) {
-            None => &[],
-            Some((_, [])) => parts,
-            Some((length, _)) => &parts[..length],
+            Some((length, [_, ..])) => &parts[..length],
+            _ => parts,
         };
         let bytes = head.len() + parts.len();
-        let parts = Parts { first, frames: Frames::Packed { lengths, parts } };
+        let parts = Parts {
+            first,
+            count: pack::each_length(lengths).len(),
+            frames: Frames::Packed { lengths, parts },
+        };
         Self { head, parts, bytes, is_truncated: false }
     }
 
@@ -165,27 +218,18 @@ impl Inbound {
         let first = messages.first().map_or(&[][..], |part| part);
         let others = messages.iter().skip(1).map(|part| part.len()).sum::<usize>();
         let bytes = head.len() + first.len() + others;
-        let parts = Parts { first, frames: Frames::Own(messages) };
+        let parts = Parts { first, count: messages.len(), frames: Frames::Own(messages) };
         Received { head, parts, bytes, is_truncated: self.truncated }
     }
 
-    /// Returns whether the record is a single frame that begins like a pack.
-    #[inline]
-    pub(crate) fn is_pack(&self) -> bool {
-        let is_single = match &self.framed {
-            Some(framed) => framed.message.parts == 0,
-            None => self.len == usize::from(self.routed) + 1,
+    /// Returns the record if it is a single frame that begins like a pack.
+    #[inline(always)]
+    pub(crate) fn as_pack(&self) -> Option<&[u8]> {
+        let frame = match &self.framed {
+            Some(framed) => (framed.message.parts == 0).then(|| framed.last())?,
+            None => self.messages[..self.len].last().filter(|_| self.len == usize::from(self.routed) + 1)?,
         };
-        is_single && pack::is_pack(self.pack())
-    }
-
-    /// Checks a frame that begins like a pack. Returns whether it is a valid pack of at most `bytes_max`
-    /// bytes. If so, [`walk`](Self::walk) goes through its records.
-    pub(crate) fn open_pack(&mut self, bytes_max: usize, records_max: u32) -> bool {
-        let (frame, at) = (self.pack(), pack::FIRST_AT);
-        let opened = pack::check(frame, bytes_max, records_max);
-        self.rest = opened.ok().map(|records| Rest { at, records, bytes: (frame.len() - at) as u64 });
-        self.rest.is_some()
+        pack::is_pack(frame).then_some(frame)
     }
 
     /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
@@ -203,7 +247,7 @@ impl Inbound {
                 return Walk { record: Received::packed(packed), pack, at, end: packed.end, left: records };
             }
         }
-        Walk { record: self.look(), pack: &[], at: 0, end: 0, left: 1 }
+        Walk::of_one(self.look())
     }
 
     /// Drops the records of an opened pack that come before `rest`.
@@ -213,10 +257,7 @@ impl Inbound {
 
     /// Returns the records that are left, and their packed size. A plain record counts as a pack of one.
     pub(crate) fn left(&self) -> Rest {
-        self.rest.unwrap_or_else(|| {
-            let record = self.look();
-            Rest { at: 0, records: 1, bytes: pack::packed_bytes(record.bytes, record.parts.len()) as u64 }
-        })
+        self.rest.unwrap_or_else(|| Walk::of_one(self.look()).rest())
     }
 
     /// Returns whether a copy takes much less memory. A small frame keeps a whole read buffer alive.
@@ -261,9 +302,23 @@ impl Inbound {
         self.release(pool);
     }
 
-    /// Lets go of the read buffer of the direct transport.
+    /// Offers the last frame of a handled record as an anchor.
     #[inline]
-    pub(super) fn release(&mut self, pool: &mut Pool) {
+    pub(super) fn offer_payload(&mut self, anchor: &mut Anchor) {
+        if let Some(frame) = self.messages[..self.len].last_mut() {
+            anchor.offer(frame);
+        }
+    }
+
+    /// Returns whether the receive that brought this record has also found its lane empty.
+    #[inline]
+    pub(crate) fn is_last(&self) -> bool {
+        self.framed.as_ref().is_some_and(|framed| framed.is_last)
+    }
+
+    /// Lets go of the read buffer of the direct transport.
+    #[inline(always)]
+    pub(crate) fn release(&mut self, pool: &mut Pool) {
         if let Some(framed) = &mut self.framed {
             framed.clear(pool);
         }
@@ -273,7 +328,9 @@ impl Inbound {
     #[inline]
     pub(super) fn begin_framed(&mut self) -> &mut Framed {
         self.begin(false);
-        self.framed.get_or_insert_default()
+        let framed = self.framed.get_or_insert_default();
+        framed.is_last = false;
+        framed
     }
 
     /// Prepares the record for a hold.
@@ -376,11 +433,9 @@ impl Inbound {
         self.nothing()
     }
 
-    /// Reports that no record came. Up to 2 MiB of the previous record stay allocated until the next one.
-    /// That memory is ZeroMQ's newest allocation. If it were freed now, glibc might return all free memory at
-    /// the end of the heap to the system, and that takes longer than some turns.
+    /// Reports that no record came. Only a small record stays allocated until the next one.
     fn nothing(&mut self) -> Reading {
-        self.forget_rest(LEFT_BYTES_MAX);
+        self.forget_rest(FRAME_BYTES_MIN);
         Reading::Nothing
     }
 
@@ -401,6 +456,7 @@ impl Inbound {
         Some(frame)
     }
 
+    #[inline]
     fn begin(&mut self, routed: bool) {
         (self.len, self.routed, self.truncated) = (0, routed, false);
         self.copies.clear();

@@ -15,6 +15,7 @@
 //!   [`Io::poll`] checks before it sleeps.
 
 mod acceptor;
+mod anchor;
 mod calls;
 mod direct;
 mod error;
@@ -45,4 +46,4 @@ pub use self::parts::{Parts, PartsIter, Slices};
 pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{LOOK_BYTES, Quota, STEP_BYTES, Shared};
-pub(crate) use self::transport::Io;
+pub(crate) use self::transport::{Io, Woken};

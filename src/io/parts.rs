@@ -14,6 +14,7 @@ use crate::wire::{pack, zmtp};
 pub struct Parts<'a> {
     /// The content of the first part; empty if there is none.
     pub(super) first: &'a [u8],
+    pub(super) count: usize,
     pub(super) frames: Frames<'a>,
 }
 
@@ -25,28 +26,20 @@ pub(super) enum Frames<'a> {
     /// The parts lie one after the other in a pack. Each length takes four bytes.
     Packed { lengths: &'a [u8], parts: &'a [u8] },
     /// The parts lie as they came over the wire, each behind its ZMTP header.
-    Encoded { frames: &'a [u8], count: u8 },
+    Encoded(&'a [u8]),
 }
 
 impl<'a> Parts<'a> {
     /// Returns the number of parts, 0 to 255.
     #[inline]
     pub fn len(&self) -> usize {
-        match self.frames {
-            Frames::Own(messages) => messages.len(),
-            Frames::Packed { lengths, .. } => pack::each_length(lengths).len(),
-            Frames::Encoded { count, .. } => count.into(),
-        }
+        self.count
     }
 
     /// Returns whether there are no parts.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        match self.frames {
-            Frames::Own(messages) => messages.is_empty(),
-            Frames::Packed { lengths, .. } => lengths.is_empty(),
-            Frames::Encoded { count, .. } => count == 0,
-        }
+        self.count == 0
     }
 
     /// Returns the part at `index`, counted from 0.
@@ -57,7 +50,7 @@ impl<'a> Parts<'a> {
         }
         match self.frames {
             Frames::Own(messages) => messages.get(index).map(|part| &**part),
-            Frames::Packed { .. } | Frames::Encoded { .. } => self.iter().nth(index),
+            Frames::Packed { .. } | Frames::Encoded(_) => self.iter().nth(index),
         }
     }
 
@@ -78,7 +71,7 @@ impl<'a> Parts<'a> {
         PartsIter(match self.frames {
             Frames::Own(messages) => Cursor::Own(messages.iter()),
             Frames::Packed { lengths, parts } => Cursor::Packed { lengths, parts },
-            Frames::Encoded { frames, count } => Cursor::Encoded { frames, count },
+            Frames::Encoded(frames) => Cursor::Encoded { frames, count: self.count as u8 },
         })
     }
 }

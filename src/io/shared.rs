@@ -4,6 +4,7 @@
 use mio::Registry;
 
 use super::acceptor::Acceptors;
+use super::anchor::Anchors;
 use super::error::IoError;
 use super::poller::Poller;
 use crate::collections::pool::Pool;
@@ -24,6 +25,7 @@ pub(crate) struct Shared {
     pub(super) poller: Poller,
     pub(crate) acceptors: Acceptors,
     pub(crate) pool: Pool,
+    pub(crate) anchors: Anchors,
     /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
     pub(crate) step_bytes: usize,
     /// Whether a beacon waits for its writes. A subscriber's step then completes a message, because only that shows that its
@@ -39,6 +41,7 @@ impl Shared {
             poller: Poller::new(is_strict)?,
             acceptors: Acceptors::new(),
             pool: Pool::default(),
+            anchors: Anchors::default(),
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
             has_beacon: false,
             written: 0,
@@ -48,6 +51,23 @@ impl Shared {
     #[inline]
     pub(super) fn registry(&self) -> &Registry {
         self.poller.registry()
+    }
+
+    /// Returns whether more memory is kept than an idle engine needs.
+    #[inline]
+    pub(crate) fn has_excess(&self) -> bool {
+        self.pool.has_excess() || self.anchors.has_any()
+    }
+
+    /// Lets go of the anchors, and of the buffers that were not needed since the last call.
+    pub(crate) fn trim(&mut self) {
+        self.anchors = Anchors::default();
+        self.pool.trim();
+    }
+
+    /// Frees all spare memory at once.
+    pub(crate) fn free_spares(&mut self) {
+        (self.pool, self.anchors) = Default::default();
     }
 
     /// Returns whether writing is under the budget.

@@ -45,6 +45,11 @@ impl Io {
     }
 
     #[inline]
+    pub(crate) fn has_attended(&self) -> bool {
+        self.own().is_some_and(Direct::has_attended)
+    }
+
+    #[inline]
     pub(crate) fn has_tending(&self) -> bool {
         self.own().is_some_and(Direct::has_tending)
     }

@@ -202,7 +202,7 @@ impl Stream {
 
     /// Returns how many bytes were read, which may be none. Returns `None` at the end of the input. A read that does
     /// not fill `into` has emptied the stream, unless it [holds input](Self::holds_input).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         match &mut self.tls {
             None => self.socket.read(into),
@@ -212,7 +212,7 @@ impl Stream {
 
     /// Returns how many bytes were written, which may be none. Returns `None` if the connection has ended. After a
     /// part was written, the next write must go on behind it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         match &mut self.tls {
             #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The calls on lanes, whichever transport runs.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use super::libzmq::Libzmq;
 
 use crate::clock::{Clock, Moment};
 use crate::collections::pool::Pool;
+use crate::collections::worklist::Worklist;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::tls::{PeerCertificate, Side, Tls};
 
@@ -21,21 +21,37 @@ use super::lane::{
     SubscriberCounts,
 };
 use super::poller::{self, Waker};
+use super::records::Records;
 use super::shared::Shared;
 use super::{acceptor, tcp};
 
 /// Under a strict budget, one step asks so many lanes of libzmq for input.
 const CHECKS_PER_STEP: usize = 16;
 
+#[inline]
+fn checks_max(shared: &Shared) -> usize {
+    if shared.is_strict() { CHECKS_PER_STEP } else { usize::MAX }
+}
+
+/// What a poll has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Woken {
+    Nothing,
+    /// Only input for open lanes, or wake-ups of sessions.
+    Input,
+    Other,
+}
+
 /// All sockets of one engine.
 pub(crate) struct Io {
     pub(crate) shared: Shared,
     pub(super) lanes: Lanes,
     /// Wake-ups of the sockets of sessions that the caller has not taken yet.
-    tcp_wakeups: VecDeque<tcp::Wakeup>,
+    tcp_wakeups: Worklist<tcp::Wakeup>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "an engine has one, and uses it for every record")]
+#[repr(u8)]
 pub(super) enum Lanes {
     Libzmq(Libzmq),
     Direct(Direct),
@@ -69,7 +85,7 @@ impl Io {
     }
 
     fn of(lanes: Lanes, is_strict: bool) -> Result<Self, IoError> {
-        Ok(Self { shared: Shared::new(is_strict)?, lanes, tcp_wakeups: VecDeque::new() })
+        Ok(Self { shared: Shared::new(is_strict)?, lanes, tcp_wakeups: Worklist::default() })
     }
 
     /// Opens a new lane and starts to connect it. A [`LaneEvent`] reports the result. `owner` is the number
@@ -118,23 +134,31 @@ impl Io {
     /// a signal. Takes a bounded number of wake-ups; the next call takes more.
     pub(crate) fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let sleeps = timeout != Some(Duration::ZERO) && !self.has_work();
-        self.wait(if sleeps { timeout } else { Some(Duration::ZERO) })
+        self.wait(if sleeps { timeout } else { Some(Duration::ZERO) }).map(drop)
     }
 
     /// Does the same as [`Io::poll`], but input that was found before this call does not end the wait.
-    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+    #[inline(always)]
+    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<Woken, IoError> {
         let Self { shared: Shared { poller, acceptors, .. }, lanes, tcp_wakeups } = self;
-        let polled = poller.wait(timeout, |event| match (tcp::Wakeup::of(event), &mut *lanes) {
-            (Some(wakeup), _) => tcp_wakeups.push_back(wakeup),
-            _ if acceptors.woken(event.token()) => {}
-            (None, Lanes::Libzmq(lanes)) => lanes.woken(event.token()),
-            (None, Lanes::Direct(lanes)) => lanes.woken(event),
+        let mut woken = if poller.has_more() { Woken::Input } else { Woken::Nothing };
+        let polled = poller.wait(timeout, |event| {
+            let is_input = match (tcp::Wakeup::of(event), &mut *lanes) {
+                (Some(wakeup), _) => {
+                    tcp_wakeups.push(wakeup);
+                    true
+                }
+                _ if acceptors.woken(event.token()) => false,
+                (None, Lanes::Libzmq(lanes)) => lanes.woken(event.token()),
+                (None, Lanes::Direct(lanes)) => lanes.woken(event),
+            };
+            woken = if is_input && woken != Woken::Other { Woken::Input } else { Woken::Other };
         });
         match lanes {
             Lanes::Libzmq(lanes) => lanes.polled(),
             Lanes::Direct(lanes) => lanes.is_blind = polled.is_err(),
         }
-        polled
+        polled.map(|()| if poller.has_more() { Woken::Other } else { woken })
     }
 
     /// Returns whether the last poll has left wake-ups in the kernel.
@@ -158,40 +182,32 @@ impl Io {
 
     /// Passes each lane that may have input to `found`, with its owner. The lane belongs to the caller until [`Io::receive`]
     /// finds it empty. Returns whether that were all: libzmq must be asked about each, so a step may end sooner.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_readable(&mut self, mut found: impl FnMut(u32)) -> bool {
-        let mut most = self.checks_max();
         match &mut self.lanes {
             Lanes::Libzmq(lanes) => {
+                let mut most = checks_max(&self.shared);
                 while let Some(lane) = lanes.next_readable(&mut most) {
                     lanes.owner(lane).map(&mut found);
                 }
                 !lanes.has_listed()
             }
             Lanes::Direct(lanes) => {
-                while let Some(lane) = lanes.next_readable() {
-                    lanes.owner(lane).map(&mut found);
-                }
+                lanes.take_readable(found);
                 true
             }
         }
     }
 
-    #[inline]
-    fn checks_max(&self) -> usize {
-        if self.shared.is_strict() { CHECKS_PER_STEP } else { usize::MAX }
-    }
-
     /// Returns whether a turn has anything to do here: input on a lane that does not belong to the caller, an
     /// event, a handshake, or an authentication request.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_work(&mut self) -> bool {
-        let most = self.checks_max();
         self.has_unpolled()
             || !self.tcp_wakeups.is_empty()
             || self.shared.acceptors.has_work()
             || match &mut self.lanes {
-                Lanes::Libzmq(lanes) => lanes.has_work(most),
+                Lanes::Libzmq(lanes) => lanes.has_work(checks_max(&self.shared)),
                 Lanes::Direct(lanes) => lanes.has_work(),
             }
     }
@@ -262,12 +278,18 @@ impl Io {
 
     /// Receives one record. Leaves `into` empty if there is none. Once nothing is left to read, the lane no
     /// longer belongs to the caller.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn receive(&mut self, lane: LaneId, into: &mut Inbound) -> Reading {
         match &mut self.lanes {
-            Lanes::Libzmq(lanes) => lanes.receive(lane, into),
+            Lanes::Libzmq(lanes) => lanes.receive(lane, into, &mut self.shared.anchors.received),
             Lanes::Direct(lanes) => lanes.receive(&mut self.shared, lane, into),
         }
+    }
+
+    /// Takes back a record that was held, and is handled now.
+    pub(crate) fn give_back(&mut self, records: &mut Records, mut record: Inbound) {
+        record.offer_payload(&mut self.shared.anchors.received);
+        records.give_back(record, &mut self.shared.pool);
     }
 
     /// Brings a lane up to date, so that a read finds every connection with input and a send every free slot.
@@ -280,7 +302,7 @@ impl Io {
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
     /// that the transport took the record. A route can look open for a moment after its connection has ended. A
     /// record that is sent in that moment is lost.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn send(
         &mut self,
         lane: LaneId,
@@ -291,7 +313,7 @@ impl Io {
         match &mut self.lanes {
             Lanes::Libzmq(lanes) => {
                 self.shared.count_write(head.len() + parts.iter().map(|part| part.len()).sum::<usize>());
-                lanes.send(lane, to, head, parts)
+                lanes.send(lane, to, head, parts, &mut self.shared.anchors.sent)
             }
             Lanes::Direct(lanes) => lanes.send(&mut self.shared, lane, to, head, parts),
         }
@@ -308,7 +330,9 @@ impl Io {
         records: u32,
     ) -> Result<bool, SendRefused> {
         match &mut self.lanes {
-            Lanes::Libzmq(lanes) => lanes.send(lane, None, topic, parts).map(|()| false),
+            Lanes::Libzmq(lanes) => {
+                lanes.send(lane, None, topic, parts, &mut self.shared.anchors.sent).map(|()| false)
+            }
             Lanes::Direct(lanes) => lanes.publish(&mut self.shared, lane, topic, parts, records),
         }
     }
@@ -321,6 +345,12 @@ impl Io {
             Lanes::Libzmq(lanes) => lanes.filter(lane, prefix, wanted),
             Lanes::Direct(lanes) => lanes.filter(&mut self.shared, lane, prefix, wanted),
         }
+    }
+
+    /// Returns whether an event or an [`Arrival`] may wait.
+    #[inline]
+    pub(crate) fn has_news(&self) -> bool {
+        either!(&self.lanes, lanes => lanes.has_news())
     }
 
     /// Returns the next event of any lane. The events of one lane keep their order.
@@ -345,8 +375,9 @@ impl Io {
         tcp::Tcp(&mut self.shared)
     }
 
+    #[inline]
     pub(crate) fn next_tcp_wakeup(&mut self) -> Option<tcp::Wakeup> {
-        self.tcp_wakeups.pop_front()
+        self.tcp_wakeups.pop_new()
     }
 
     /// Returns whether the process can open `count` more file descriptors.
@@ -398,7 +429,7 @@ impl Io {
         either!(&mut self.lanes, lanes => lanes.abandon());
         self.shared.poller.abandon();
         self.shared.acceptors = acceptor::Acceptors::new();
-        self.tcp_wakeups.clear();
+        self.tcp_wakeups = Worklist::default();
     }
 
     /// Returns the `owner` that the lane was opened with, or `None` once the lane has stopped.
@@ -428,6 +459,24 @@ impl Io {
     pub(crate) fn drain_monitor(&mut self, lane: LaneId) -> bool {
         let Lanes::Libzmq(lanes) = &mut self.lanes else { return true };
         lanes.drain_monitor(self.shared.registry(), lane)
+    }
+
+    /// Reads the socket that is likely to have input next, without a poll. Returns whether it had some, or `None` if there is no
+    /// such socket.
+    #[inline]
+    pub(crate) fn read_likely(&mut self) -> Option<bool> {
+        match &mut self.lanes {
+            Lanes::Libzmq(_) => None,
+            Lanes::Direct(lanes) => lanes.read_likely(&mut self.shared),
+        }
+    }
+
+    /// Lets ZeroMQ's I/O thread run. It may need this processor to bring the input.
+    #[inline]
+    pub(crate) fn yield_to_threads(&self) {
+        if let Lanes::Libzmq(_) = self.lanes {
+            std::thread::yield_now();
+        }
     }
 
     /// Returns how many contexts were opened. Each has two threads of ZeroMQ.

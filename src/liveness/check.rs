@@ -122,6 +122,12 @@ impl Check {
         moment.watched.plus(SECOND_LOOK) >= self.deadline
     }
 
+    /// Returns the nanoseconds of watched time until that is so.
+    #[inline]
+    pub(super) fn until_first_look(&self, moment: &Moment) -> u64 {
+        self.deadline.nanos_since(moment.watched.plus(SECOND_LOOK))
+    }
+
     /// Returns whether the deadline has passed with too few probes. Long gaps between turns skip grid points
     /// and cause this.
     pub(super) fn lacks_probe(&self, moment: &Moment) -> bool {

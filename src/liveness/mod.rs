@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::clock::{ClockTime, Moment, WATCH_AGAIN, WATCH_STEP};
+use crate::clock::{ClockTime, Moment, WATCH_AGAIN, WATCH_STEP, nanos};
 use crate::collections::timer_heap::TimerHeap;
 use check::{Check, Duty, PROBES_BEFORE_VERDICT, Probe};
 use ring::{CheckRing, Links};
@@ -391,6 +391,13 @@ impl Liveness {
         }
     }
 
+    /// Returns whether a pass that begins now may have a look to take.
+    #[inline]
+    pub(crate) fn may_look(&self, moment: &Moment) -> bool {
+        self.suspects.head().is_some()
+            || self.armed.head().is_some_and(|first| self.checks[first as usize].is_near_deadline(moment))
+    }
+
     #[inline]
     pub(crate) fn is_looking(&self) -> bool {
         self.cursor.is_some()
@@ -447,17 +454,20 @@ impl Liveness {
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` if there is nothing to send
     /// and no peer to judge.
+    #[inline]
     pub(crate) fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let look = |at: ClockTime| {
-            let again = moment.now.plus(WATCH_AGAIN);
-            if at <= again { (at, Why::Look) } else { (again, Why::Watch) }
+        let probe = self.probes_at().map(|at| (at, Why::Probe));
+        let wait = match (self.armed.head(), self.suspects.head()) {
+            (None, None) => return probe,
+            (Some(first), None) if !self.checks[first as usize].is_near_deadline(moment) => {
+                self.checks[first as usize].until_first_look(moment)
+            }
+            _ => self.until_next_look(moment),
         };
-        let earlier = |one: Option<(ClockTime, Why)>, other: Option<(ClockTime, Why)>| match (one, other) {
-            (Some(one), Some(other)) => Some(if other.0 < one.0 { other } else { one }),
-            _ => one.or(other),
-        };
-        let looks = earlier(self.first_look(moment).map(look), self.second_look(moment).map(look));
-        earlier(self.probes_at().map(|at| (at, Why::Probe)), looks)
+        let (wait, why) =
+            if wait <= nanos(WATCH_AGAIN) { (wait, Why::Look) } else { (nanos(WATCH_AGAIN), Why::Watch) };
+        let look = (moment.now.plus_nanos(wait), why);
+        Some(probe.filter(|probe| probe.0 <= look.0).unwrap_or(look))
     }
 
     /// Draws the conclusion from a complete look at a suspect.
@@ -501,36 +511,26 @@ impl Liveness {
         self.suspects.join(&mut self.checks, index);
     }
 
-    /// Returns when the next first look is possible, if all time until then is watched.
-    fn first_look(&self, moment: &Moment) -> Option<ClockTime> {
-        self.next_look(&self.armed, moment, |check| check.deadline.since(moment.watched.plus(SECOND_LOOK)))
-    }
-
-    /// Returns when the next second look is possible, if all time until then is watched.
-    fn second_look(&self, moment: &Moment) -> Option<ClockTime> {
+    /// Returns the nanoseconds until the next look is possible, if all that time is watched.
+    #[cold]
+    fn until_next_look(&self, moment: &Moment) -> u64 {
         // When this wait ends, the deadline has passed, too, because a first look comes at most `SECOND_LOOK` before it.
-        let looked = |check: &Check| check.suspected.map_or(Duration::ZERO, |at| moment.now.since(at));
-        self.next_look(&self.suspects, moment, |check| SECOND_LOOK.saturating_sub(looked(check)))
+        let second =
+            |check: &Check| check.suspected.unwrap_or(moment.now).plus(SECOND_LOOK).nanos_since(moment.now);
+        self.until_look(&self.armed, |check| check.until_first_look(moment))
+            .min(self.until_look(&self.suspects, second))
     }
 
-    /// Returns when the first check of a ring needs a look. `until` returns how long that is for one check.
-    #[inline]
-    fn next_look(
-        &self,
-        ring: &CheckRing,
-        moment: &Moment,
-        until: impl Fn(&Check) -> Duration,
-    ) -> Option<ClockTime> {
-        let first = ring.head()?;
-        let mut wait = until(&self.checks[first as usize]);
-        if wait.is_zero() {
+    /// Returns the same for the checks of a ring. `until` returns how long that is for one check.
+    fn until_look(&self, ring: &CheckRing, until: impl Fn(&Check) -> u64) -> u64 {
+        let checks = std::iter::successors(ring.head(), |index| ring.after(&self.checks, *index));
+        let mut waits = checks.take(PASSED_MAX).map(|index| until(&self.checks[index as usize]));
+        match waits.next() {
+            None => u64::MAX,
             // Its look is not complete, or its third probe has not left yet: try again soon.
-            let others =
-                std::iter::successors(Some(first), |index| ring.after(&self.checks, *index)).take(PASSED_MAX);
-            let next = others.map(|index| until(&self.checks[index as usize])).find(|wait| !wait.is_zero());
-            wait = next.map_or(SECOND_LOOK, |next| next.min(SECOND_LOOK));
+            Some(0) => waits.find(|wait| *wait > 0).unwrap_or(u64::MAX).min(nanos(SECOND_LOOK)),
+            Some(wait) => wait,
         }
-        Some(moment.now.plus(wait))
     }
 
     fn insert(&mut self, owner: u32, duty: Duty, moment: &Moment) -> CheckKey {

@@ -6,6 +6,7 @@ use super::lifecycle;
 use super::notices;
 use super::transfer::writable::has_room;
 use super::transfer::{egress, writable};
+use crate::clock::RealTime;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
@@ -13,19 +14,76 @@ use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::rng::fnv1a;
 use crate::state::Core;
-use crate::state::connection::sending::Obstacle;
+use crate::state::connection::sending::{Obstacle, Sending};
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::{Topology, handover, selection};
-use crate::wire::calls::millis;
+use crate::wire::calls::{TIME_BYTES, millis};
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
 
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
-/// Sends a message to one peer. Returns its connection.
+/// Accepts a message of a client with one server, if it joins an open pack. Returns whether it has. This is all that most
+/// messages of a burst need.
 #[inline(always)]
+pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> bool {
+    only_server(core, to)
+        .filter(|_| check_parts(parts, 1).is_ok())
+        .and_then(|index| core.table.get_mut(index))
+        .is_some_and(
+            #[inline(always)]
+            |only| join(&mut core.sending, only, &message(to, None), parts),
+        )
+}
+
+/// Returns the connection for a call to a channel with one server, if that takes calls, and the host neither leaves nor has
+/// news for its peers. A burst finds it once.
+#[inline(always)]
+fn only_server(core: &mut Core, to: Target<'_>) -> Option<ConnectionIx> {
+    let Target::Channel(channel) = to else { return None };
+    match &core.sending.only_server {
+        Some((last, index, changes)) if last.is_clone_of(channel) && *changes == core.schedule.changes => {
+            let index = *index;
+            debug_assert_eq!(find_only_server(core, channel), Some(index));
+            Some(index)
+        }
+        _ => find_only_server(core, channel),
+    }
+}
+
+#[inline(never)]
+fn find_only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
+    let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
+    let index = may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))??;
+    core.table.get(index).filter(|only| only.takes_work())?;
+    core.sending.only_server = Some((channel.clone(), index, core.schedule.changes));
+    Some(index)
+}
+
+/// Accepts a message if it joins the open pack of a connection. Returns whether it has.
+#[inline(always)]
+fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
+    let bytes = size(record, parts);
+    let packed = pack::packed_bytes(bytes, parts.len());
+
+    let has_room = connection.queue.has_room(packed) && connection.queue.stays_below_bound(packed);
+    if !(has_room && check_size(connection, bytes).is_ok()) {
+        return false;
+    }
+    let Some(open) = connection.queue.join(packed) else { return false };
+    if !std::mem::replace(&mut connection.listed.open, true) {
+        sending.open.push(connection.id.index());
+    }
+    connection.sent.count(bytes);
+    connection.ledger.accept(record);
+    pack::put_record(open, record, parts);
+    true
+}
+
+/// Sends a message to one peer. Returns its connection.
+#[inline(never)]
 pub(crate) fn send_message(
     core: &mut Core,
     to: Target<'_>,
@@ -42,7 +100,7 @@ pub(crate) fn send_message(
 
 /// Accepts a message if it joins an open pack, which touches no socket. Otherwise returns the connection that was picked
 /// for it.
-#[inline(always)]
+#[inline(never)]
 pub(crate) fn join_message(
     core: &mut Core,
     to: Target<'_>,
@@ -52,15 +110,8 @@ pub(crate) fn join_message(
     let record = message(to, named.as_ref());
     let bytes = size(&record, parts);
     let index = pick(core, to, parts, bytes, 0)?;
-    let packed = pack::packed_bytes(bytes, parts.len());
-    if core.ends.scan.is_under_way()
-        || !core.table.get(index).is_some_and(|it| {
-            it.queue.joins(packed) && it.queue.has_room(packed) && it.queue.stays_below_bound(packed)
-        })
-    {
-        return Ok(Some(index));
-    }
-    send_payload(core, index, &record, parts, bytes, false).map(|()| None)
+    let picked = core.table.get_mut(index).filter(|_| !core.ends.scan.is_under_way());
+    Ok((!picked.is_some_and(|it| join(&mut core.sending, it, &record, parts))).then_some(index))
 }
 
 /// Sends a message on the connection that [`join_message`] has picked, unless the engine has stopped since.
@@ -75,8 +126,7 @@ pub(crate) fn send_message_on(
     }
     let named = peer_channel(core, to, parts, false)?;
     let record = message(to, named.as_ref());
-    send_payload(core, index, &record, parts, size(&record, parts), false)
-        .inspect_err(|error| note_refusal(core, to, index, *error))
+    send_any(core, index, &record, parts).inspect_err(|error| note_refusal(core, to, index, *error))
 }
 
 #[inline(always)]
@@ -92,6 +142,24 @@ pub(crate) fn send_request(
     to: Target<'_>,
     parts: &[&[u8]],
     timeout: Duration,
+    called_at: Option<RealTime>,
+) -> Result<RequestId, SendError> {
+    // The compiler makes a copy for the usual call, without the branches for the others.
+    match (to, parts) {
+        (Target::Channel(channel), &[part]) => {
+            request(core, Target::Channel(channel), &[part], timeout, called_at)
+        }
+        _ => request(core, to, parts, timeout, called_at),
+    }
+}
+
+#[inline(always)]
+fn request(
+    core: &mut Core,
+    to: Target<'_>,
+    parts: &[&[u8]],
+    timeout: Duration,
+    called_at: Option<RealTime>,
 ) -> Result<RequestId, SendError> {
     // Refuse before `pick`, because each pick uses up a turn of the chosen peer.
     if core.requests.is_full() {
@@ -99,28 +167,30 @@ pub(crate) fn send_request(
     }
     let named = peer_channel(core, to, parts, true)?;
     let channel = to.channel().or(named.as_ref()).map(Name::from);
-    let record = |number, is_timed| {
-        let correlation = Correlation::new(number).ok_or(SendError::TooManyRequests)?;
-        Ok::<_, SendError>(match channel {
-            _ if is_timed => Record::TimedRequest { correlation, millis: millis(timeout), channel },
-            Some(channel) => Record::ChannelRequest { correlation, channel },
-            None => Record::NodeRequest { correlation },
-        })
+    let plain = |correlation| match channel {
+        Some(channel) => Record::ChannelRequest { correlation, channel },
+        None => Record::NodeRequest { correlation },
     };
-    let (bytes, timed_bytes) = (size(&record(1, false)?, parts), size(&record(1, true)?, parts));
-    let connection = pick(core, to, parts, bytes, timed_bytes - bytes)?;
+    let bytes = size(&plain(Correlation::new(1).ok_or(SendError::TooManyRequests)?), parts);
+    let connection = pick(core, to, parts, bytes, TIME_BYTES)?;
     let picked = core.table.get(connection).ok_or(LOST)?;
     // A request at the peer's limit has no room for its time.
-    let is_timed = picked.calls.is_extended && check_size(picked, timed_bytes).is_ok();
+    let is_timed = picked.calls.is_extended && check_size(picked, bytes + TIME_BYTES).is_ok();
     let serial = picked.ledger.accepted + 1;
     let place =
         Place { serial, number: serial - picked.ledger.withdrawn.applied, is_keyed: to.keyed().is_some() };
-    let deadline = core.clock_now().plus(timeout);
-    let request =
-        core.requests.begin(connection.number(), deadline).map_err(|_| SendError::TooManyRequests)?;
-    core.requests.set_place(request, place);
-    let sent = record(request.correlation(), is_timed)
-        .and_then(|record| send_payload(core, connection, &record, parts, size(&record, parts), false));
+    let deadline = core.call_time(called_at).plus(timeout);
+    let request = core
+        .requests
+        .begin_at(connection.number(), deadline, place)
+        .map_err(|_| SendError::TooManyRequests)?;
+    let correlation = Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests)?;
+    let sent = if is_timed {
+        let record = Record::TimedRequest { correlation, millis: millis(timeout), channel };
+        send_payload(core, connection, &record, parts, bytes + TIME_BYTES, false)
+    } else {
+        send_any(core, connection, &plain(correlation), parts)
+    };
     if let Err(error) = sent {
         core.requests.abandon(request);
         note_refusal(core, to, connection, error);
@@ -154,6 +224,7 @@ fn peer_channel(
     Ok(Some(channel.clone()))
 }
 
+#[cold]
 fn would_block(connection: &mut Connection) -> SendError {
     connection.sent.queue_full += 1;
     connection.wants_room = true;
@@ -171,16 +242,15 @@ pub(crate) fn send_reply(
     let (owner, correlation) = core.replies.peek(token).ok_or(SendError::RequestGone)?;
     let correlation = Correlation::new(correlation).ok_or(SendError::RequestGone)?;
     let index = ConnectionIx::of_number(owner);
-    if !core.table.get(index).is_some_and(Connection::is_ready) {
-        return Err(LOST);
-    }
+    let lane = core.table.get(index).filter(|it| it.is_ready()).ok_or(LOST)?.partner.unwrap_or(index);
     let record = Record::Reply { correlation, outcome };
-    send_answer(core, reply_lane(&core.table, index), &record, parts, core.replies.is_in_handler(token))?;
+    send_answer(core, lane, &record, parts, core.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
 }
 
 /// Ends an open request without an answer. Returns whether it was open.
+#[inline]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.replies.take(token) else { return false };
     if let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) {
@@ -235,7 +305,7 @@ pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correla
 
 /// Sends an answer. A peer with credit has a place for the answer to the request that is being handled, because
 /// its next request waits while answers fill the queue.
-#[inline]
+#[inline(always)]
 fn send_answer(
     core: &mut Core,
     lane: ConnectionIx,
@@ -244,7 +314,10 @@ fn send_answer(
     is_in_handler: bool,
 ) -> Result<(), SendError> {
     send_payload(core, lane, record, parts, size(record, parts), is_in_handler)?;
-    if core.table.get(lane).is_some_and(|it| it.queue.is_full() && it.has_credit()) {
+    if core.table.get(lane).is_some_and(
+        #[inline(always)]
+        |it| it.queue.is_full() && it.has_credit(),
+    ) {
         egress::back_up(&mut core.table, lane);
     }
     Ok(())
@@ -270,14 +343,25 @@ fn pick(
     if !may_call {
         return Err(SendError::ShuttingDown);
     }
-    let Core { topologies, table, loopback, config, requests, .. } = core;
     let packed = pack::packed_bytes(bytes, parts.len());
-    let packed_for = |member: &Connection| packed + time_bytes * usize::from(member.calls.is_extended);
-    if let Some(only) = selection::only_server(topologies, table, to) {
+    let packed_for = move |member: &Connection| packed + time_bytes * usize::from(member.calls.is_extended);
+    if let Some(only) = only_server(core, to).and_then(|index| core.table.get(index)) {
         if only.queue.has_room(packed_for(only)) {
             return Ok(only.id.index());
         }
     }
+    select(core, to, bytes, packed_for)
+}
+
+/// Selects among several members. `packed_for` returns the packed size of the call for one of them.
+#[inline(never)]
+fn select(
+    core: &mut Core,
+    to: Target<'_>,
+    bytes: usize,
+    packed_for: impl Fn(&Connection) -> usize,
+) -> Result<ConnectionIx, SendError> {
+    let Core { topologies, table, loopback, config, requests, .. } = core;
     match selection::select(topologies, table, requests, to, |member| {
         has_room(member, packed_for(member), loopback, config)
     })? {
@@ -339,6 +423,17 @@ fn note_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: Sen
     }
 }
 
+/// Does the same as [`send_payload`], in one copy for the rarer calls.
+#[inline(never)]
+fn send_any(
+    core: &mut Core,
+    index: ConnectionIx,
+    record: &Record<'_>,
+    parts: &[&[u8]],
+) -> Result<(), SendError> {
+    send_payload(core, index, record, parts, size(record, parts), false)
+}
+
 /// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
 #[inline(always)]
 fn send_payload(
@@ -367,14 +462,16 @@ fn send_payload(
             return Err(would_block(connection));
         }
     }
-    if connection.queue.joins(packed) {
-        connection.queue.append(
-            packed,
-            #[inline(always)]
-            |open| pack::put_record(open, record, parts),
-        );
+    let (serial, pool) = (connection.ledger.accepted + 1, core.io.pool());
+    if connection.queue.pack(
+        serial,
+        packed,
+        pool,
+        #[inline(always)]
+        |open| pack::put_record(open, record, parts),
+    ) {
         egress::flush_soon(&mut core.sending, connection);
-    } else if egress::accept(core, index, record, parts, packed).is_ok() {
+    } else if egress::accept(core, index, *record, parts, packed).is_ok() {
         connection = core.table.get_mut(index).ok_or(LOST)?;
     } else {
         lifecycle::transport_lost(core, index);
@@ -391,18 +488,19 @@ fn send_payload(
     Ok(())
 }
 
-#[inline]
+#[inline(always)]
 fn size(record: &Record<'_>, parts: &[&[u8]]) -> usize {
     record.head_bytes() + parts.iter().map(|part| part.len()).sum::<usize>()
 }
 
-#[inline]
+#[inline(always)]
 fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
-    let bytes_max = if connection.peer_bytes_max == 0 { u32::MAX } else { connection.peer_bytes_max };
+    let bytes_max = connection.peer_bytes_max;
     if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
 /// Returns the lane that carries replies to the peer of an application lane.
+#[inline]
 fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
     table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }

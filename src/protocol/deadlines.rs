@@ -1,13 +1,11 @@
 //! A caller's patience travels with its request: tells a peer of requests that were given up, and keeps such
 //! requests from a host that does not want them.
 
-use std::time::Duration;
-
 use super::calls;
 use super::transfer::egress;
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::requests::deadlines::{Asked, RequestStatus};
+use crate::requests::deadlines::{Asked, Patience, RequestStatus};
 use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
@@ -116,17 +114,20 @@ pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
 
 /// Opens the request that is being handled, or declines it: it has expired, it has waited too long, or too many
 /// wait for an answer already.
+#[inline(always)]
 pub(super) fn open(
     core: &mut Core,
     index: ConnectionIx,
     correlation: Correlation,
     millis: u32,
-) -> Option<ReplyToken> {
+) -> Option<(ReplyToken, Patience)> {
     let (now, connection) = (core.watch.moment().now, core.table.get_mut(index)?);
     let arrived = if let Side::Loopback = connection.side {
         // A node's own request arrived when it was made: its time-out before its deadline.
         let own = core.requests.deadline_of(correlation.get()).zip(time_left(millis));
-        own.map(|(deadline, left)| ClockTime::START.plus(deadline.since(ClockTime::START.plus(left))))
+        own.map(|(deadline, left)| {
+            ClockTime::START.plus_nanos(deadline.nanos_since(ClockTime::START.plus_nanos(left)))
+        })
     } else {
         connection.calls.deadlines.arrival(connection.window.place())
     };
@@ -134,18 +135,18 @@ pub(super) fn open(
     let asked = Asked {
         record: connection.ledger.taken,
         arrived,
-        deadline: time_left(millis).map(|left| arrived.plus(left)),
+        deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
     };
-    let policy = core.topologies.get(connection.topology).policy;
+    let (policy, patience) =
+        (&core.topologies.get(connection.topology).policy, patience_on(connection, &asked, now));
     let mut reason = DeclineReason::CapacityExceeded;
-    if policy.skips_expired && status_on(connection, &asked, now).is_expired() {
+    if policy.skips_expired && patience.status().is_expired() {
         core.stats.counters.requests_expired += 1;
         reason = DeclineReason::DeadlineExceeded;
     } else if policy.request_wait_max.is_some_and(|most| now.since(arrived) > most) {
         core.stats.counters.requests_shed += 1;
-    } else if let Ok(token) = core.replies.open(index.number(), correlation.get()) {
-        core.replies.describe(&token, asked);
-        return Some(token);
+    } else if let Ok(token) = core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
+        return Some((token, patience));
     }
     calls::decline(core, index, correlation, reason);
     None
@@ -156,12 +157,15 @@ pub(crate) fn status(core: &Core, token: &ReplyToken, now: ClockTime) -> Option<
     let Some((owner, asked)) = core.replies.asked(token) else {
         return core.sessions.replies.peek(token).map(|_| RequestStatus::default());
     };
-    Some(status_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now))
+    Some(patience_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now).status())
 }
 
 /// No answer can reach a caller whose connection has ended, so it has no time left.
-#[inline]
-fn status_on(connection: &Connection, asked: &Asked, now: ClockTime) -> RequestStatus {
-    let status = connection.calls.deadlines.status(asked, now);
-    if connection.has_ended() { RequestStatus { time_left: Some(Duration::ZERO), ..status } } else { status }
+#[inline(always)]
+fn patience_on(connection: &Connection, asked: &Asked, now: ClockTime) -> Patience {
+    let mut patience = connection.calls.deadlines.patience(asked, now);
+    if connection.has_ended() {
+        patience.left = Some(0);
+    }
+    patience
 }

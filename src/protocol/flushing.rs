@@ -28,18 +28,22 @@ pub(crate) fn flush_open(core: &mut Core) {
     }
 }
 
-fn flush_new(core: &mut Core) {
+pub(crate) fn flush_new(core: &mut Core) {
     let quota = core.io.shared.quota();
     while let Some(index) = core.io.shared.allows(quota).then(|| core.sending.open.pop_new()).flatten() {
         flush_listed(core, index);
     }
     core.sending.open.begin_pass();
-    output::flush_new(core, quota);
-    publishing::send_batches(core);
-    core.io.flush_new(quota);
+    if !core.sessions.unflushed.is_empty() {
+        output::flush_new(core, quota);
+    }
+    if !core.sending.batches.is_empty() || core.io.has_output() {
+        publishing::send_batches(core);
+        core.io.flush_new(quota);
+    }
 }
 
-#[inline]
+#[inline(always)]
 fn flush_listed(core: &mut Core, index: ConnectionIx) {
     core.io.shared.count_work(LOOK_BYTES);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -55,7 +59,8 @@ fn flush_listed(core: &mut Core, index: ConnectionIx) {
 /// Returns whether [`flush_open`] has anything to do.
 #[inline]
 pub(crate) fn has_open(core: &Core) -> bool {
-    core.sending.open.new_entries() + core.sessions.unflushed.new_entries() > 0
+    core.sending.open.has_new()
+        || core.sessions.unflushed.has_new()
         || !core.sending.batches.is_empty()
         || core.io.has_new_output()
 }
@@ -98,7 +103,7 @@ fn flush_lanes(core: &mut Core, quota: Quota) {
 /// until the lane is done.
 #[inline]
 pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
-    now.since(core.sending.flushed_at) >= core.config.share_time_max && has_open(core)
+    now >= core.sending.flush_at && has_open(core)
 }
 
 /// Begins a pass that tries each queue once that found no slot before, unless one is under way.

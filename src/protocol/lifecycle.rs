@@ -20,7 +20,7 @@ use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
+use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
 use crate::state::table::Table;
 use crate::wire::pack;
 use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
@@ -97,7 +97,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     };
     let topology = core.topologies.get(connection.topology).name.clone();
     let (generation, key) = (admission.generation(), connection.key);
-    let peer = Arc::new(Peer {
+    let peer = PeerFacts {
         connection: connection.id,
         topology,
         rid,
@@ -107,7 +107,8 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
         certificate: core.certificate(connection),
         remote: connection.remote,
         account: None,
-    });
+    }
+    .into_peer();
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.peer = Some(peer);
     // The dialler chooses the number that links the two lanes of a pair, and sends it in its hello. So only
@@ -122,7 +123,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
 /// Stores the largest record and pack that the peer accepts on a lane. A pack is one frame with several
 /// records.
 pub(crate) fn note_packs(connection: &mut Connection, admission: &Admission<'_>) {
-    connection.peer_bytes_max = admission.max_message();
+    connection.set_peer_limit(admission.max_message());
     connection.queue.allow_packs(pack::announced(admission.extensions()).unwrap_or_default());
 }
 
@@ -164,7 +165,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     }
     let (phase, peer) = (connection.phase(), connection.peer.clone());
     if let Some(peer) = &peer {
-        core.table.bind_rid(index, &peer.rid);
+        core.table.bind_rid(index, peer.rid());
     }
     match (phase, peer) {
         (Phase::Admitted, Some(peer)) => core.emit(HostEvent::Admitted(peer)),
@@ -246,7 +247,7 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(peer) = connection.peer.clone() else { return false };
     if connection.phase() != Phase::Admitted {
         connection.enter(Phase::Admitted);
-        core.table.bind_rid(index, &peer.rid);
+        core.table.bind_rid(index, peer.rid());
         core.emit(HostEvent::Admitted(peer));
     }
     false
@@ -278,7 +279,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     core.topologies.get_mut(connection.topology).totals.opened += 1;
     if let Side::Dialled { intent } = connection.side {
         core.table.intent_mut(intent).note_ready(moment.now);
-        core.table.bind_rid(index, &peer.rid);
+        core.table.bind_rid(index, peer.rid());
     }
     if is_new {
         core.emit(HostEvent::Admitted(peer.clone()));
@@ -300,6 +301,7 @@ pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState
 /// Handles the end of a connection's transport. The remaining records of an admitted connection are delivered
 /// before the host is notified.
 pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
+    core.schedule.note_change();
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.transport_is_lost = true;
     let is_dialled = matches!(connection.side, Side::Dialled { .. });

@@ -1,6 +1,11 @@
 //! The table of all that a turn does: for each task, when it has a step to take, when that makes a turn due, and the step.
 //! A turn and the next due time are both read off this table, so a new timer is one more row. A row without work costs the
 //! test of a field.
+//!
+//! The usual flow of records concerns only a few rows. The others are *chores*, and what a look has found of them is kept until
+//! [`Schedule::note_change`](crate::state::schedule::Schedule::note_change). Builds with debug assertions check that in each turn.
+
+use std::time::Duration;
 
 use super::closing::{confirmed_close, drain, half_close, host_state, scan, teardown};
 use super::fanout::publishing;
@@ -14,10 +19,11 @@ use crate::liveness::Why;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::host::Handlers;
-use crate::state::schedule::DueReason;
+use crate::state::schedule::{Chores, Due, DueReason};
 use crate::wire::HostState;
 
-pub(crate) type Due = Option<(ClockTime, DueReason)>;
+/// A look at the table holds for at most this long. Work that makes no turn due may wait so much longer.
+const IDLE_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// What a task may do in a turn whose budget is not strict, although that budget is spent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,18 +51,24 @@ pub(crate) trait Visit {
         step: impl Fn(&mut Core),
     );
 
-    /// A task that looks at a list again and again. `begin` starts a pass over it in each turn, unless that turn only
-    /// completes earlier passes.
+    /// A task that looks at a list again and again. `begin` starts a pass in each turn in which it `has_entries`, unless
+    /// that turn only completes earlier passes.
     #[inline(always)]
     fn pass(
         &mut self,
         pace: Pace,
-        _begin: impl FnOnce(&mut Core),
+        (has_entries, _begin): (impl Fn(&Core) -> bool, impl FnOnce(&mut Core)),
         is_ready: impl Fn(&Core) -> bool,
         due: impl FnOnce(&mut Core) -> Due,
         step: impl Fn(&mut Core),
     ) {
-        self.task(pace, is_ready, due, step);
+        self.task(pace, |core| has_entries(core) || is_ready(core), due, step);
+    }
+
+    /// Rows that are no chores.
+    #[inline(always)]
+    fn of_records(&mut self, rows: impl FnOnce(&mut Self)) {
+        rows(self);
     }
 
     /// The events that wait for the host.
@@ -112,17 +124,14 @@ fn with_input(step: impl Fn(&mut Core)) -> impl Fn(&mut Core) {
 #[inline(always)]
 pub(crate) fn visit(tasks: &mut impl Visit) {
     opening(tasks);
-    tasks.events();
-    let is_retrying = |core: &Core| core.sending.stuck.is_in_pass();
-    let retries_at = |core: &mut Core| because(DueReason::QueueFull, flushing::retry_at(core));
-    tasks.pass(Pace::Writes, flushing::begin_retries, is_retrying, retries_at, flushing::retry_stuck);
     tasks.receiving();
     // A client that has closed and dials again must find its place free.
     tasks.timer(DueReason::Watch, |core| core.io.shared.acceptors.due_at(now(core)), with_input(accept));
     tasks.work(Pace::Tls, |core| core.io.shared.acceptors.has_handshakes(), with_input(shake_tls));
     let is_looking = |core: &Core| core.ends.half_closed.is_in_pass();
     let looks_at = |core: &mut Core| at_once(core, is_looking(core)).or_else(|| half_close::due_at(core));
-    tasks.pass(Pace::Usual, half_close::begin_pass, is_looking, looks_at, half_close::step);
+    let begin = (|core: &Core| !core.ends.half_closed.is_empty(), half_close::begin_pass);
+    tasks.pass(Pace::Usual, begin, is_looking, looks_at, half_close::step);
     timed(tasks);
     sessions(tasks);
     ending(tasks);
@@ -131,8 +140,13 @@ pub(crate) fn visit(tasks: &mut impl Visit) {
 /// What comes before receiving: the poll, the writes that have waited for it, and handshakes.
 #[inline(always)]
 fn opening(tasks: &mut impl Visit) {
-    tasks.work(Pace::Usual, |core| core.schedule.polls_since.is_some(), intake::poll_on);
-    tasks.work(Pace::Writes, flushing::has_waiting, with_input(flushing::flush_waiting));
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| {
+            tasks.work(Pace::Usual, |core| core.schedule.polls_since.is_some(), intake::poll_on);
+            tasks.work(Pace::Writes, flushing::has_waiting, with_input(flushing::flush_waiting));
+        },
+    );
     tasks.work(Pace::Usual, |core| core.io.has_steps(), with_input(|core| core.io.step()));
     // After a stop no timer is left (contract §7). The last lanes then end in a wait, or when the engine is dropped.
     tasks.task(
@@ -149,7 +163,7 @@ fn opening(tasks: &mut impl Visit) {
 
     tasks.pass(
         Pace::Usual,
-        |core| core.io.begin_tending(),
+        (|core: &Core| core.io.has_attended(), |core: &mut Core| core.io.begin_tending()),
         |core| core.io.has_tending(),
         |core| because(DueReason::Watch, core.io.watch_at()),
         with_input(|core| core.io.tend()),
@@ -165,6 +179,11 @@ fn opening(tasks: &mut impl Visit) {
     let scans_at =
         |core: &mut Core| at_once(core, is_scanning(core) || core.host.handlers == Handlers::JustPrepared);
     tasks.task(Pace::Writes, is_scanning, scans_at, scan::step);
+    tasks.events();
+    let begin = (|core: &Core| !core.sending.stuck.is_empty(), flushing::begin_retries);
+    let is_retrying = |core: &Core| core.sending.stuck.is_in_pass();
+    let retries_at = |core: &mut Core| because(DueReason::QueueFull, flushing::retry_at(core));
+    tasks.pass(Pace::Writes, begin, is_retrying, retries_at, flushing::retry_stuck);
 }
 
 /// Probes come before verdicts, and this host's own time-outs last.
@@ -174,16 +193,16 @@ fn timed(tasks: &mut impl Visit) {
     let is_looking = |core: &Core| core.liveness.is_looking();
     tasks.pass(
         Pace::Usual,
-        timers::begin_looks,
+        (|core: &Core| core.liveness.may_look(&core.watch.moment()), timers::begin_looks),
         is_looking,
         |core| at_once(core, is_looking(core)),
         timers::judge,
     );
-    tasks.task(
-        Pace::Usual,
-        |core| core.requests.expired(core.schedule.read_at).is_some(),
-        |core| because(DueReason::TimeOut, core.requests.earliest()),
-        timers::time_out,
+    let is_expired = |core: &Core| core.requests.expired(core.schedule.read_at).is_some();
+    let expires_at = |core: &mut Core| because(DueReason::TimeOut, core.requests.earliest());
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, timers::time_out),
     );
     tasks.work(Pace::Writes, |core| !core.sending.cancelling.is_empty(), deadlines::send_cancels);
     tasks.timer(DueReason::Probe, publishing::settles_at, publishing::settle);
@@ -196,14 +215,17 @@ fn timed(tasks: &mut impl Visit) {
         |core| because(DueReason::Retry, core.timers.retry_at()),
         timers::dial,
     );
-    tasks.task(
-        Pace::Writes,
-        |core| confirmation::due_at(core).is_some_and(|at| at <= now(core)),
-        |core| because(DueReason::Confirmation, confirmation::due_at(core)),
-        confirmation::send_due,
+    let is_due = |core: &Core| confirmation::due_at(core).is_some_and(|at| at <= now(core));
+    let due_at = |core: &mut Core| because(DueReason::Confirmation, confirmation::due_at(core));
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| tasks.task(Pace::Writes, is_due, due_at, confirmation::send_due),
     );
     tasks.timer(DueReason::Reclaim, reclaim::credit_due_at, reclaim::ask_idle_senders);
-    tasks.timer(DueReason::Reclaim, reclaim::buffers_due_at, reclaim::free_buffers);
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| tasks.timer(DueReason::Reclaim, reclaim::buffers_due_at, reclaim::free_buffers),
+    );
 }
 
 #[inline(always)]
@@ -215,11 +237,11 @@ fn sessions(tasks: &mut impl Visit) {
         |core| core.sessions.limits.first().map(|((at, _), _)| at),
         timers::check_limit,
     );
-    tasks.task(
-        Pace::Usual,
-        |core| core.sessions.requests.expired(core.schedule.read_at).is_some(),
-        |core| because(DueReason::Session, core.sessions.requests.earliest()),
-        timers::time_out,
+    let is_expired = |core: &Core| core.sessions.requests.expired(core.schedule.read_at).is_some();
+    let expires_at = |core: &mut Core| because(DueReason::Session, core.sessions.requests.earliest());
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, timers::time_out),
     );
     tasks.work(Pace::Writes, |core| core.sessions.scan.is_under_way(), session::scan::step);
     tasks.work(Pace::Writes, |core| !core.sessions.draining.is_empty(), draining::end_listed);
@@ -233,7 +255,7 @@ fn ending(tasks: &mut impl Visit) {
     tasks.task(Pace::Writes, flushing::has_waiting, |_| None, flushing::flush_waiting);
     tasks.pass(
         Pace::Usual,
-        |core| core.ends.touched.begin_pass(),
+        (|core: &Core| !core.ends.touched.is_empty(), |core: &mut Core| core.ends.touched.begin_pass()),
         |core| confirmed_close::has_work(core, now(core)),
         |core| because(DueReason::Closing, confirmed_close::due_at(core)),
         |core| confirmed_close::advance(core, now(core)),
@@ -241,7 +263,8 @@ fn ending(tasks: &mut impl Visit) {
     tasks.events();
     tasks.work(Pace::Usual, |core| !core.ends.closing.is_empty(), teardown::sweep);
     tasks.timer(DueReason::Leaving, drain::due_at, drain::report);
-    tasks.pass(Pace::Usual, writable::emit_channels, |_| false, |_| None, |_| {});
+    let begin = (|core: &Core| !core.sending.refused.is_empty(), writable::emit_channels);
+    tasks.pass(Pace::Usual, begin, |_| false, |_| None, |_| {});
     tasks.events();
     tasks.task(
         Pace::Ending,
@@ -296,54 +319,162 @@ fn shake_tls(core: &mut Core) {
     }
 }
 
-/// Reads the earliest due time off the table.
-struct Earliest<'a> {
-    core: &'a mut Core,
-    due: Due,
+/// What a look at the table has found.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Survey {
+    /// When the next turn is due at the latest, and why.
+    pub(crate) due: Due,
+    /// No task but receiving has a step to take before this time.
+    pub(crate) idle_until: ClockTime,
 }
 
-impl Earliest<'_> {
+/// Reads the chores or the other rows, and takes no step.
+struct Reader<'a> {
+    core: &'a mut Core,
+    /// Whether the present row is read, and whether its due time is.
+    reads: bool,
+    wants_due: bool,
+    earliest: (ClockTime, DueReason),
+    is_any_ready: bool,
+    tasks: u8,
+}
+
+impl<'a> Reader<'a> {
+    #[inline(always)]
+    fn new(core: &'a mut Core, reads_chores: bool, due: Due) -> Self {
+        let earliest = due.unwrap_or((ClockTime::END, DueReason::Reclaim));
+        Self { core, reads: reads_chores, wants_due: true, earliest, is_any_ready: false, tasks: 0 }
+    }
+
     #[inline(always)]
     fn note(&mut self, due: Due) {
-        if due.is_some_and(|due| self.due.is_none_or(|earliest| due < earliest)) {
-            self.due = due;
+        if let Some(due) = due.filter(|due| due.0 <= self.earliest.0) {
+            rarely();
+            self.earliest = due.min(self.earliest);
         }
+    }
+
+    #[inline(always)]
+    fn due(&self) -> Due {
+        (self.earliest.0 < ClockTime::END).then_some(self.earliest)
     }
 }
 
-impl Visit for Earliest<'_> {
+impl Visit for Reader<'_> {
     #[inline(always)]
     fn task(
         &mut self,
         _: Pace,
-        _: impl Fn(&Core) -> bool,
+        is_ready: impl Fn(&Core) -> bool,
         due: impl FnOnce(&mut Core) -> Due,
         _: impl Fn(&mut Core),
     ) {
-        let due = due(self.core);
-        self.note(due);
+        self.tasks += 1;
+        if self.reads && is_ready(self.core) {
+            rarely();
+            self.is_any_ready = true;
+        }
+        if self.reads && self.wants_due {
+            let due = due(self.core);
+            self.note(due);
+        }
+    }
+
+    #[inline(always)]
+    fn work(&mut self, _: Pace, waits: impl Fn(&Core) -> bool, _: impl Fn(&mut Core)) {
+        self.tasks += 1;
+        if self.reads && waits(self.core) {
+            rarely();
+            self.is_any_ready = true;
+            self.note(at_once(self.core, true));
+        }
+    }
+
+    #[inline(always)]
+    fn of_records(&mut self, rows: impl FnOnce(&mut Self)) {
+        self.reads = !self.reads;
+        rows(self);
+        self.reads = !self.reads;
     }
 
     #[inline(always)]
     fn events(&mut self) {
-        self.note(at_once(self.core, !self.core.events.is_empty()));
+        self.of_records(
+            #[inline(always)]
+            |tasks| tasks.work(Pace::Usual, |core| !core.events.is_empty(), |_| {}),
+        );
     }
 
     #[inline(always)]
-    fn receiving(&mut self) {
-        self.note(at_once(self.core, self.core.rotation.work_left() || self.core.loopback.has_work()));
+    fn receiving(&mut self) {}
+}
+
+/// Tells the compiler that a branch is seldom taken.
+#[cold]
+#[inline(always)]
+const fn rarely() {}
+
+/// Returns the number of tasks before receiving, if none of them could take a step.
+#[inline(always)]
+pub(crate) fn pass_opening(core: &mut Core) -> Option<u8> {
+    let is_idle = are_chores_idle(core) || survey_chores(core);
+    let mut reader = Reader { wants_due: false, ..Reader::new(core, false, None) };
+    opening(&mut reader);
+    (is_idle && !reader.is_any_ready).then_some(reader.tasks)
+}
+
+#[inline(always)]
+fn are_chores_idle(core: &Core) -> bool {
+    let Chores { idle_until, changes, .. } = core.schedule.chores;
+    changes == core.schedule.changes && now(core) < idle_until
+}
+
+/// Looks at the chores. Returns whether none has a step to take.
+#[inline(never)]
+fn survey_chores(core: &mut Core) -> bool {
+    let mut reader = Reader::new(core, true, None);
+    visit(&mut reader);
+    let (due, is_idle) = (reader.due(), !reader.is_any_ready);
+    // Any record may be the last that an end waits for.
+    let is_ending = core.host.leaving.is_some() || core.ends.has_any() || !core.sessions.drains.is_empty();
+    let until = due.map_or(ClockTime::END, |(at, _)| at).min(now(core).plus(IDLE_TIME_MAX));
+    let idle_until = if is_idle && !is_ending { until } else { ClockTime::START };
+    core.schedule.chores = Chores { due, idle_until, changes: core.schedule.changes };
+    is_idle && !is_ending
+}
+
+/// Looks at the table, and checks the sockets for input. That check can consume the signal of ZeroMQ's edge-triggered
+/// file descriptor, which then does not report that input again. So if the check finds input, the next turn is due now.
+#[inline(always)]
+pub(crate) fn survey(core: &mut Core) -> Survey {
+    if are_chores_idle(core) {
+        debug_assert!(is_known_in_time(core));
+    } else {
+        survey_chores(core);
+    }
+    let Chores { due, idle_until, .. } = core.schedule.chores;
+    let mut reader = Reader::new(core, false, due);
+    visit(&mut reader);
+    let (due, is_any_ready, work_left) =
+        (reader.due(), reader.is_any_ready, (now(core), DueReason::WorkLeft));
+    let has_work = due.is_none_or(|(at, _)| at >= work_left.0) && (has_input(core) || core.io.has_work());
+    Survey {
+        due: if has_work { Some(work_left) } else { due },
+        idle_until: if is_any_ready { ClockTime::START } else { idle_until },
     }
 }
 
-/// Returns when the next turn is due at the latest, and why. This function also checks the sockets for input.
-/// That check can consume the signal of ZeroMQ's edge-triggered file descriptor, which then does not report
-/// that input again. So if the check finds input, the next turn is due now.
-pub(crate) fn next_due(core: &mut Core) -> Due {
-    let mut earliest = Earliest { core, due: None };
-    visit(&mut earliest);
-    let work_left = at_once(earliest.core, true);
-    if earliest.due.is_none_or(|due| Some(due) > work_left) && earliest.core.io.has_work() {
-        return work_left;
-    }
-    earliest.due
+/// Returns whether the rotation has work.
+#[inline(always)]
+pub(crate) fn has_input(core: &Core) -> bool {
+    core.rotation.work_left() || core.loopback.has_work()
+}
+
+/// Returns whether no chore is due before the time that is kept.
+pub(crate) fn is_known_in_time(core: &mut Core) -> bool {
+    let mut reader = Reader::new(core, true, None);
+    visit(&mut reader);
+    let (due, kept) = (reader.earliest.0, core.schedule.chores.due.map_or(ClockTime::END, |(at, _)| at));
+    // The time of a closing link is real, and the host's may stand still.
+    kept <= due || core.io.closes_at().is_some()
 }

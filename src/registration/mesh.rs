@@ -1,7 +1,5 @@
 //! Mesh nodes: their settings, their registration, and changes of their peers.
 
-use std::sync::Arc;
-
 use super::keys::ClientKind;
 use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::{self, Duties, takes_tls};
@@ -26,7 +24,7 @@ use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
 use crate::state::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use crate::state::peer::{Failure, LostReason, Peer};
+use crate::state::peer::{Failure, LostReason, PeerFacts};
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
@@ -367,7 +365,7 @@ fn loopback_connection(
 ) -> ConnectionIx {
     let id = core.table.next_id();
     let (topology, rid, generation) = (name.clone(), node.rid.clone(), node.generation);
-    let peer = Arc::new(Peer {
+    let peer = PeerFacts {
         connection: id,
         topology,
         rid,
@@ -377,12 +375,13 @@ fn loopback_connection(
         certificate: None,
         remote: None,
         account: None,
-    });
+    }
+    .into_peer();
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host.state, true);
     connection.calls.is_extended = true;
-    connection.peer_bytes_max = node.bytes_max;
+    connection.set_peer_limit(node.bytes_max);
     core.table.insert(connection)
 }
 

@@ -273,6 +273,7 @@ pub(crate) fn drain(
     let found = core.sessions.registered().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
     let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     core.sessions.origins[key.index()].is_draining = true;
+    core.sessions.has_drained = true;
     core.sessions.drains.retain(|(each, _)| *each != key);
     core.sessions.drains.push((key, until));
     accepting::wake_listeners(core);

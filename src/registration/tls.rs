@@ -130,7 +130,7 @@ pub(crate) fn close_untrusted(core: &mut Core) -> usize {
 fn is_trusted(core: &Core, connection: &Connection) -> bool {
     let Some(tls) = core.topologies.get(connection.topology).tls() else { return true };
     let has_rid = match &connection.peer {
-        Some(peer) => authentication::judge_certificate(core, connection, peer.rid.as_bytes()),
+        Some(peer) => authentication::judge_certificate(core, connection, peer.rid().as_bytes()),
         None if connection.phase() == Phase::Dialling => Ok(()),
         None => authentication::judge_publisher(core, connection),
     };

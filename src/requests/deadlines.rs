@@ -32,6 +32,25 @@ impl RequestStatus {
     }
 }
 
+/// The same in nanoseconds. Most hosts never ask, so they do not pay for the conversion.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Patience {
+    pub(crate) left: Option<u64>,
+    is_cancelled: bool,
+    waited: u64,
+}
+
+impl Patience {
+    pub(crate) fn status(self) -> RequestStatus {
+        let Self { left, is_cancelled, waited } = self;
+        RequestStatus {
+            time_left: left.map(Duration::from_nanos),
+            is_cancelled,
+            waited: Duration::from_nanos(waited),
+        }
+    }
+}
+
 /// A request as it arrived.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked {
@@ -62,6 +81,7 @@ impl Deadlines {
     }
 
     /// Returns when the record that ends at this place was read, if it was held. Forgets all earlier ones.
+    #[inline]
     pub(crate) fn arrival(&mut self, place: u64) -> Option<ClockTime> {
         while self.arrivals.front()?.0 < place {
             self.arrivals.pop_front();
@@ -94,16 +114,18 @@ impl Deadlines {
         self.given_up.truncate(most);
     }
 
-    pub(crate) fn status(&self, asked: &Asked, now: ClockTime) -> RequestStatus {
-        let has_timed_out = self.find(asked.record).ok().map(|at| self.given_up[at].has_timed_out());
-        RequestStatus {
-            time_left: if has_timed_out == Some(true) {
-                Some(Duration::ZERO)
+    #[inline]
+    pub(crate) fn patience(&self, asked: &Asked, now: ClockTime) -> Patience {
+        let known = Some(&self.given_up).filter(|all| !all.is_empty());
+        let has_timed_out = known.and_then(|all| Some(all[self.find(asked.record).ok()?].has_timed_out()));
+        Patience {
+            left: if has_timed_out == Some(true) {
+                Some(0)
             } else {
-                asked.deadline.map(|at| at.since(now))
+                asked.deadline.map(|at| at.nanos_since(now))
             },
             is_cancelled: has_timed_out == Some(false),
-            waited: now.since(asked.arrived),
+            waited: now.nanos_since(asked.arrived),
         }
     }
 

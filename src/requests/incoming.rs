@@ -69,22 +69,28 @@ impl Replies {
     }
 
     /// Adds a request from connection `owner`.
+    #[inline(always)]
     pub(crate) fn open(&mut self, owner: u32, correlation: u64) -> Result<ReplyToken, Full> {
-        let key = self.pending.add(owner, (correlation, None))?;
+        self.open_as(owner, correlation, None)
+    }
+
+    /// Does the same, and notes how it arrived.
+    #[inline(always)]
+    pub(crate) fn open_as(
+        &mut self,
+        owner: u32,
+        correlation: u64,
+        asked: Option<Asked>,
+    ) -> Result<ReplyToken, Full> {
+        let key = self.pending.add(owner, (correlation, asked))?;
         Ok(ReplyToken { key, engine: self.engine })
     }
 
     /// Returns the connection and the correlation to answer. The token stays usable.
+    #[inline]
     pub(crate) fn peek(&self, token: &ReplyToken) -> Option<(u32, u64)> {
         let key = self.own(token)?;
         self.pending.get(key).map(|(owner, &(correlation, _))| (owner, correlation))
-    }
-
-    /// Adds how an open request arrived.
-    pub(crate) fn describe(&mut self, token: &ReplyToken, asked: Asked) {
-        if let Some((_, known)) = self.pending.get_mut(token.key) {
-            *known = Some(asked);
-        }
     }
 
     /// Returns the connection of an open request, and how the request arrived.
@@ -111,26 +117,31 @@ impl Replies {
     }
 
     /// Notes which request the host is handling, if any.
+    #[inline]
     pub(crate) fn set_in_handler(&mut self, token: Option<&ReplyToken>) {
         self.in_handler = token.map(|token| token.key);
     }
 
+    #[inline]
     pub(crate) fn is_in_handler(&self, token: &ReplyToken) -> bool {
         self.in_handler == Some(token.key)
     }
 
     /// Returns whether a token was made here.
+    #[inline]
     pub(crate) fn has_issued(&self, token: &ReplyToken) -> bool {
         self.own(token).is_some()
     }
 
     /// Returns the connection and the correlation, as `peek` does, and frees the request's place. For a
     /// reply, call this after the transport has accepted it.
+    #[inline(always)]
     pub(crate) fn take(&mut self, token: &ReplyToken) -> Option<(u32, u64)> {
         self.pending.remove(self.own(token)?).map(|(owner, (correlation, _))| (owner, correlation))
     }
 
     /// Returns the key of a token, if this engine made the token.
+    #[inline]
     fn own(&self, token: &ReplyToken) -> Option<Key> {
         (token.engine == self.engine).then_some(token.key)
     }
@@ -151,6 +162,7 @@ impl Replies {
     }
 
     /// Returns whether a request of this connection is pending.
+    #[inline]
     pub(crate) fn has_any(&self, owner: u32) -> bool {
         self.pending.count(owner) > 0
     }

@@ -63,8 +63,20 @@ impl Requests {
 
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
+    #[inline(always)]
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
-        let key = self.pending.add(owner, (Place::default(), deadline))?;
+        self.begin_at(owner, deadline, Place::default())
+    }
+
+    /// Does the same, and notes as which record of its lane the request was accepted.
+    #[inline(always)]
+    pub(crate) fn begin_at(
+        &mut self,
+        owner: u32,
+        deadline: ClockTime,
+        place: Place,
+    ) -> Result<RequestId, Full> {
+        let key = self.pending.add(owner, (place, deadline))?;
         self.deadlines.set(key.index(), (deadline, key));
         Ok(self.id(key))
     }
@@ -73,6 +85,7 @@ impl Requests {
     ///
     /// Returns `None` if the reply is late, repeated, invented or from another connection. Such a reply
     /// completes nothing, and the caller counts and drops it.
+    #[inline(always)]
     pub(crate) fn complete(&mut self, correlation: u64, owner: u32) -> Option<RequestId> {
         let key = Key::from_u64(correlation)?;
         let (asked, _) = self.pending.get(key)?;
@@ -110,11 +123,13 @@ impl Requests {
         Some((self.id(key), place))
     }
 
+    #[inline]
     fn id(&self, key: Key) -> RequestId {
         RequestId { key, engine: self.engine }
     }
 
     /// Returns the earliest deadline of all pending requests.
+    #[inline]
     pub(crate) fn earliest(&self) -> Option<ClockTime> {
         self.deadlines.first().map(|((deadline, _), _)| deadline)
     }
@@ -130,13 +145,6 @@ impl Requests {
 
     pub(crate) fn count(&self, owner: u32) -> u32 {
         self.pending.count(owner)
-    }
-
-    /// Notes as which record of its lane a request was accepted.
-    pub(crate) fn set_place(&mut self, id: RequestId, place: Place) {
-        if let Some((known, _)) = self.pending.get_mut(id.key) {
-            *known = place;
-        }
     }
 
     /// Returns the connection and the place of a pending request.
@@ -166,16 +174,19 @@ impl Requests {
     }
 
     /// Returns the request with the earliest deadline, if that has passed. The request stays pending.
+    #[inline]
     pub(crate) fn expired(&self, now: ClockTime) -> Option<RequestId> {
         self.deadlines.first().filter(|first| first.0.0 <= now).map(|first| self.id(first.0.1))
     }
 
     /// Returns whether no further request can begin.
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.pending.is_full()
     }
 
     /// Ends a request, and returns its connection.
+    #[inline(always)]
     fn end(&mut self, key: Key) -> Option<u32> {
         let (owner, _) = self.pending.remove(key)?;
         self.deadlines.remove(key.index());

@@ -60,6 +60,7 @@ impl<T> Pending<T> {
     }
 
     /// Adds an entry as the newest of `owner`.
+    #[inline(always)]
     pub(super) fn add(&mut self, owner: u32, value: T) -> Result<Key, Full> {
         let at = owner as usize;
         if at >= self.chains.len() {
@@ -87,10 +88,12 @@ impl<T> Pending<T> {
     }
 
     /// Returns the owner and the value of an entry that is still pending.
+    #[inline]
     pub(super) fn get(&self, key: Key) -> Option<(u32, &T)> {
         self.slots.get(key).map(|entry| (entry.owner, &entry.value))
     }
 
+    #[inline]
     pub(super) fn count(&self, owner: u32) -> u32 {
         self.chains.get(owner as usize).map_or(0, |chain| chain.len)
     }
@@ -115,11 +118,8 @@ impl<T> Pending<T> {
         }
     }
 
-    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        self.slots.get_mut(key).map(|entry| &mut entry.value)
-    }
-
     /// Removes an entry, if it is still pending.
+    #[inline(always)]
     pub(super) fn remove(&mut self, key: Key) -> Option<(u32, T)> {
         let Entry { owner, older, newer, value } = self.slots.remove(key)?;
         let chain = &mut self.chains[owner as usize];
@@ -145,6 +145,7 @@ impl<T> Pending<T> {
         self.slots.len()
     }
 
+    #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.slots.len() >= self.most as usize
     }

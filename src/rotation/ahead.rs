@@ -98,8 +98,8 @@ impl<R> Rotation<R> {
                 return None;
             }
             if lane.must_not_read().is_none() {
-                (lane.stop, lane.was_too_late) = (None, false);
-                self.serving = Some(Serving::ahead(index));
+                lane.was_too_late = false;
+                self.serving = Some(Serving::ahead(index, !lane.is_dedicated()));
                 return Some(ServedLane { owner: lane.owner, lane: LaneKey(self.lanes.key_at(index)?) });
             }
         }

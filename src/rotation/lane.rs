@@ -93,6 +93,8 @@ pub(super) struct LaneAccount {
     pub(super) served: u64,
     /// The last rotation that served it while the host was not paused.
     pub(super) unpaused: u64,
+    /// Why its last service ended.
+    #[cfg(test)]
     pub(super) stop: Option<Stop>,
     pub(super) holding: Holding,
     /// In its last service, the holds used up the turn's time, so the shared lane was not read. The next
@@ -128,6 +130,7 @@ impl LaneAccount {
             is_ending: false,
             served: 0,
             unpaused: 0,
+            #[cfg(test)]
             stop: None,
             holding: Holding::Shares,
             was_too_late: false,
@@ -167,6 +170,7 @@ impl LaneAccount {
     }
 
     /// Notes that the socket was empty. This completes every look that has begun.
+    #[inline]
     pub(super) fn note_empty(&mut self) {
         self.reads += 1;
         self.complete = self.reads;
@@ -180,6 +184,7 @@ impl LaneAccount {
     }
 
     /// Returns whether a rotation has work for this lane.
+    #[inline]
     pub(super) fn wants_service(&self) -> bool {
         if self.is_paused() {
             self.readable && !self.is_pause_full()
@@ -189,6 +194,7 @@ impl LaneAccount {
     }
 
     /// Returns whether reading ahead may find control records here.
+    #[inline]
     pub(super) fn wants_reading_ahead(&self) -> bool {
         self.readable && (self.credited > 0 || self.is_opening) && !self.is_pause_full()
     }
@@ -199,6 +205,7 @@ impl LaneAccount {
     /// share. If the lane stayed unread after the pause until the holds have shrunk, the other peers behind
     /// the lane would get no ACK for seconds. So after a pause, each rotation reads the lane until it gets a
     /// record from a peer whose hold is full.
+    #[inline]
     pub(super) fn must_not_read(&self) -> Option<Stop> {
         if !self.readable {
             return Some(Stop::Empty);
@@ -210,14 +217,17 @@ impl LaneAccount {
         }
     }
 
+    #[inline]
     pub(super) fn is_paused(&self) -> bool {
         matches!(self.holding, Holding::Pause(_))
     }
 
+    #[inline]
     pub(super) fn is_pause_full(&self) -> bool {
         matches!(self.holding, Holding::Pause(limits) if limits.reached(self.load))
     }
 
+    #[inline]
     pub(super) fn is_dedicated(&self) -> bool {
         matches!(self.kind, Kind::Dedicated(_))
     }

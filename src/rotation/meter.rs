@@ -28,8 +28,9 @@ const UNMETERED: u64 = 16;
 #[derive(Debug)]
 pub(super) struct Meter {
     now: RealTime,
-    /// The peer to charge for each step since the last reading. Only the first `steps` entries are valid.
-    payers: [AccountKey; STRIDE_MAX as usize],
+    /// The peer of the last record since the last reading, with its number of records in a row, and the peers before it.
+    payer: (AccountKey, u8),
+    earlier: Vec<(AccountKey, u8)>,
     steps: u8,
     /// How many of these steps handled a record. The other steps are cheap and do not show what a record
     /// costs.
@@ -42,23 +43,22 @@ pub(super) struct Meter {
 }
 
 /// How the time between two readings is charged.
-#[derive(Debug)]
-pub(super) struct Measured<'a> {
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Measured {
     /// Nanoseconds for each step that is charged.
     pub(super) each: u64,
     /// The new stride of the charged peers: the next reading comes after this many records.
     pub(super) stride: u8,
-    pub(super) payers: &'a [AccountKey],
-    /// If only the last step is charged: the peers of the other steps since the last reading. They are not
-    /// charged, because they are assumed to be fast. The next record of each is measured to check this.
-    pub(super) unproved: &'a [AccountKey],
+    /// Whether the last record had to be measured alone, so that its peer pays for all the time.
+    pub(super) is_of_last: bool,
 }
 
 impl Meter {
     pub(super) fn new(caps: &Caps) -> Self {
         Self {
             now: RealTime::START,
-            payers: [AccountKey::NONE; STRIDE_MAX as usize],
+            payer: (AccountKey::NONE, 0),
+            earlier: Vec::with_capacity(STRIDE_MAX.into()),
             steps: 0,
             handled: 0,
             stride: STRIDE_MAX,
@@ -68,35 +68,37 @@ impl Meter {
     }
 
     /// Returns the last reading.
+    #[inline]
     pub(super) fn now(&self) -> RealTime {
         self.now
     }
 
     /// Returns whether any step came after the last reading.
+    #[inline]
     pub(super) fn has_steps(&self) -> bool {
         self.steps > 0
     }
 
     /// Begins a rotation. Time before `now` is charged to no peer.
+    #[inline]
     pub(super) fn begin(&mut self, now: RealTime) {
         self.now = now.max(self.now);
-        self.steps = 0;
-        self.handled = 0;
-        self.stride = STRIDE_MAX;
+        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, STRIDE_MAX);
+        self.earlier.clear();
     }
 
     /// Counts a step that handled no record and is charged to no peer. Returns whether the clock must be read
     /// now.
+    #[inline]
     pub(super) fn step(&mut self) -> bool {
-        self.add(AccountKey::NONE)
+        self.steps += 1;
+        self.steps >= STRIDE_MAX
     }
 
     /// Counts a record handled for a peer with this stride. Returns whether the clock must be read now.
     #[inline]
     pub(super) fn step_handled(&mut self, payer: AccountKey, bytes: u64, stride: u8) -> bool {
-        self.handled += 1;
-        self.stride = if bytes >= self.large { 1 } else { self.stride.min(stride) };
-        self.add(payer) || self.handled >= self.stride
+        self.step_run(payer, 1, if bytes >= self.large { 1 } else { stride })
     }
 
     /// Returns how many records of a peer with this stride may come before the next reading, and their bytes.
@@ -108,34 +110,42 @@ impl Meter {
     /// Counts records that had [room](Self::room). Returns whether the clock must be read now.
     #[inline]
     pub(super) fn step_run(&mut self, payer: AccountKey, records: u8, stride: u8) -> bool {
-        self.payers[usize::from(self.steps)..][..usize::from(records)].fill(payer);
+        if self.payer.1 > 0 && self.payer.0 != payer {
+            self.earlier.push(std::mem::replace(&mut self.payer, (payer, 0)));
+        }
+        self.payer = (payer, self.payer.1 + records);
         (self.steps, self.handled, self.stride) =
             (self.steps + records, self.handled + records, self.stride.min(stride));
         self.steps >= STRIDE_MAX || self.handled >= self.stride
     }
 
-    fn add(&mut self, payer: AccountKey) -> bool {
-        self.payers[usize::from(self.steps)] = payer;
-        self.steps += 1;
-        self.steps >= STRIDE_MAX
+    /// Returns the peer to charge for the last records, and their number.
+    #[inline]
+    pub(super) fn payer(&self) -> (AccountKey, u8) {
+        if self.payer.1 > 0 { self.payer } else { (AccountKey::NONE, 0) }
     }
 
-    /// Takes a reading and divides the time since the last one equally among all steps. If the last step had
-    /// to be measured alone, it is charged with all of the time: the earlier steps are assumed to be cheap.
-    pub(super) fn read(&mut self, now: RealTime) -> Measured<'_> {
-        let elapsed = now.since(self.now).as_nanos() as u64;
-        self.now = now.max(self.now);
-        let steps = std::mem::take(&mut self.steps);
-        let handled = std::mem::take(&mut self.handled);
-        let stride = std::mem::replace(&mut self.stride, STRIDE_MAX);
-        let first = if stride == 1 { steps - 1 } else { 0 };
-        let (unproved, payers) = self.payers[..usize::from(steps)].split_at(usize::from(first));
-        let whole_stride = elapsed.saturating_mul(stride.into()) / u64::from(handled.clamp(1, stride));
+    #[inline]
+    pub(super) fn has_earlier_payers(&self) -> bool {
+        !self.earlier.is_empty()
+    }
+
+    pub(super) fn take_earlier_payer(&mut self) -> Option<(AccountKey, u8)> {
+        self.earlier.pop()
+    }
+
+    /// Divides the time since the last reading equally among all steps. If the last step had to be measured alone, its peer
+    /// is charged with all of the time: the earlier steps are assumed to be cheap.
+    #[inline(always)]
+    pub(super) fn measure(&self, now: RealTime) -> Measured {
+        // No record is worth more than four seconds, and so nothing overflows.
+        let (elapsed, is_of_last) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);
+        let handled = self.handled.min(self.stride).max(1);
+        let is_slow = elapsed * u64::from(self.stride) > self.slow * u64::from(handled);
         Measured {
-            each: elapsed / u64::from(steps - first).max(1),
-            stride: if whole_stride > self.slow { 1 } else { (stride * 2).min(STRIDE_MAX) },
-            payers,
-            unproved,
+            each: elapsed / u64::from(if is_of_last { self.payer.1 } else { self.steps }).max(1),
+            stride: if is_slow { 1 } else { (self.stride * 2).min(STRIDE_MAX) },
+            is_of_last,
         }
     }
 }

@@ -51,6 +51,7 @@
 
 mod ahead;
 mod caps;
+mod charges;
 mod lane;
 mod meter;
 mod peer;
@@ -67,8 +68,8 @@ pub(crate) use self::{
     },
     lane::{LookMark, Looked},
     peer::AccountCounters,
-    report::{RotationEnd, RotationReport},
-    serve::{Held, Offer, ServedLane},
+    report::RotationEnd,
+    serve::{Held, Offer},
 };
 #[cfg(test)]
 pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
@@ -76,9 +77,10 @@ pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
 use self::lane::{Holding, Kind, LaneAccount};
 use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
+use self::report::RotationReport;
 use self::ring::Ring;
 use self::serve::{InHand, Serving};
-use crate::clock::{ClockTime, RealTime};
+use crate::clock::{ClockTime, RealTime, nanos};
 use crate::collections::slots::{Key, Slots};
 
 /// How many emptied holds keep their storage for the next peer. Reuse means that a peer that is capped in
@@ -114,6 +116,8 @@ impl AccountKey {
 #[derive(Debug)]
 pub(crate) struct Rotation<R> {
     caps: Caps,
+    /// The caps of time of a share and of a turn, in nanoseconds.
+    nanos: (u64, u64),
     hold_limits: HoldLimits,
     lanes: Slots<LaneAccount>,
     peers: Slots<PeerAccount<R>>,
@@ -147,6 +151,7 @@ impl<R> Rotation<R> {
     pub(crate) fn new(caps: Caps) -> Self {
         Self {
             caps,
+            nanos: (nanos(caps.time), nanos(caps.turn_time)),
             hold_limits: HoldLimits::of_share(&caps),
             lanes: Slots::new(),
             peers: Slots::new(),
@@ -172,6 +177,7 @@ impl<R> Rotation<R> {
     #[cfg(test)]
     pub(crate) fn lift_caps(&mut self) {
         self.caps = Caps::LIFTED;
+        self.nanos = (nanos(self.caps.time), nanos(self.caps.turn_time));
         self.meter = Meter::new(&self.caps);
     }
 
@@ -256,8 +262,11 @@ impl<R> Rotation<R> {
 
     /// Notes that the lane's socket may have unread input. A lane that was not ready joins the end of the
     /// ready set.
+    #[inline(always)]
     pub(crate) fn mark(&mut self, lane: LaneKey) {
-        self.set_readable(lane, true);
+        if self.lanes.contains(lane.0) {
+            self.change(lane.index(), |lane| lane.readable = true);
+        }
     }
 
     /// Notes a poll, before its lanes are marked. It has begun at `since`, maybe in an earlier turn.
@@ -303,7 +312,20 @@ impl<R> Rotation<R> {
         }
     }
 
+    /// Returns the cap of time of a share, in nanoseconds.
+    #[inline]
+    pub(crate) fn share_nanos(&self) -> u64 {
+        self.nanos.0
+    }
+
+    /// Returns the same for a turn.
+    #[inline]
+    pub(crate) fn turn_nanos(&self) -> u64 {
+        self.nanos.1
+    }
+
     /// Returns whether another rotation would have work.
+    #[inline]
     pub(crate) fn work_left(&self) -> bool {
         self.ready.head().is_some()
     }
@@ -399,13 +421,6 @@ impl<R> Rotation<R> {
         self.peers.get(key.0)
     }
 
-    fn set_readable(&mut self, key: LaneKey, readable: bool) {
-        if self.lane(key).is_some() {
-            self.lanes[key.index()].readable = readable;
-            self.settle(key.index());
-        }
-    }
-
     fn set_holding(&mut self, key: LaneKey, next: impl FnOnce(Holding) -> Holding) {
         if self.lane(key).is_some() {
             let lane = &mut self.lanes[key.index()];
@@ -415,21 +430,26 @@ impl<R> Rotation<R> {
     }
 
     /// Adds the lane to the ready set and to the lanes to read ahead, or removes it, according to its current state.
+    #[inline(never)]
     fn settle(&mut self, index: u32) {
-        let lane = &self.lanes[index];
-        match (lane.wants_service(), lane.link.is_in()) {
-            (true, false) => self.ready.push(&mut self.lanes, index),
-            (false, true) => self.ready.remove(&mut self.lanes, index),
-            _ => {}
-        }
+        self.change(index, |_| {});
+    }
+
+    /// Changes a lane, and settles it.
+    #[inline(always)]
+    fn change(&mut self, index: u32, change: impl FnOnce(&mut LaneAccount)) {
         let lane = &mut self.lanes[index];
-        match (lane.wants_reading_ahead(), lane.unread.is_in()) {
-            (true, false) => {
-                lane.unread_since = self.polled_at;
-                self.unread.push(&mut self.lanes, index);
-            }
-            (false, true) => self.unread.remove(&mut self.lanes, index),
-            _ => {}
+        change(lane);
+        let (is_ready, is_unread) = (lane.wants_service(), lane.wants_reading_ahead());
+        if is_unread && !lane.unread.is_in() {
+            lane.unread_since = self.polled_at;
+        }
+        let is_done = self.ready.settle_only(&mut lane.link, index, is_ready);
+        if !self.unread.settle_only(&mut lane.unread, index, is_unread) {
+            self.unread.toggle(&mut self.lanes, index, is_unread);
+        }
+        if !is_done {
+            self.ready.toggle(&mut self.lanes, index, is_ready);
         }
     }
 

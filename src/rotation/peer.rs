@@ -42,6 +42,7 @@ impl Share {
     }
 
     /// Returns what is left of a share that has begun.
+    #[inline]
     pub(super) fn left(&self, caps: &Caps) -> Load {
         Load {
             records: COUNT_CAP.saturating_sub(self.records).into(),
@@ -51,6 +52,7 @@ impl Share {
 
     /// Charges the share of `rotation`. If this charge is the first in that rotation to reach a cap, returns
     /// that cap.
+    #[inline(always)]
     fn charge(&mut self, rotation: u64, caps: &Caps, cost: Cost) -> Option<Cap> {
         if self.rotation != rotation {
             *self = Self { rotation, ..Self::UNTOUCHED };
@@ -65,12 +67,12 @@ impl Share {
                     (self.bytes >= caps.bytes).then_some(Cap::Bytes)
                 }
             }
-            Cost::Time(time) => {
-                self.time = self.time.saturating_add(time);
-                (u128::from(self.time) >= caps.time.as_nanos()).then_some(Cap::Time)
+            Cost::Time { nanos, most } => {
+                self.time = self.time.saturating_add(nanos);
+                (self.time >= most).then_some(Cap::Time)
             }
         };
-        if self.spent.is_some() {
+        if reached.is_none() || self.spent.is_some() {
             return None;
         }
         self.spent = reached;
@@ -82,8 +84,11 @@ impl Share {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cost {
     Records(Load),
-    /// Nanoseconds.
-    Time(u64),
+    /// With the cap of time.
+    Time {
+        nanos: u64,
+        most: u64,
+    },
 }
 
 /// An entry of a hold: a record, or the rest of a pack.
@@ -199,6 +204,7 @@ impl AccountCounters {
         self.capped_by_time += other.capped_by_time;
     }
 
+    #[cold]
     pub(super) fn capped(&mut self, cap: Cap) {
         let count = match cap {
             Cap::Records => &mut self.capped_by_records,
@@ -252,6 +258,7 @@ impl<R> PeerAccount<R> {
 impl<R> PeerAccount<R> {
     /// Charges the peer's share of `rotation`. If this charge is the first in that rotation to reach a cap,
     /// counts that cap and returns it.
+    #[inline(always)]
     pub(super) fn charge(&mut self, rotation: u64, caps: &Caps, cost: Cost) -> Option<Cap> {
         #[cfg(test)]
         if caps.are_lifted() {

@@ -14,10 +14,11 @@ pub(crate) enum RotationEnd {
     TurnTime,
 }
 
-/// The results of a rotation.
+/// What rotations and reading ahead have received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RotationReport {
     /// Lanes served.
+    #[cfg(test)]
     pub(crate) lanes: u32,
     /// Records handled.
     pub(crate) records: u32,
@@ -25,37 +26,24 @@ pub(crate) struct RotationReport {
     pub(crate) bytes: u64,
     /// Records put into holds.
     pub(crate) held: u32,
-    /// Why the rotation ended.
-    pub(crate) end: RotationEnd,
-}
-
-impl RotationReport {
-    /// Adds the counts of another report.
-    pub(crate) fn add(&mut self, other: Self) {
-        self.lanes += other.lanes;
-        self.records += other.records;
-        self.bytes += other.bytes;
-        self.held += other.held;
-    }
 }
 
 impl<R> Rotation<R> {
-    /// Returns what the rotation did and why it ended.
-    pub(crate) fn report(&self) -> RotationReport {
-        let end = if self.ready.head().is_none() {
+    /// Returns why the rotation ended.
+    #[inline]
+    pub(crate) fn end(&self) -> RotationEnd {
+        if self.ready.head().is_none() {
             RotationEnd::Empty
         } else if self.meter.now() >= self.turn_end {
             RotationEnd::TurnTime
         } else {
             RotationEnd::Round
-        };
-        RotationReport { end, ..self.report }
+        }
     }
 
-    /// Does the same, and begins to count anew.
+    /// Returns what was received since the last call.
+    #[inline]
     pub(crate) fn take_report(&mut self) -> RotationReport {
-        let report = self.report();
-        self.report = RotationReport::default();
-        report
+        std::mem::take(&mut self.report)
     }
 }

@@ -19,6 +19,7 @@ pub(super) struct Link {
 impl Link {
     pub(super) const OUT: Self = Self { prev: NONE, next: NONE };
 
+    #[inline]
     pub(super) fn is_in(self) -> bool {
         self.next != NONE
     }
@@ -43,6 +44,7 @@ impl<const N: u8> Ring<N> {
     pub(super) const EMPTY: Self = Self { head: NONE };
 
     /// Returns the next entry.
+    #[inline]
     pub(super) fn head(&self) -> Option<u32> {
         (self.head != NONE).then_some(self.head)
     }
@@ -60,6 +62,24 @@ impl<const N: u8> Ring<N> {
         *link::<N, T>(entries, index) = Link { prev: tail, next: head };
         link::<N, T>(entries, tail).next = index;
         link::<N, T>(entries, head).prev = index;
+    }
+
+    /// Puts an entry into the ring or takes it out, if it is the only one. Returns whether it is where it belongs now.
+    #[inline(always)]
+    pub(super) fn settle_only(&mut self, link: &mut Link, index: u32, is_in: bool) -> bool {
+        match (is_in, link.is_in()) {
+            (true, false) if self.head == NONE => {
+                (self.head, *link) = (index, Link { prev: index, next: index });
+            }
+            (false, true) if link.next == index => (self.head, *link) = (NONE, Link::OUT),
+            (wanted, actual) => return wanted == actual,
+        }
+        true
+    }
+
+    #[inline(never)]
+    pub(super) fn toggle<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32, is_in: bool) {
+        if is_in { self.push(entries, index) } else { self.remove(entries, index) }
     }
 
     /// Removes an entry of this ring. If it was the head, its successor becomes the head.
@@ -80,6 +100,12 @@ impl<const N: u8> Ring<N> {
     /// Makes this entry the head. It must be in this ring.
     pub(super) fn start_with(&mut self, index: u32) {
         self.head = index;
+    }
+
+    /// Makes the entry with this link the tail and its successor the head.
+    #[inline]
+    pub(super) fn start_behind(&mut self, link: Link) {
+        self.head = link.next;
     }
 
     /// Makes this entry the tail and its successor the head.

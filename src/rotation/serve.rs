@@ -4,11 +4,9 @@
 //! A hold is the queue of a peer's records that were read but must wait. Each entry is a piece: one record,
 //! or the rest of a pack.
 
-use std::time::Duration;
-
-use super::lane::{Holding, Stop};
+use super::lane::{Holding, LaneAccount, Stop};
 use super::peer::{Cap, Cost, PeerAccount};
-use super::report::RotationReport;
+
 use super::ring::NONE;
 use super::{AccountKey, LaneKey, Load, Rotation};
 use crate::clock::RealTime;
@@ -59,6 +57,9 @@ pub(crate) enum Offer {
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Serving {
     pub(super) lane: u32,
+    is_shared: bool,
+    /// Why the service ends.
+    stop: Option<Stop>,
     /// The holds were served. Now the lane itself is read.
     reading: bool,
     /// Held records are served until this time. The rest of the lane's time is for reading.
@@ -85,9 +86,12 @@ pub(super) struct Serving {
 }
 
 impl Serving {
-    fn new(lane: u32, holds_end: RealTime, cut_short: bool) -> Self {
+    #[inline]
+    fn new(lane: u32, is_shared: bool, holds_end: RealTime, cut_short: bool) -> Self {
         Self {
             lane,
+            is_shared,
+            stop: None,
             reading: false,
             holds_end,
             held_peer: None,
@@ -102,15 +106,28 @@ impl Serving {
         }
     }
 
-    pub(super) fn ahead(lane: u32) -> Self {
-        Self { reading: true, is_ahead: true, ..Self::new(lane, RealTime::START, true) }
+    pub(super) fn ahead(lane: u32, is_shared: bool) -> Self {
+        Self { reading: true, is_ahead: true, ..Self::new(lane, is_shared, RealTime::START, true) }
+    }
+
+    /// Begins to read the lane after its holds were served, unless there is a reason to stop.
+    #[inline(always)]
+    fn begin_reading(&mut self, lane: &mut LaneAccount) {
+        self.reading = true;
+        if lane.full == 0 && !lane.is_paused() {
+            lane.holding = Holding::Shares;
+        }
+        self.stop = self.stop.or(lane.must_not_read());
+        lane.was_too_late = self.is_shared && self.stop == Some(Stop::TurnTime);
+        #[cfg(test)]
+        (lane.stop = self.stop);
     }
 
     fn note_reader(&mut self, index: u32) {
         if self.reads == 0 {
             self.first_reader = index;
         }
-        (self.reads, self.parts) = (self.reads + 1, 0);
+        self.reads += 1;
         self.has_several_readers |= index != self.first_reader;
     }
 
@@ -133,28 +150,19 @@ pub(super) struct InHand {
 }
 
 impl<R> Rotation<R> {
-    /// Begins the turn's only rotation. The turn's time for receiving starts now.
-    pub(crate) fn begin(&mut self, now: RealTime) {
+    /// Begins the turn's only rotation. Its time starts `now`, and ends at `end` at the latest. It serves at least one lane.
+    #[inline]
+    pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) {
         (self.number, self.reads_min) = (self.number + 1, 0);
         self.meter.begin(now);
-        self.turn_end = self.meter.now().plus(self.caps.turn_time);
-        self.serving = None;
-        self.in_hand = None;
-        self.lent = None;
-        self.metered = None;
-        self.report = RotationReport::default();
+        let now = self.meter.now();
+        self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
+        (self.serving, self.in_hand, self.lent, self.metered) = (None, None, None, None);
     }
 
-    /// Charges the time until `now` to no peer. Call this after [`begin`](Self::begin) if the engine has done
-    /// other work since. The rotation still serves at least one lane.
-    pub(crate) fn charge_nobody(&mut self, now: RealTime) {
-        self.meter.begin(now);
-        self.turn_end = self.turn_end.max(self.meter.now().plus(Duration::from_nanos(1)));
-    }
-
-    /// Ends the rotation at `end`, if that is earlier. It still serves at least one lane.
-    pub(crate) fn end_by(&mut self, end: RealTime) {
-        self.turn_end = self.turn_end.min(end.max(self.meter.now().plus(Duration::from_nanos(1))));
+    /// Does the same for the whole time of a turn.
+    pub(crate) fn begin(&mut self, now: RealTime) {
+        self.begin_until(now, now.plus_nanos(u64::MAX));
     }
 
     /// Returns the next lane to serve. Returns `None` when every ready lane was served or the turn's time is
@@ -162,33 +170,36 @@ impl<R> Rotation<R> {
     ///
     /// The lane moves to the tail of the ready set before it is served. So the next rotation starts right
     /// after it, whatever happens meanwhile.
+    #[inline(always)]
     pub(crate) fn next_lane(&mut self) -> Option<ServedLane> {
         self.serving = None;
-        let index = self.ready.head()?;
-        let now = self.meter.now();
-        if self.lanes[index].served == self.number || now >= self.turn_end {
+        let (index, now) = (self.ready.head()?, self.meter.now());
+        let (key, lane) = self.lanes.entry_at(index)?;
+        if lane.served == self.number || now >= self.turn_end {
             return None;
         }
-        self.ready.start_after(&mut self.lanes, index);
-        let lane = &mut self.lanes[index];
+        self.ready.start_behind(lane.link);
         let leaves_out_holds = lane.was_too_late && lane.must_not_read().is_none();
         lane.served = self.number;
         if !lane.is_paused() {
             lane.unpaused = self.number;
         }
-        lane.stop = None;
-        let time = self.turn_end.since(now);
         // On a shared lane, held records get half of the remaining time. It is rounded up, so at least one
         // held record is served.
-        let holds_time =
-            if lane.is_dedicated() || lane.credited > 0 && !lane.readable { time } else { time - time / 2 };
-        self.serving = Some(Serving::new(index, now.plus(holds_time), leaves_out_holds));
-        self.report.lanes += 1;
-        let owner = lane.owner;
-        if leaves_out_holds {
-            self.begin_reading();
+        let is_shared = !lane.is_dedicated();
+        let holds_end = if is_shared && (lane.credited == 0 || lane.readable) {
+            now.plus_nanos(self.turn_end.nanos_since(now).div_ceil(2))
+        } else {
+            self.turn_end
+        };
+        let mut serving = Serving::new(index, is_shared, holds_end, leaves_out_holds);
+        #[cfg(test)]
+        (self.report.lanes += 1);
+        if leaves_out_holds || lane.held.head().is_none() {
+            serving.begin_reading(lane);
         }
-        Some(ServedLane { lane: LaneKey(self.lanes.key_at(index)?), owner })
+        self.serving = Some(serving);
+        Some(ServedLane { lane: LaneKey(key), owner: lane.owner })
     }
 
     /// Returns the next held record of the lane being served, or `None` when reading may begin. Call
@@ -202,12 +213,15 @@ impl<R> Rotation<R> {
     /// because any other hold could stop the reading of its lane.
     #[inline]
     pub(crate) fn next_held_unless(&mut self, must_wait: impl Fn(u32, &R) -> bool) -> Option<Held<R>> {
-        if self.serving.as_ref()?.reading {
-            return None;
-        }
+        if self.serving.as_ref()?.reading { None } else { self.find_held(must_wait) }
+    }
+
+    #[inline(never)]
+    fn find_held(&mut self, must_wait: impl Fn(u32, &R) -> bool) -> Option<Held<R>> {
         let index = loop {
             let Some(index) = self.next_held_peer() else {
-                self.begin_reading();
+                let serving = self.serving.as_mut()?;
+                serving.begin_reading(&mut self.lanes[serving.lane]);
                 return None;
             };
             let peer = &mut self.peers[index];
@@ -228,34 +242,28 @@ impl<R> Rotation<R> {
     /// Returns whether the next record of the held piece may be handled now. If it may, charges the record.
     /// `bytes` is the record's size. Call [`step`](Self::step) before this.
     pub(crate) fn may_go_on(&mut self, bytes: u64) -> bool {
-        let Some((key, _)) = self.going_on() else { return false };
+        let Some(key) = self.lent.filter(|key| self.going_on(*key).is_some()) else { return false };
         self.charge_record(key, bytes);
         true
     }
 
-    /// Returns how much of the held piece may be handled in one run, before the caps need another look. The caller
-    /// then [charges](Self::charge_run) what it has handled.
+    /// Returns how much more of the held piece or the offered pack of this peer may be handled in one run, before the caps
+    /// need another look. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
-    pub(crate) fn run_max(&self) -> Load {
-        let Some((_, peer)) = self.going_on() else { return Load::default() };
+    pub(crate) fn run_max(&self, key: AccountKey) -> Load {
+        let Some(peer) = self.going_on(key) else { return Load::default() };
         let ((records, bytes), left) = (self.meter.room(peer.stride), peer.share.left(&self.caps));
         Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
     }
 
-    pub(crate) fn charge_run(&mut self, run: Load) {
-        let Some((key, peer)) = self.lent.and_then(|key| Some((key, self.peer(key)?))) else { return };
-        self.metered = Some(self.meter.step_run(key, run.records as u8, peer.stride));
-        self.charge_load(key, run);
-    }
-
-    /// Returns the peer of the held piece, if more of its records may be handled now.
+    /// Returns the peer of the record that was just handled, if more of its piece or pack may be handled now.
     #[inline]
-    fn going_on(&self) -> Option<(AccountKey, &PeerAccount<R>)> {
-        let (key, serving) = (self.lent?, self.serving.as_ref()?);
-        let is_over = self.meter.now() >= serving.holds_end || self.lanes[serving.lane].is_paused();
-        self.peer(key)
-            .filter(|peer| !is_over && peer.share.spent(self.number).is_none())
-            .map(|peer| (key, peer))
+    fn going_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
+        let serving = self.serving.as_ref()?;
+        let is_over =
+            if serving.reading { serving.stop.is_some() } else { self.meter.now() >= serving.holds_end };
+        let is_over = is_over || self.lanes[serving.lane].is_paused();
+        self.peer(key).filter(|peer| !is_over && peer.share.spent(self.number).is_none())
     }
 
     /// Puts the rest of a held piece back into its hold. `left` is the size of the rest, and `bytes` the size
@@ -277,20 +285,20 @@ impl<R> Rotation<R> {
 
     /// Returns whether one more record may be read from the lane being served. Call [`done`](Self::done)
     /// after each attempt.
+    #[inline]
     pub(crate) fn may_read(&self) -> bool {
-        self.serving
-            .as_ref()
-            .is_some_and(|serving| serving.reading && self.lanes[serving.lane].stop.is_none())
+        self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
     }
 
     /// Notes that the lane being served has nothing more to read.
+    #[inline(always)]
     pub(crate) fn emptied(&mut self) {
         if let Some(Serving { lane: index, .. }) = self.serving {
-            let lane = &mut self.lanes[index];
-            lane.readable = false;
-            lane.note_empty();
             self.stop(Stop::Empty);
-            self.settle(index);
+            self.change(index, |lane| {
+                lane.readable = false;
+                lane.note_empty();
+            });
         }
     }
 
@@ -298,8 +306,12 @@ impl<R> Rotation<R> {
     ///
     /// Set `can_take` to false if the record must wait because the host is paused. The caller must know this
     /// before the call, because [`Offer::Deliver`] charges the record at once.
+    #[inline(always)]
     pub(crate) fn offer(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
-        if self.note_read(key) { self.offer_read(key, bytes, can_take) } else { Offer::Gone }
+        if self.serving.as_ref().is_none_or(|serving| serving.is_shared) && !self.note_read(key) {
+            return Offer::Gone;
+        }
+        self.offer_read(key, bytes, can_take)
     }
 
     /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
@@ -313,27 +325,22 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Charges a record that was put together from pieces, so that the byte cap bounds what the host gets.
-    pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
-        let spent = peer_mut(&mut self.peers, key)
-            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));
-        if let Some(cap) = spent {
-            self.stop_spent(key.index(), cap);
-        }
-    }
-
     /// Notes that a frame of this peer was read. Returns false if the peer is gone.
+    #[inline(never)]
     fn note_read(&mut self, key: AccountKey) -> bool {
         let (Some(serving), Some(peer)) = (&mut self.serving, peer_mut(&mut self.peers, key)) else {
             self.note_unknown_sender();
             return false;
         };
-        serving.note_reader(key.index());
-        let lane = &mut self.lanes[serving.lane];
-        lane.note_read(Some(&mut peer.reads));
-        serving.before = std::mem::replace(&mut lane.last_read, key.index());
-        if serving.last_reader == Some(key.index()) {
-            lane.stop.get_or_insert(Stop::HoldFull);
+        serving.parts = 0;
+        if serving.is_shared {
+            serving.note_reader(key.index());
+            let lane = &mut self.lanes[serving.lane];
+            lane.note_read(Some(&mut peer.reads));
+            serving.before = std::mem::replace(&mut lane.last_read, key.index());
+            if serving.last_reader == Some(key.index()) {
+                self.stop(Stop::HoldFull);
+            }
         }
         true
     }
@@ -345,8 +352,12 @@ impl<R> Rotation<R> {
         self.offer_read(key, bytes, can_take)
     }
 
+    #[inline(always)]
     fn offer_read(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
-        let (Some(serving), Some(peer)) = (&self.serving, self.peers.get(key.0)) else { return Offer::Gone };
+        let (Some(serving), Some(peer)) = (&mut self.serving, self.peers.get(key.0)) else {
+            return Offer::Gone;
+        };
+        serving.parts = 0;
         if can_take && peer.hold.is_none() {
             match peer.share.spent(self.number) {
                 None => {
@@ -363,12 +374,14 @@ impl<R> Rotation<R> {
                 Some(_) => {}
             }
         }
-        self.in_hand = Some(InHand { peer: key, bytes, before: serving.before });
+        let before = if serving.is_shared { serving.before } else { key.index() };
+        self.in_hand = Some(InHand { peer: key, bytes, before });
         Offer::Hold
     }
 
     /// Notes a record that belongs to no known peer. The clock is read after it, because nobody pays for it,
     /// and it may be slow.
+    #[inline(never)]
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
             self.lanes[serving.lane].note_read(None);
@@ -465,102 +478,25 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Takes a reading of the clock beside the steps, because the caller has done other work.
-    pub(crate) fn note_time(&mut self, now: RealTime) {
-        self.charge_time(now);
-    }
-
-    /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
-    /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
-    /// charges no time yet.
-    pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
-        if let Some(key) = self.lent.take() {
-            self.remove_lent(key);
-        }
-        self.reads_min = self.reads_min.saturating_sub(1);
-        self.step(now);
-    }
-
-    /// Ends one step within a pack. [`done`](Self::done) ends the last one.
-    pub(crate) fn step(&mut self, now: impl FnOnce() -> RealTime) {
-        let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
-        // A lane's service ends with a clock reading, so that no peer is charged for another lane.
-        if wants_reading || !self.is_serving() {
-            self.charge_time(now());
-        }
-    }
-
-    /// Ends the service of a lane. If steps are left without a clock reading, reads the clock now, so that no
-    /// peer of the next lane is charged for them.
-    pub(crate) fn leave(&mut self, now: impl FnOnce() -> RealTime) {
-        if self.meter.has_steps() {
-            self.charge_time(now());
-        }
-    }
-
-    /// Returns the last reading of the clock.
     #[inline]
-    pub(crate) fn now(&self) -> RealTime {
-        self.meter.now()
-    }
-
-    /// Charges a record that is about to be handled.
-    #[inline]
-    fn charge_record(&mut self, key: AccountKey, bytes: u64) {
-        self.metered = Some(self.meter.step_handled(key, bytes, self.peers[key.index()].stride));
-        self.charge_load(key, Load::of_one(bytes));
-    }
-
-    #[inline]
-    fn charge_load(&mut self, key: AccountKey, load: Load) {
-        self.report.records += load.records;
-        self.report.bytes += load.bytes;
-        let peer = &mut self.peers[key.index()];
-        peer.counters.served += u64::from(load.records);
-        peer.counters.bytes += load.bytes;
-        if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Records(load)) {
-            self.stop_spent(key.index(), cap);
-        }
-    }
-
-    fn charge_time(&mut self, now: RealTime) {
-        let reading = self.meter.read(now);
-        let mut spent = None;
-        for &key in reading.unproved {
-            if let Some(peer) = peer_mut(&mut self.peers, key) {
-                peer.stride = 1;
-            }
-        }
-        for run in reading.payers.chunk_by(|one, next| one == next) {
-            let Some(peer) = peer_mut(&mut self.peers, run[0]) else { continue };
-            peer.stride = reading.stride;
-            let time = reading.each * run.len() as u64;
-            if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Time(time)) {
-                spent = Some((run[0].index(), cap));
-            }
-        }
-        if let Some((index, cap)) = spent {
-            self.stop_spent(index, cap);
-        }
-        if self.meter.now() >= self.turn_end && self.reads_min == 0 {
-            self.stop(Stop::TurnTime);
-        }
-    }
-
-    fn is_serving(&self) -> bool {
-        self.serving.as_ref().is_some_and(|serving| self.lanes[serving.lane].stop.is_none())
+    pub(super) fn is_serving(&self) -> bool {
+        self.serving.as_ref().is_some_and(|serving| serving.stop.is_none())
     }
 
     /// Ends the service of the lane being served. The first reason stays.
-    fn stop(&mut self, stop: Stop) {
-        if let Some(serving) = &self.serving {
-            self.lanes[serving.lane].stop.get_or_insert(stop);
+    #[inline]
+    pub(super) fn stop(&mut self, stop: Stop) {
+        if let Some(serving) = &mut self.serving {
+            serving.stop.get_or_insert(stop);
+            #[cfg(test)]
+            (self.lanes[serving.lane].stop = serving.stop);
         }
     }
 
     /// Call this when a peer has had its share. If this peer is the only one with input on the lane being
     /// served, ends the lane's service.
-    fn stop_spent(&mut self, index: u32, cap: Cap) {
+    #[cold]
+    pub(super) fn stop_spent(&mut self, index: u32, cap: Cap) {
         let lane = self.peers[index].lane;
         let Some(serving) = self.serving.as_ref().filter(|serving| serving.lane == lane) else { return };
         let reads_on = serving.is_ahead && self.peers[index].has_credit;
@@ -635,7 +571,8 @@ impl<R> Rotation<R> {
     }
 
     /// Removes the held piece that was lent and is now handled.
-    fn remove_lent(&mut self, key: AccountKey) {
+    #[inline(never)]
+    pub(super) fn remove_lent(&mut self, key: AccountKey) {
         let index = key.index();
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         let lane_index = peer.lane;
@@ -657,20 +594,9 @@ impl<R> Rotation<R> {
         // again.
         self.settle(lane_index);
     }
-
-    /// Begins to read the lane after its holds were served, unless there is a reason to stop.
-    fn begin_reading(&mut self) {
-        let Some(serving) = &mut self.serving else { return };
-        serving.reading = true;
-        let lane = &mut self.lanes[serving.lane];
-        if lane.full == 0 && !lane.is_paused() {
-            lane.holding = Holding::Shares;
-        }
-        lane.stop = lane.stop.or(lane.must_not_read());
-        lane.was_too_late = !lane.is_dedicated() && lane.stop == Some(Stop::TurnTime);
-    }
 }
 
-fn peer_mut<R>(peers: &mut Slots<PeerAccount<R>>, key: AccountKey) -> Option<&mut PeerAccount<R>> {
+#[inline]
+pub(super) fn peer_mut<R>(peers: &mut Slots<PeerAccount<R>>, key: AccountKey) -> Option<&mut PeerAccount<R>> {
     peers.get_mut(key.0)
 }

@@ -87,11 +87,11 @@ fn a_dedicated_lane_stops_after_64_records() {
         (world.stopped(0), world.looked(peer)),
         (Some(Stop::Capped(Cap::Records)), Some(Looked::Unread))
     );
-    assert_eq!(world.rotation.report().end, RotationEnd::Round);
+    assert_eq!(world.rotation.end(), RotationEnd::Round);
     assert!(world.rotation.work_left());
     assert_eq!(total(&world.turn(), peer), 36);
     assert_eq!((world.stopped(0), world.looked(peer)), (Some(Stop::Empty), Some(Looked::Empty)));
-    assert_eq!(world.rotation.report().end, RotationEnd::Empty);
+    assert_eq!(world.rotation.end(), RotationEnd::Empty);
     assert!(!world.rotation.work_left());
     let counters =
         AccountCounters { served: 100, bytes: 1_000, capped_by_records: 1, ..AccountCounters::default() };
@@ -147,7 +147,7 @@ fn the_next_rotation_starts_right_after_the_lane_where_time_ran_out() {
     assert_eq!(lanes(&world.turn()), [0, 1, 2, 3]);
     assert_eq!((world.stopped(3), world.looked(3)), (Some(Stop::Capped(Cap::Time)), Some(Looked::Unread)));
     assert_eq!(world.looked(4), None);
-    assert_eq!(world.rotation.report().end, RotationEnd::TurnTime);
+    assert_eq!(world.rotation.end(), RotationEnd::TurnTime);
     assert_eq!(lanes(&world.turn()), [4, 5, 0, 1]);
     assert_eq!(lanes(&world.turn()), [2, 3, 4, 5]);
 }
@@ -603,6 +603,6 @@ fn a_paused_lane_handles_a_probe_even_if_its_peer_has_had_its_share() {
     assert_eq!(rotation.offer(slow, 13, true), Offer::Deliver);
     rotation.done(|| now(1_002));
     assert!(!rotation.may_read(), "the lane stops after one record beyond the share");
-    assert_eq!((rotation.holding(slow).unwrap().records, rotation.report().records), (0, 3));
+    assert_eq!((rotation.holding(slow).unwrap().records, rotation.take_report().records), (0, 3));
     assert!(rotation.work_left());
 }

@@ -59,6 +59,14 @@ impl Ends {
         self.stopping.iter().find(|it| it.topology == topology).copied()
     }
 
+    /// Returns whether an orderly end waits for anything.
+    pub(crate) fn has_any(&self) -> bool {
+        !(self.confirming.is_empty()
+            && self.last_calls.is_empty()
+            && self.draining.is_empty()
+            && self.stopping.is_empty())
+    }
+
     /// Waits for no connection any more.
     pub(crate) fn forget_all(&mut self) {
         (self.confirming, self.last_calls, self.touched, self.half_closed, self.scan) = Default::default();

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::clock::{Clock, ClockTime, Watch};
+use crate::clock::{Clock, ClockTime, RealTime, Watch};
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
 use crate::error::RegisterError;
@@ -103,7 +103,7 @@ pub(crate) struct Core {
 pub(crate) struct Receiving {
     pub(crate) budget: Budget,
     /// The record being read, and spare buffers. The reader takes them out meanwhile.
-    pub(crate) records: Records,
+    pub(crate) records: Option<Box<Records>>,
     /// The peer of the last record that the host received. [`Core::peer_of`] reuses this `Arc`.
     pub(crate) last_peer: Option<Arc<Peer>>,
     /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
@@ -132,7 +132,7 @@ impl Core {
             rotation: Rotation::new(config.caps()),
             receiving: Receiving {
                 budget: Budget::new(tuning.window_budget_bytes),
-                records: Records::default(),
+                records: None,
                 last_peer: None,
                 unplaced_rejects: (now, 0),
             },
@@ -225,6 +225,7 @@ impl Core {
     }
 
     /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.
+    #[inline(always)]
     pub(crate) fn state_in(&self, topology: TopologyIx) -> HostState {
         self.topologies.get(topology).body.as_ref().map_or(self.host.state, AdmissionBody::state)
     }
@@ -248,8 +249,15 @@ impl Core {
 
     /// Returns the time of a call between turns: the present time or the last turn's time, whichever is
     /// later. The last turn's time can be later than the present time, because a host can set it.
+    #[inline]
     pub(crate) fn clock_now(&self) -> ClockTime {
-        self.clock.now().as_clock().max(self.watch.moment().now)
+        self.call_time(None)
+    }
+
+    /// Does the same for a call that may have read the clock already.
+    #[inline]
+    pub(crate) fn call_time(&self, read: Option<RealTime>) -> ClockTime {
+        read.unwrap_or_else(|| self.clock.now()).as_clock().max(self.watch.moment().now)
     }
 
     /// Returns whether the host has paused a topology, alone or with all others.

@@ -61,9 +61,12 @@ pub(crate) struct FinalAccount {
 }
 
 /// The peer at the other end of an admitted connection. This information does not change while the connection
-/// lives.
-#[derive(Debug, Clone, Eq)]
-pub struct Peer {
+/// lives. A clone is cheap.
+#[derive(Clone)]
+pub struct Peer(pub(crate) Arc<PeerFacts>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct PeerFacts {
     pub(crate) connection: ConnectionId,
     pub(crate) topology: TopologyName,
     pub(crate) rid: Rid,
@@ -76,83 +79,100 @@ pub struct Peer {
     pub(crate) account: Option<FinalAccount>,
 }
 
+impl PeerFacts {
+    pub(crate) fn into_peer(self) -> Arc<Peer> {
+        Arc::new(Peer(Arc::new(self)))
+    }
+}
+
+impl fmt::Debug for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Eq for Peer {}
+
 impl PartialEq for Peer {
     /// A connection has one peer, which is the same in all its events.
     fn eq(&self, other: &Self) -> bool {
-        self.connection == other.connection
+        self.0.connection == other.0.connection
     }
 }
 
 impl fmt::Display for Peer {
     /// Writes the RID and the topology: `game-3 of RouteMesh lobby`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", self.rid, self.topology)
+        write!(f, "{} of {}", self.0.rid, self.0.topology)
     }
 }
 
 impl Peer {
     /// Returns the id of the connection to this peer. In a RouteMesh the id stands for the pair of lanes,
     /// which end together.
+    #[inline]
     pub fn connection(&self) -> ConnectionId {
-        self.connection
+        self.0.connection
     }
 
     /// Returns the mesh or channel that connects this peer.
+    #[inline]
     pub fn topology(&self) -> &TopologyName {
-        &self.topology
+        &self.0.topology
     }
 
     /// Returns the peer's RID.
+    #[inline]
     pub fn rid(&self) -> &Rid {
-        &self.rid
+        &self.0.rid
     }
 
     /// Returns the peer's lifecycle generation. Each run of a process has its own.
     pub fn generation(&self) -> Generation {
-        self.generation
+        self.0.generation
     }
 
     /// Returns the peer's public key; `None` if the topology has no keys. The peer has proved that it has the
     /// secret key.
     pub fn key(&self) -> Option<&PublicKey> {
-        self.key.as_ref()
+        self.0.key.as_ref()
     }
 
     /// Returns the peer's verified certificate; `None` without TLS, or if this listener did not get one.
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<&PeerCertificate> {
-        self.certificate.as_deref()
+        self.0.certificate.as_deref()
     }
 
     /// Returns the IP address of the peer, or `None` over `ipc://`. ZeroMQ does not report an accepted peer's port.
     pub fn remote_address(&self) -> Option<IpAddr> {
-        self.remote.or_else(|| Some(self.endpoint.as_ref()?.socket_addr()?.ip()))
+        self.0.remote.or_else(|| Some(self.0.endpoint.as_ref()?.socket_addr()?.ip()))
     }
 
     /// Returns the final account of this host's messages on the connection. Only the peer of
     /// [`Event::Lost`](crate::Event::Lost) has one. Before that, ask [`Outbox::delivery_to`](crate::Outbox::delivery_to).
     pub fn delivery(&self) -> Option<Delivery> {
-        Some(self.account?.delivery)
+        Some(self.0.account?.delivery)
     }
 
     /// Returns which of this host's messages the peer has confirmed in the end. Only the peer of
     /// [`Event::Lost`](crate::Event::Lost) has that. Before, ask [`Outbox::confirmed`](crate::Outbox::confirmed).
     pub fn confirmed(&self) -> Option<Confirmed> {
-        Some(self.account?.confirmed)
+        Some(self.0.account?.confirmed)
     }
 
     /// Returns how many messages, requests and replies of the peer the host never got, because the connection ended
     /// first. In a drain this includes those that still waited at the peer. Only the peer of
     /// [`Event::Lost`](crate::Event::Lost) has that number.
     pub fn unhandled(&self) -> Option<u64> {
-        Some(self.account?.unhandled)
+        Some(self.0.account?.unhandled)
     }
 
     /// Returns the endpoint that we dialled to reach the peer; `None` if the peer dialled us.
     ///
     /// So in ClientServer a peer with an endpoint is a server, and a peer without one is a client.
     pub fn endpoint(&self) -> Option<&Endpoint> {
-        self.endpoint.as_ref()
+        self.0.endpoint.as_ref()
     }
 }
 

@@ -44,10 +44,27 @@ pub enum DueReason {
     Reclaim,
 }
 
+pub(crate) type Due = Option<(ClockTime, DueReason)>;
+
+/// When the first of the tasks is due that records do not concern.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Chores {
+    pub(crate) due: Due,
+    /// None of them has a step to take before this time, unless the count of changes rises.
+    pub(crate) idle_until: ClockTime,
+    pub(crate) changes: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
-    /// The due time of the next turn, as last reported to the host.
-    pub(crate) reported: Option<ClockTime>,
+    /// When the next turn is due, as last reported to the host.
+    pub(crate) reported: Due,
+    /// `None` if a call of the host or a wake-up may have changed that since. Otherwise a turn before this time has nothing to do.
+    pub(crate) idle_until: Option<ClockTime>,
+    /// Counts the changes beyond the usual flow of records. Those can give any task work.
+    pub(crate) changes: u64,
+    /// The last look at the tasks to which that flow gives none.
+    pub(crate) chores: Chores,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
     /// The number of the task with which the next turn begins.
@@ -56,9 +73,9 @@ pub(crate) struct Schedule {
     pub(crate) was_cut: bool,
     /// Whether it has, although that turn did nothing but passes over lists.
     pub(crate) has_only_passes: bool,
-    /// How long the host leaves work waiting between two turns, and the last gap.
-    pub(crate) pace: Duration,
-    last_gap: Duration,
+    /// How long the host leaves work waiting between two turns, and the last gap, in nanoseconds.
+    pace: u64,
+    last_gap: u64,
     /// How many of the waiting events the host gets before any further record.
     pub(crate) events_owed: usize,
     /// The time of the last turn that has read. Only requests that were due by then time out.
@@ -73,12 +90,21 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
+    /// Call this on every path that may give a chore work, or make one due sooner.
+    #[inline]
+    pub(crate) fn note_change(&mut self) {
+        self.changes += 1;
+    }
     /// Takes the gap before a turn. An idle host sleeps for long, and a busy one may be late once. So only a host that
     /// leaves work waiting after a long gap, for another long gap, has a slow pace.
     #[inline]
-    pub(crate) fn note_gap(&mut self, gap: Duration) {
-        let bound = if self.was_cut { self.last_gap } else { self.pace };
-        (self.pace, self.last_gap) = (gap.min(bound).min(WATCH_STEP), gap);
+    pub(crate) fn note_gap(&mut self, gap: u64) {
+        let last_gap = std::mem::replace(&mut self.last_gap, gap);
+        self.pace = gap.min(if self.was_cut { last_gap } else { self.pace });
+    }
+
+    pub(crate) fn pace(&self) -> Duration {
+        Duration::from_nanos(self.pace).min(WATCH_STEP)
     }
 
     /// Call this after work that may have caused many events. Returns whether it has.

@@ -117,6 +117,7 @@ impl Table {
         self.get(id.index()).filter(|connection| connection.id == id)
     }
 
+    #[inline(always)]
     pub(crate) fn find_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.get_mut(id.index()).filter(|connection| connection.id == id)
     }
@@ -134,6 +135,14 @@ impl Table {
     #[inline]
     pub(crate) fn get_mut(&mut self, index: ConnectionIx) -> Option<&mut Connection> {
         self.connections.at_mut(index.number())
+    }
+
+    /// Returns a connection with its socket.
+    #[inline]
+    pub(crate) fn with_lane(&mut self, index: ConnectionIx) -> Option<(&mut Connection, LaneId)> {
+        let connection = self.connections.at_mut(index.number())?;
+        let lane = self.lanes.get(connection.lane.place())?.id;
+        Some((connection, lane))
     }
 
     /// Returns the id for the next connection.
@@ -224,7 +233,7 @@ impl Table {
     pub(crate) fn unbind_rid(&mut self, index: ConnectionIx) {
         let Some(connection) = self.get(index) else { return };
         let Some(peer) = &connection.peer else { return };
-        let name = (connection.topology, peer.rid.clone());
+        let name = (connection.topology, peer.rid().clone());
         if self.peers.get(&name) == Some(&index) {
             self.peers.remove(&name);
         }
@@ -430,7 +439,7 @@ impl Table {
             let connection = self.get(*index);
             assert!(
                 connection.is_some_and(|connection| connection.topology == *topology
-                    && connection.peer.as_ref().is_some_and(|peer| peer.rid == *rid)),
+                    && connection.peer.as_ref().is_some_and(|peer| peer.rid() == rid)),
                 "a RID must point to a connection of its peer"
             );
         }

@@ -11,9 +11,10 @@ use crate::clock::{RealTime, WATCH_STEP};
 use crate::host::Host;
 use crate::protocol::flushing;
 use crate::protocol::receiving::intake;
-use crate::protocol::tasks::{self, Due, Pace, Visit};
-use crate::rotation::{RotationEnd, RotationReport};
+use crate::protocol::tasks::{self, Pace, Survey, Visit};
+use crate::rotation::RotationEnd;
 use crate::state::Core;
+use crate::state::schedule::Due;
 
 /// The steps that a task takes in any case, by its [`Pace`], and the events that the host gets.
 const USUAL_STEPS: usize = 8;
@@ -27,7 +28,7 @@ const RARE_STEP: Duration = Duration::from_micros(80);
 /// For the same reason, handshakes of TLS get this part of the time for which they have waited.
 const TLS_GAP_PARTS: u32 = 10;
 /// Reading ahead may add this part of the time that the rotation took.
-const AHEAD_PARTS: u32 = 8;
+const AHEAD_PARTS: u64 = 8;
 
 /// The time of a turn.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +36,18 @@ pub(crate) struct Budget {
     pub(crate) begun: RealTime,
     /// The end that the host has set, if it has.
     pub(crate) end: Option<RealTime>,
+    /// Whether the turn has made no call of the system since it began.
+    pub(crate) is_fresh: bool,
+}
+
+/// What the tasks of a turn have done.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Done {
+    /// Why receiving ended.
+    pub(super) end: RotationEnd,
+    pub(super) was_overdue: bool,
+    /// The reading of the clock that followed their last work, if there was one.
+    pub(super) at: Option<RealTime>,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
@@ -55,13 +68,15 @@ struct Run<'a, H: ?Sized> {
     is_cut: bool,
     cursor: Option<u8>,
     are_events_cut: bool,
-    received: RotationReport,
+    /// Why the rotation ended, and how many nanoseconds it took.
+    received: (RotationEnd, u64),
 }
 
-/// Runs each task once, as far as the budget allows. Returns what was received.
-pub(super) fn run<H: Host + ?Sized>(core: &mut Core, budget: Budget, host: &mut H) -> RotationReport {
-    let (first, end) =
-        (core.schedule.cursor, budget.end.unwrap_or(budget.begun.plus(core.config.receiving_time_max)));
+/// Runs each task once, as far as the budget allows. Also returns what is left, if receiving was all that there was to do.
+#[inline(always)]
+pub(super) fn run<H: Host + ?Sized>(core: &mut Core, budget: Budget, host: &mut H) -> (Done, Option<Survey>) {
+    let first = core.schedule.cursor;
+    let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut run = Run {
         core,
         host,
@@ -75,22 +90,40 @@ pub(super) fn run<H: Host + ?Sized>(core: &mut Core, budget: Budget, host: &mut 
         is_cut: false,
         cursor: None,
         are_events_cut: false,
-        received: RotationReport::default(),
+        received: (RotationEnd::Empty, 0),
     };
-    run.deliver_owed();
-    loop {
-        tasks::visit(&mut run);
-        if run.lap.start == 0 {
-            break;
+    // Most turns only receive. One look at the table then shows that the other tasks have nothing to do.
+    if let Some(task) = (first == 0).then(|| tasks::pass_opening(run.core)).flatten() {
+        (run.task, run.lap.start) = (task + 1, task + 1);
+        run.receive_if_ready();
+        if !(run.is_cut || run.core.rotation.has_unread()) {
+            let left = tasks::survey(run.core);
+            if run.core.watch.moment().now < left.idle_until {
+                (run.core.schedule.was_cut, run.core.schedule.has_only_passes) = (false, false);
+                let at = run.has_stepped.then_some(run.now);
+                return (Done { end: run.received.0, was_overdue: false, at }, Some(left));
+            }
         }
-        (run.task, run.lap) = (0, 0..first);
     }
-    (run.core.schedule.cursor, run.core.schedule.was_cut) = (run.cursor.unwrap_or(0), run.is_cut);
-    run.core.schedule.has_only_passes = run.is_cut && !run.has_worked;
-    run.received
+    (run.go_round(first), None)
 }
 
 impl<H: Host + ?Sized> Run<'_, H> {
+    /// Runs the tasks of the lap, and then those before the `first`.
+    #[inline(never)]
+    fn go_round(mut self, first: u8) -> Done {
+        if !self.has_stepped {
+            self.deliver_owed();
+        }
+        for lap in [self.lap.clone(), 0..first].into_iter().filter(|lap| !lap.is_empty()) {
+            (self.task, self.lap) = (0, lap);
+            tasks::visit(&mut self);
+        }
+        let schedule = &mut self.core.schedule;
+        (schedule.cursor, schedule.was_cut) = (self.cursor.unwrap_or(0), self.is_cut);
+        schedule.has_only_passes = self.is_cut && !self.has_worked;
+        Done { end: self.received.0, ..Done::default() }
+    }
     /// Goes on to the next task. Returns whether this lap runs it.
     #[inline(always)]
     fn next(&mut self) -> bool {
@@ -100,7 +133,7 @@ impl<H: Host + ?Sized> Run<'_, H> {
 
     /// Returns how many steps a task takes whatever the time. Under a strict budget that is one step in the whole turn.
     fn least(&self, steps: usize, grows: bool) -> usize {
-        let pace = self.core.schedule.pace;
+        let pace = self.core.schedule.pace();
         match (self.core.tuning.strict_budget, grows && pace >= RARE) {
             (true, _) => usize::from(!self.has_stepped),
             (false, true) => steps + (pace.as_micros() / RARE_STEP.as_micros()) as usize,
@@ -119,11 +152,13 @@ impl<H: Host + ?Sized> Run<'_, H> {
     }
 
     /// Returns whether a task that begins now has its chance in this turn, however soon it must stop.
+    #[inline(always)]
     fn is_early(&self) -> bool {
-        !self.has_stepped || self.now.since(self.budget.begun) < self.end.since(self.now)
+        !self.has_stepped || self.now.nanos_since(self.budget.begun) < self.end.nanos_since(self.now)
     }
 
     /// Notes that the present task has work left.
+    #[inline(always)]
     fn cut(&mut self, had_chance: bool) {
         self.is_cut = true;
         if !had_chance {
@@ -141,7 +176,7 @@ impl<H: Host + ?Sized> Run<'_, H> {
             Pace::Tls => {
                 let Core { tuning, schedule, watch, clock, .. } = &self.core;
                 let waited = if schedule.was_cut && !tuning.strict_budget {
-                    watch.moment().gap
+                    watch.moment().gap()
                 } else {
                     Duration::ZERO
                 };
@@ -170,6 +205,7 @@ impl<H: Host + ?Sized> Run<'_, H> {
                 self.cut(had_chance == Some(true));
                 return has_run;
             }
+            self.core.schedule.note_change();
             step(self.core);
             has_run = true;
             if self.core.schedule.note_events(self.core.events.len()) {
@@ -204,32 +240,39 @@ impl<H: Host + ?Sized> Run<'_, H> {
         }
     }
 
-    /// Runs a rotation. Returns how long it took.
-    fn receive(&mut self) -> Duration {
-        let (is_first, least) = (!self.has_stepped, self.least(1, false));
-        self.now = self.core.clock.now();
-        // The host gets a record only after all earlier events.
-        if self.core.schedule.events_owed > 0 || least == 0 && self.now >= self.end {
-            self.received.end = RotationEnd::TurnTime;
-            self.cut(false);
-            return Duration::ZERO;
+    /// Runs a rotation, if it has work.
+    #[inline(always)]
+    fn receive_if_ready(&mut self) {
+        let (is_first, is_strict) = (!self.has_stepped, self.core.tuning.strict_budget);
+        if !tasks::has_input(self.core) {
+            self.core.schedule.read_at = self.core.watch.moment().now;
+            return;
         }
-        let (begun, had_chance) = (self.now, is_first || self.is_early());
-        let share = self.core.config.share_time_max.min(self.end.since(self.budget.begun));
-        let end = if self.core.tuning.strict_budget { self.end } else { self.end.max(begun.plus(share)) };
+        if !(is_first && self.budget.is_fresh) {
+            self.now = self.core.clock.now();
+        }
+        // The host gets a record only after all earlier events.
+        if self.core.schedule.events_owed > 0 || is_strict && !is_first && self.now >= self.end {
+            self.received.0 = RotationEnd::TurnTime;
+            return self.cut(false);
+        }
+        let (begun, had_chance, mut end) = (self.now, is_first || self.is_early(), self.end);
+        if !is_strict && begun != self.budget.begun {
+            let share = self.core.rotation.share_nanos().min(self.end.nanos_since(self.budget.begun));
+            end = end.max(begun.plus_nanos(share));
+        }
         (self.has_stepped, self.has_worked) = (true, true);
         self.core.schedule.read_at = self.core.watch.moment().now;
-        let report = receive::run(self.core, self.budget.begun, (begun, end), self.host);
-        self.received.add(report);
-        self.received.end = report.end;
-        self.now = self.now.max(self.core.rotation.now());
-        if report.end == RotationEnd::TurnTime {
+        let ended = receive::run(self.core, self.budget.begun, (begun, end), self.host);
+        self.now = self.core.rotation.now();
+        self.received = (ended, self.now.nanos_since(begun));
+        if ended == RotationEnd::TurnTime {
             self.cut(had_chance);
         }
-        self.now.since(begun)
     }
 
     /// Reads ahead for the rest of the budget, and unless that is strict, for at least `least_time`.
+    #[inline(never)]
     fn read_ahead(&mut self, least_time: Duration) {
         let (is_first, is_strict) = (!self.has_stepped, self.core.tuning.strict_budget);
         self.now = self.core.clock.now();
@@ -240,7 +283,7 @@ impl<H: Host + ?Sized> Run<'_, H> {
         if self.now < end {
             (self.has_stepped, self.has_worked) = (true, true);
             intake::read_ahead(self.core, self.now, end);
-            self.received.add(self.core.rotation.take_report());
+
             self.now = self.now.max(self.core.rotation.now());
             self.core.schedule.note_events(self.core.events.len());
         }
@@ -268,14 +311,15 @@ impl<H: Host + ?Sized> Visit for Run<'_, H> {
     fn pass(
         &mut self,
         pace: Pace,
-        begin: impl FnOnce(&mut Core),
+        (has_entries, begin): (impl Fn(&Core) -> bool, impl FnOnce(&mut Core)),
         is_ready: impl Fn(&Core) -> bool,
         _: impl FnOnce(&mut Core) -> Due,
         step: impl Fn(&mut Core),
     ) {
         if self.next() {
             // Otherwise two passes that exceed the budget together would begin each other for ever.
-            if self.has_worked || !self.core.schedule.has_only_passes {
+            if has_entries(self.core) && (self.has_worked || !self.core.schedule.has_only_passes) {
+                self.core.schedule.note_change();
                 begin(self.core);
             }
             if is_ready(self.core) {
@@ -303,16 +347,11 @@ impl<H: Host + ?Sized> Visit for Run<'_, H> {
 
     #[inline(always)]
     fn receiving(&mut self) {
-        let mut took = Duration::ZERO;
         if self.next() {
-            if self.core.rotation.work_left() || self.core.loopback.has_work() {
-                took = self.receive();
-            } else {
-                self.core.schedule.read_at = self.core.watch.moment().now;
-            }
+            self.receive_if_ready();
         }
         if self.next() && self.core.rotation.has_unread() {
-            self.read_ahead(took / AHEAD_PARTS);
+            self.read_ahead(Duration::from_nanos(self.received.1 / AHEAD_PARTS));
         }
     }
 }

@@ -35,6 +35,7 @@ fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
 
 /// Passes the first event to the host.
 pub(super) fn deliver_next<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+    core.schedule.note_change();
     let closed = match core.events.front() {
         Some(HostEvent::Session(SessionNews::Closed(session, ..))) => Some(session.id.key),
         _ => None,

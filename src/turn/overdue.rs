@@ -79,7 +79,7 @@ fn read_ahead(core: &mut Core) -> bool {
 
 /// Returns whether work that fell due then would wait too long if it were left to the next turn.
 fn is_overdue(core: &Core, due: ClockTime) -> bool {
-    due <= core.watch.moment().now && core.watch.waited(due) + core.schedule.pace >= WAIT_MAX
+    due <= core.watch.moment().now && core.watch.waited(due) + core.schedule.pace() >= WAIT_MAX
 }
 
 /// Forgets a beacon that has been written.

@@ -16,6 +16,7 @@ use crate::state::peer::PublisherInfo;
 use crate::wire::numbered::RECORDS_AT;
 use crate::wire::pack;
 
+#[inline(never)]
 pub(super) fn serve<H: Host + ?Sized>(
     core: &mut Core,
     lane: LaneId,
@@ -32,7 +33,7 @@ pub(super) fn serve<H: Host + ?Sized>(
                 batch.keep(rest);
                 drop(core.rotation.give_back(batch, bytes, load_of(rest)));
             }
-            None => records.give_back(batch, core.io.pool()),
+            None => core.io.give_back(records, batch),
         }
         step_done(core);
     }

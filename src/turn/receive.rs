@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::RealTime;
+use crate::clock::{RealTime, nanos};
 
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
@@ -12,14 +12,16 @@ use crate::protocol::receiving::intake::{Handler, load_of, pack_step_done, step_
 use crate::protocol::receiving::records::Step;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
-use crate::protocol::{calls, deadlines, flushing};
-use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, RotationReport, ServedLane};
+use crate::protocol::{calls, flushing};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd};
 use crate::state::Core;
+use crate::state::connection::is_same_head;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::Peer;
 use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, LaneEntry, Traffic};
-use crate::wire::{Name, Outcome, Record, pack};
+use crate::wire::credit::cost;
+use crate::wire::{Command, Name, Outcome, Record, pack};
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
 const LONG_GAP: Duration = Duration::from_millis(10);
@@ -33,57 +35,65 @@ impl<H: Host + ?Sized> Handler for ToHost<'_, H> {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
         handle(core, index, received, self.0);
     }
+
+    #[inline]
+    fn handle_alike(&mut self, core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>) -> bool {
+        serve_like_messages(core, index, walk, self.0)
+    }
 }
 
-/// Runs the turn's rotation from `now` until `end`, and returns what it did. The turn's poll came after `begun`.
+/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn's poll came after `begun`.
+#[inline(always)]
 pub(super) fn run<H: Host + ?Sized>(
     core: &mut Core,
     begun: RealTime,
     (now, end): (RealTime, RealTime),
     host: &mut H,
-) -> RotationReport {
+) -> RotationEnd {
     // The caps use the real clock, even if the host sets the time of the turn. They limit how long the
     // handling really takes.
-    let own = serve_loopback(core, end, host);
-    if !core.rotation.work_left() {
-        return own;
+    core.rotation.begin_until(now, end);
+    let mut has_own_left = false;
+    if core.loopback.yields || core.loopback.has_work() {
+        has_own_left = serve_loopback(core, end, host);
     }
-    core.rotation.begin(now);
-    if own.records > 0 {
-        core.rotation.charge_nobody(core.clock.now());
+    if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
+        read_first(core);
     }
-    core.rotation.end_by(end);
-    if core.watch.moment().gap.max(begun.since(core.sending.looked_at)) >= LONG_GAP {
-        let (half, end) = core.rotation.halve_time();
-        intake::read_ahead(core, now, half);
-        core.rotation.restore_time(end);
-    }
-    let mut records = std::mem::take(&mut core.receiving.records);
     while let Some(service) = core.rotation.next_lane() {
-        core.sending.flushed_at = core.rotation.now();
-        serve(core, service, &mut records, host);
+        intake::delay_flush(core);
+        match service.owner.checked_sub(FIRST_OWNER) {
+            Some(session) => super::sessions::serve(core, session, host),
+            None => serve(core, LaneIx::of_number(service.owner), host),
+        }
+        let clock = &core.clock;
+        core.rotation.leave(|| clock.now());
         intake::flush(core);
     }
-    core.receiving.records = records;
-    let mut report = core.rotation.take_report();
-    report.add(own);
-    if report.end == RotationEnd::Empty {
-        report.end = own.end;
+    match core.rotation.end() {
+        RotationEnd::Empty if has_own_left => RotationEnd::Round,
+        ended => ended,
     }
-    report
+}
+
+#[cold]
+fn read_first(core: &mut Core) {
+    let (half, end) = core.rotation.halve_time();
+    intake::read_ahead(core, core.rotation.now(), half);
+    core.rotation.restore_time(end);
 }
 
 /// Handles records that mesh nodes of this engine sent to themselves, within the caps of one connection.
 ///
 /// If the host pauses during these records, the next turn handles only replies here if peers have records.
 /// Without this rule, a host that pauses after the first record of every turn might never get a record from a
-/// peer.
-fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H) -> RotationReport {
-    let mut taken = RotationReport::default();
+/// peer. Returns whether records are left.
+#[cold]
+fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H) -> bool {
     let yields = std::mem::take(&mut core.loopback.yields) && core.rotation.work_left();
-    if !core.loopback.has_work() {
-        return taken;
-    }
+    core.schedule.note_change();
+    let mut taken = Load::default();
+
     let paused_before = core.loopback.paused_nodes();
     let (clock, caps) = (core.clock, core.config.caps());
     let end = end.min(clock.now().plus(caps.time.min(caps.turn_time)));
@@ -105,15 +115,14 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H
     flushing::flush_open(core);
     writable::emit_loopbacks(core);
     core.loopback.yields = !yields && paused_before != core.loopback.paused_nodes();
-    if core.loopback.has_work() {
-        taken.end = RotationEnd::Round;
-    }
-    taken
+    core.rotation.charge_nobody(taken, clock.now());
+    core.loopback.has_work()
 }
 
 /// Serves one lane: first the held records of its peers, then its socket.
-fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut Records, host: &mut H) {
-    let index = LaneIx::of_number(service.owner);
+#[inline]
+fn serve<H: Host + ?Sized>(core: &mut Core, index: LaneIx, host: &mut H) {
+    let mut records = core.receiving.records.take().unwrap_or_default();
     if let Some(&LaneEntry {
         id,
         traffic: Traffic::Published,
@@ -121,19 +130,16 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
         ..
     }) = core.table.lane(index)
     {
-        super::published::serve(core, id, connection, records, host);
+        core.schedule.note_change();
+        super::published::serve(core, id, connection, &mut records, host);
     } else {
         while let Some(held) = next_held(core) {
-            serve_held(core, held, records, host);
+            serve_held(core, held, &mut records, host);
             step_done(core);
         }
-        match service.owner.checked_sub(FIRST_OWNER) {
-            Some(session) => super::sessions::serve(core, session, host),
-            None => intake::read(core, index, records, &mut ToHost(host)),
-        }
+        intake::read(core, index, &mut records, &mut ToHost(host));
     }
-    let clock = core.clock;
-    core.rotation.leave(|| clock.now());
+    core.receiving.records = Some(records);
 }
 
 /// Returns the next held piece, but none that begins with a request whose reply would find no place.
@@ -141,25 +147,26 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: ServedLane, records: &mut R
 fn next_held(core: &mut Core) -> Option<Held<Inbound>> {
     core.rotation.next_held_unless(|owner, piece| {
         let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
-        connection.is_some_and(|it| it.holds_back(&piece.walk().record()))
+        connection.is_some_and(|it| it.holds_back(piece.walk().record()))
     })
 }
 
 /// Handles one held piece: a record, or the rest of a pack. If the peer's share ends within the pack, the
 /// remaining records stay held.
+#[inline(never)]
 fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &mut Records, host: &mut H) {
     let (index, mut piece) = (ConnectionIx::of_number(held.owner), held.record);
     let mut walk = piece.walk();
     loop {
-        handle(core, index, &walk.record(), host);
+        handle(core, index, walk.record(), host);
         if !walk.go_on() {
-            return records.give_back(piece, core.io.pool());
+            return core.io.give_back(records, piece);
         }
         pack_step_done(core);
         if !serve_like_messages(core, index, &mut walk, host) {
-            return records.give_back(piece, core.io.pool());
+            return core.io.give_back(records, piece);
         }
-        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(&walk.record()));
+        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record()));
         if must_wait || !core.rotation.may_go_on(walk.record().bytes as u64) {
             break;
         }
@@ -169,8 +176,9 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
     drop(core.rotation.give_back(piece, bytes, load_of(rest)));
 }
 
-/// Delivers the next records of a held pack while they are messages like the last one. They are charged in runs,
+/// Delivers the next records of a pack while they are messages of one part, like the last one. They are charged in runs,
 /// which costs less. Returns whether the pack has records left.
+#[inline(never)]
 fn serve_like_messages<H: Host + ?Sized>(
     core: &mut Core,
     index: ConnectionIx,
@@ -178,32 +186,44 @@ fn serve_like_messages<H: Host + ?Sized>(
     host: &mut H,
 ) -> bool {
     let head = walk.record().head;
-    let usual = core.table.get(index).filter(|connection| connection.is_usual_head(head));
-    let Some(topology) = usual.map(|connection| connection.topology) else { return true };
+    if walk.record().parts.len() != 1 {
+        return true;
+    }
+    let usual = core
+        .table
+        .get(index)
+        .filter(|it| records::is_usual(&core.topologies, it, walk.record()) && !core.is_paused(it.topology));
+    let Some(account) = usual.map(|it| it.account).filter(|_| !core.ends.scan.is_under_way()) else {
+        return true;
+    };
     let Some(peer) = core.peer_of(index) else { return true };
-    let channel = channel_name(&peer, Record::channel_of(head));
-    let mut has_more = true;
+    let (channel, changes) = (channel_name(&peer, Record::channel_of(head)), core.schedule.changes);
+    let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
     loop {
-        let (most, mut run) = (core.rotation.run_max(), Load::default());
-        while has_more && run.records < most.records && run.bytes < most.bytes {
-            let received = walk.record();
-            if !core.events.is_empty()
-                || core.is_paused(topology)
-                || !records::take_usual(core, index, &received)
-            {
-                break;
-            }
-            host.on_event(
-                Event::Message { peer: &peer, channel, parts: received.parts },
-                &mut Outbox::in_turn(core),
-            );
-            run = Load { records: run.records + 1, bytes: run.bytes + received.bytes as u64 };
-            has_more = walk.go_on();
+        let (most, mut is_first) = (core.rotation.run_max(account), true);
+        let mut outbox = Outbox::in_turn(core);
+        let (records, bytes, has_more) = walk.take_run(
+            head.len(),
+            (most.records, most.bytes),
+            #[inline(always)]
+            |next, parts| {
+                // What made the first message usual still holds, unless the host has changed something.
+                let is_alike =
+                    is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
+                if !(is_alike && outbox.core.schedule.changes == changes && outbox.core.events.is_empty()) {
+                    return false;
+                }
+                records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
+                host.on_event(Event::Message { peer: &peer, channel, parts }, &mut outbox);
+                true
+            },
+        );
+        drop(outbox);
+        if records > 0 {
+            records::refund_usual(core, index, u64::from(records) * cost(0, 1) + bytes);
+            core.rotation.charge_run(account, Load { records, bytes });
         }
-        if run.records > 0 {
-            core.rotation.charge_run(run);
-        }
-        if run.records == 0 || !has_more {
+        if records == 0 || !has_more {
             core.receiving.last_peer = Some(peer);
             return has_more;
         }
@@ -211,6 +231,7 @@ fn serve_like_messages<H: Host + ?Sized>(
     }
 }
 
+#[inline]
 fn channel_name<'a>(peer: &'a Peer, channel: Option<Name<'a>>) -> Option<&'a str> {
     match peer.topology() {
         // The channel is the server's own, so use its name. The record's bytes would need another UTF-8
@@ -221,19 +242,48 @@ fn channel_name<'a>(peer: &'a Peer, channel: Option<Name<'a>>) -> Option<&'a str
 }
 
 /// Handles one record: first its effect on the engine, then its event for the host.
+#[inline(never)]
 fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut H) {
-    // The host gets the waiting events before this record. If it closes this peer during these events, the
-    // record is not delivered.
+    if !core.events.is_empty() || core.ends.scan.is_under_way() {
+        catch_up(core, index, host);
+    }
+    // The compiler makes a copy for each of the commands of a round trip, without the branches for the others.
+    match Command::of_head(received.head) {
+        Some(Command::TimedRequest) => handle_as(core, index, Some(Command::TimedRequest), received, host),
+        Some(Command::Reply) => handle_as(core, index, Some(Command::Reply), received, host),
+        command => handle_as(core, index, command, received, host),
+    }
+}
+
+#[inline(always)]
+fn handle_as<H: Host + ?Sized>(
+    core: &mut Core,
+    index: ConnectionIx,
+    command: Option<Command>,
+    received: &Received<'_>,
+    host: &mut H,
+) {
+    match records::take_payload(core, index, command, received) {
+        Some(step) => deliver(core, index, step, received, host),
+        None => dispatch(core, index, received, host),
+    }
+}
+
+#[inline(never)]
+fn dispatch<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut H) {
+    let step = records::dispatch(core, index, received);
+    deliver(core, index, step, received, host);
+}
+
+/// The host gets the waiting events before a record. If it closes this peer during these events, the record is not delivered.
+#[cold]
+fn catch_up<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, host: &mut H) {
     super::events::deliver(core, host);
     if core.ends.scan.is_under_way() {
         // Catching up can cause events, in which the host can change its state again.
         scan::catch_up(core, index);
         super::events::deliver(core, host);
         scan::catch_up(core, index);
-    }
-    match records::take(core, index, received) {
-        Step::Assembled => handle_assembled(core, index, host),
-        step => deliver(core, index, step, received, host),
     }
 }
 
@@ -244,14 +294,13 @@ fn handle_assembled<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, host
     let Some(bytes) = connection.assembly.take().map(|it| it.into_bytes(core.io.pool())) else { return };
     core.rotation.charge_assembled(connection.account, bytes.len() as u64);
     if let Some(received) = pack::cut(&bytes, 0).map(Received::packed) {
-        let step = records::dispatch(core, index, &received);
-        deliver(core, index, step, &received, host);
+        dispatch(core, index, &received, host);
     }
     core.io.pool().give_back(bytes);
 }
 
 /// Passes a record to the host, as `step` says.
-#[inline]
+#[inline(always)]
 fn deliver<H: Host + ?Sized>(
     core: &mut Core,
     index: ConnectionIx,
@@ -259,30 +308,31 @@ fn deliver<H: Host + ?Sized>(
     received: &Received<'_>,
     host: &mut H,
 ) {
-    let parts = received.parts;
     let (channel, token) = match step {
-        Step::Done | Step::Assembled => return super::events::deliver(core, host),
+        Step::Done => return super::events::deliver(core, host),
+        Step::Assembled => return handle_assembled(core, index, host),
         Step::Answer(request, outcome) => {
             let outcome = match outcome {
-                Outcome::Reply => Completion::Reply(parts),
+                Outcome::Reply => Completion::Reply(received.parts),
                 Outcome::Failed(kind) => Completion::Declined(kind),
             };
             return host.on_event(Event::Completed { request, outcome }, &mut Outbox::in_turn(core));
         }
         Step::Message(channel) => (channel, None),
-        Step::Request(channel, token) => (channel, Some(token)),
+        Step::Request(channel, token, patience) => (channel, Some((token, patience))),
     };
     let Some(peer) = core.peer_of(index) else { return };
     let channel = channel_name(&peer, channel);
     match token {
-        None => host.on_event(Event::Message { peer: &peer, channel, parts }, &mut Outbox::in_turn(core)),
-        Some(token) => {
+        None => host.on_event(
+            Event::Message { peer: &peer, channel, parts: received.parts },
+            &mut Outbox::in_turn(core),
+        ),
+        Some((token, patience)) => {
             core.replies.set_in_handler(Some(&token));
-            let slot = Slot::new(
-                deadlines::status(core, &token, core.watch.moment().now).unwrap_or_default(),
-                token,
-            );
-            let event = Event::Request { peer: &peer, channel, parts, token: Unclaimed::new(&slot) };
+            let slot = Slot::new(patience, token);
+            let event =
+                Event::Request { peer: &peer, channel, parts: received.parts, token: Unclaimed::new(&slot) };
             host.on_event(event, &mut Outbox::in_turn(core));
             core.replies.set_in_handler(None);
             if let Some((token, reason)) = slot.left() {

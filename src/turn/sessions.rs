@@ -5,31 +5,40 @@ use std::ops::Range;
 
 use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
-use crate::protocol::receiving::intake::step_done;
+use crate::protocol::receiving::intake::{flush_first, step_done};
 use crate::protocol::session::frames::Step;
 use crate::protocol::session::scan;
 use crate::protocol::session::{calls, closing, frames, handshake, output, securing};
-use crate::requests::deadlines::RequestStatus;
+use crate::requests::deadlines::Patience;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
-use crate::state::sessions::{InputEnd, Stage};
+use crate::state::sessions::{InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
 
-/// The most bytes of one read.
-const READ_BYTES: usize = 16 << 10;
-
 /// Serves the connection with this index.
+#[inline(never)]
 pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H) {
-    let Some(key) = core.sessions.links.key_at(index) else { return };
+    let Some((key, link)) = core.sessions.links.entry_at(index) else { return };
+    let mut scratch = core.sessions.scratch.take().unwrap_or_else(|| Box::new([0; READ_BYTES]));
+    if link.stage != Stage::Open || core.sessions.scan.is_under_way() {
+        open(core, key, &mut *scratch, host);
+    }
+    serve_frames(core, key, &mut *scratch, host);
+    core.sessions.scratch = Some(scratch);
+    step_done(core);
+}
+
+/// Takes the steps of a link that is no open session.
+#[cold]
+fn open<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
+    core.schedule.note_change();
     catch_up(core, key);
-    let mut scratch = std::mem::take(&mut core.sessions.scratch);
-    scratch.resize(READ_BYTES, 0);
     while core.rotation.may_read()
         && core.sessions.links.get(key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)))
     {
-        if !handshake::advance(core, key, &mut scratch) {
+        if !handshake::advance(core, key, scratch) {
             core.rotation.emptied();
         }
         // The host may refuse an upgrade, so it comes before the flush of the answer.
@@ -37,9 +46,6 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
         core.rotation.note_unknown_sender();
         step_done(core);
     }
-    serve_frames(core, key, &mut scratch, host);
-    core.sessions.scratch = scratch;
-    step_done(core);
 }
 
 /// Closes a link whose listener or dialler is gone, if the scan has not come to it yet.
@@ -58,54 +64,78 @@ fn catch_up(core: &mut Core, key: Key) {
     }
 }
 
+#[inline(always)]
 fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let (session, mut input) = (link.session.clone(), std::mem::take(&mut link.input));
-    let (session, mut is_emptied, mut bytes_read) = (session.as_deref(), false, 0);
+    let session = link.session.clone();
+    let (session, mut has_rest, mut is_emptied, mut bytes_read) =
+        (session.as_deref(), !link.input.is_empty(), false, 0);
     while core.rotation.may_read() {
-        let used = handle_frames(core, key, session, input.bytes(), host);
-        input.consume(used, core.io.pool());
+        if has_rest {
+            has_rest = handle_rest(core, key, session, host);
+        }
         // The rotation is charged only for whole frames, and one frame can be larger than a share.
         if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
             break;
         }
         let (bytes, place) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
         if bytes == 0 {
-            if let Some(link) = core.sessions.links.get_mut(key).filter(|_| !input.is_empty()) {
-                link.unfinished_since.get_or_insert(core.watch.moment().watched);
-            }
-            if core.sessions.is_leaving(key, core.host.state) {
-                core.sessions.draining.insert(key);
-            }
-            core.rotation.emptied();
-            break;
+            return emptied(core, key, has_rest);
         }
         bytes_read += bytes as u64;
         let new = &scratch[place];
-        let used = if input.is_empty() { handle_frames(core, key, session, new, host) } else { 0 };
-        if used < new.len() {
-            input.tail(core.io.pool()).extend_from_slice(&new[used..]);
+        let used = if has_rest { 0 } else { handle_frames(core, key, session, (new, is_emptied), host) };
+        if is_emptied && used == new.len() && !has_rest {
+            return emptied(core, key, false);
+        }
+        if let Some(link) = (used < new.len()).then(|| core.sessions.links.get_mut(key)).flatten() {
+            link.input.tail(core.io.pool()).extend_from_slice(&new[used..]);
+            has_rest = true;
         }
         if used == 0 {
             core.rotation.note_unknown_sender();
             step_done(core);
         }
     }
-    if let Some(link) = core.sessions.links.get_mut(key) {
-        link.input = input;
+}
+
+/// Handles the frames that earlier reads have left. Returns whether bytes are still left.
+#[inline(never)]
+fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Session>, host: &mut H) -> bool {
+    let Some(link) = core.sessions.links.get_mut(key) else { return false };
+    let mut input = std::mem::take(&mut link.input);
+    let used = handle_frames(core, key, session, (input.bytes(), false), host);
+    input.consume(used, core.io.pool());
+    let Some(link) = core.sessions.links.get_mut(key) else { return false };
+    link.input = input;
+    !link.input.is_empty()
+}
+
+#[inline(always)]
+fn emptied(core: &mut Core, key: Key, has_rest: bool) {
+    if let Some(link) = has_rest.then(|| core.sessions.links.get_mut(key)).flatten() {
+        link.unfinished_since.get_or_insert(core.watch.moment().watched);
     }
+    if core.sessions.is_leaving(key, core.host.state) {
+        core.schedule.note_change();
+        core.sessions.draining.insert(key);
+    }
+    core.rotation.emptied();
 }
 
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
 /// the socket, unless the end of the input follows.
+#[inline(always)]
 fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
     // All that came before the end of a WebSocket is handled by now.
-    let end = core.sessions.links.get(key).and_then(|link| link.websocket.as_ref()?.end());
+    let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
+    let end = link.websocket.as_ref().and_then(|websocket| websocket.end());
     if let Some(End::Broken(text)) = end {
         frames::broken(core, key, text);
+        let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
+        link = again;
     }
-    let Some(link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
-    let Some(bytes) = (end != Some(End::Closed)).then(|| link.stream.read(into)).flatten() else {
+    let Some(bytes) = (if end == Some(End::Closed) { None } else { link.stream.read(into) }) else {
         closing::input_ended(core, key);
         return (0, 0..0);
     };
@@ -123,12 +153,14 @@ fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (u
     (bytes, place)
 }
 
-/// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up.
+/// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
+/// the input `is_last`, the step of the last frame ends with the service.
+#[inline(always)]
 fn handle_frames<H: Host + ?Sized>(
     core: &mut Core,
     key: Key,
     session: Option<&Session>,
-    input: &[u8],
+    (input, is_last): (&[u8], bool),
     host: &mut H,
 ) -> usize {
     let mut used = 0;
@@ -147,8 +179,12 @@ fn handle_frames<H: Host + ?Sized>(
             Ok(Some(frame)) => {
                 let _ = core.rotation.offer(link.account, frame.bytes as u64, true);
                 used += frame.bytes;
-                handle(core, session, &frame, host);
-                step_done(core);
+                handle(core, session, frame, host);
+                if !is_last || used < input.len() {
+                    step_done(core);
+                } else if used == frame.bytes {
+                    flush_first(core, true);
+                }
             }
             Err(text) => {
                 let text = securing::note_unwanted(core, key, &input[used..]).unwrap_or(text);
@@ -160,15 +196,16 @@ fn handle_frames<H: Host + ?Sized>(
     used
 }
 
-fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: &Frame<'_>, host: &mut H) {
+#[inline(always)]
+fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut H) {
     let (packet, mut slot) = (frame.packet, None);
-    let event = match frames::take(core, session.id.key, frame) {
+    let event = match frames::take(core, session.id.key, &frame) {
         None => return,
         Some(Step::Message) => SessionEvent::Message { session, packet },
         Some(Step::Request(token)) => SessionEvent::Request {
             session,
             packet,
-            token: Unclaimed::new(slot.insert(Slot::new(RequestStatus::default(), token))),
+            token: Unclaimed::new(slot.insert(Slot::new(Patience::default(), token))),
         },
         Some(Step::Response(request)) => {
             SessionEvent::Completed { request, outcome: SessionOutcome::Response(packet) }

@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `bytes` bytes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, what: &'static str, bytes: usize) -> Result<&'a [u8], DecodeError> {
         let taken = self.rest().get(..bytes).ok_or_else(|| Fault::Truncated { what }.at(self.at))?;
         self.at += bytes;
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a number and converts it with `check`. An error names the first byte of the number.
-    #[inline]
+    #[inline(always)]
     pub(super) fn checked<N: Copy + Into<u64>, T>(
         &mut self,
         what: &'static str,
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a `bytes8` (WIRE.md): one byte with the length, then that many bytes. The length must not be
     /// zero.
-    #[inline]
+    #[inline(always)]
     pub(super) fn bytes8(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let at = self.at;
         let length = self.u8(what)?;

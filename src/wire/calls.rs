@@ -8,14 +8,22 @@ pub(crate) const CALLS_EXTENSION: u8 = 3;
 /// The most entries of one cancel record. They fit the smallest limit on records.
 pub(crate) const CANCELS_MAX: usize = 256;
 
+/// What the time adds to the head of a request.
+pub(crate) const TIME_BYTES: usize = size_of::<u32>();
+
 /// Encodes the time for which a caller still waits: milliseconds, rounded up.
+#[inline]
 pub(crate) fn millis(time: Duration) -> u32 {
-    u32::try_from(time.saturating_add(Duration::from_nanos(999_999)).as_millis()).unwrap_or(u32::MAX)
+    u32::try_from(
+        time.as_secs().min(u32::MAX.into()) * 1_000 + u64::from(time.subsec_nanos().div_ceil(1_000_000)),
+    )
+    .unwrap_or(u32::MAX)
 }
 
-/// Decodes it. The largest number stands for any longer time, too.
-pub(crate) fn time_left(millis: u32) -> Option<Duration> {
-    (millis != u32::MAX).then(|| Duration::from_millis(millis.into()))
+/// Decodes it, as nanoseconds. The largest number stands for any longer time, too.
+#[inline]
+pub(crate) fn time_left(millis: u32) -> Option<u64> {
+    (millis != u32::MAX).then(|| u64::from(millis) * 1_000_000)
 }
 
 /// Says that a caller has given up the request that was this record of its lane, counted from 1.

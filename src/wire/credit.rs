@@ -33,6 +33,7 @@ pub(crate) struct Terms {
 
 impl Terms {
     /// Returns this node's terms. `record_bytes_max` is the topology's limit on records (0: no limit).
+    #[inline]
     pub(crate) fn own(limit: u32, record_bytes_max: u32) -> Self {
         let pack_bytes_max = match record_bytes_max {
             0 => PACK_BYTES_MAX,

@@ -32,13 +32,12 @@ pub(crate) use self::{
     bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
     record::{Allowed, PARTS_MAX, Record},
-    values::{Correlation, Name, Pair, PairLane, ProbeId, Revision, Sender, TopologyKind},
+    values::{Command, Correlation, Name, Pair, PairLane, ProbeId, Revision, Sender, TopologyKind},
 };
 #[cfg(test)]
 pub(crate) use self::{
     body::AdmissionBodyError,
     bytes::{DecodeError, Fault},
-    values::Command,
 };
 pub use self::{
     outcome::DeclineReason,

@@ -2,6 +2,7 @@
 //! and reads its records in place.
 
 use super::bytes::{DecodeError, Fault};
+use super::record::head_of;
 use super::record::{BODY_AT, PARTS_MAX, Record};
 
 /// Returns the largest pack that this node takes, in bytes. `record_bytes_max` is the topology's limit on
@@ -79,7 +80,7 @@ pub(crate) fn is_pack(frame: &[u8]) -> bool {
 
 /// Returns how many records a frame has. A malformed pack counts as one.
 pub(crate) fn records_in(head: &[u8]) -> u32 {
-    is_pack(head).then(|| check(head, usize::MAX, u32::MAX).ok()).flatten().unwrap_or(1)
+    is_pack(head).then(|| open(head, usize::MAX, u32::MAX).ok()).flatten().map_or(1, |(_, records)| records)
 }
 
 /// Returns whether a head has the command of an application record.
@@ -91,30 +92,55 @@ pub(crate) fn is_application(head: &[u8]) -> bool {
 /// The position of the first record in a pack.
 pub(crate) const FIRST_AT: usize = BODY_AT;
 
-/// Checks every length of a pack, and that it holds 1 to `records_max` application records. Returns
+/// Checks every length of a pack, and that it holds 1 to `records_max` application records. Returns the first, and
 /// their number. The engine handles no record of a pack that fails this check.
-pub(crate) fn check(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<u32, DecodeError> {
+#[inline(always)]
+pub(crate) fn open(
+    frame: &[u8],
+    bytes_max: usize,
+    records_max: u32,
+) -> Result<(Packed<'_>, u32), DecodeError> {
     if frame.len() > bytes_max {
         return Err(Fault::HeadTooLong { bytes: frame.len() }.at(0));
     }
     if frame.len() == FIRST_AT {
         return Err(Fault::Empty { what: "pack" }.at(FIRST_AT));
     }
+    let first = checked(frame, FIRST_AT)?;
+    Ok((first, if first.end < frame.len() { count(frame, records_max)? } else { 1 }))
+}
+
+fn count(frame: &[u8], records_max: u32) -> Result<u32, DecodeError> {
     let (mut at, mut records) = (FIRST_AT, 0);
     while at < frame.len() {
-        let record = cut(frame, at).ok_or(Fault::Truncated { what: "packed record" }.at(at))?;
-        match record.head.get(COMMAND_AT) {
-            None => return Err(Fault::Truncated { what: "packed head" }.at(at)),
-            Some(&command) if command < FIRST_APPLICATION_COMMAND => {
-                return Err(Fault::Command { command }.at(at));
+        let end = checked(frame, at)?.end;
+        // Records of one part are often alike in all that the check looks at.
+        let length = end - at;
+        let alike = match frame[at..end].first_chunk::<{ PREFIX + PART_LENGTH + COMMAND_AT + 1 }>() {
+            Some(usual @ [_, _, 1, ..]) => {
+                let is_alike =
+                    |next: &&[u8]| next[..8] == usual[..8] && next[usual.len() - 1] == usual[usual.len() - 1];
+                frame[end..].chunks_exact(length).take_while(is_alike).count()
             }
-            Some(_) if records == records_max => {
-                return Err(Fault::Value { what: "records of a pack", value: (records + 1).into() }.at(at));
-            }
-            Some(_) => (at, records) = (record.end, records + 1),
+            _ => 0,
+        };
+        if alike as u64 >= u64::from(records_max - records) {
+            return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(at));
         }
+        (at, records) = (end + alike * length, records + 1 + alike as u32);
     }
     Ok(records)
+}
+
+/// Returns the application record that begins at `at`.
+#[inline(always)]
+fn checked(frame: &[u8], at: usize) -> Result<Packed<'_>, DecodeError> {
+    let record = cut(frame, at).ok_or_else(|| Fault::Truncated { what: "packed record" }.at(at))?;
+    match record.head.get(COMMAND_AT) {
+        None => Err(Fault::Truncated { what: "packed head" }.at(at)),
+        Some(&command) if command < FIRST_APPLICATION_COMMAND => Err(Fault::Command { command }.at(at)),
+        Some(_) => Ok(record),
+    }
 }
 
 /// Returns the record that begins at `at`, or `None` if the frame ends before the record does.
@@ -130,6 +156,20 @@ pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
     };
     let (parts, rest) = rest.split_at_checked(bytes)?;
     Some(Packed { head, lengths, parts, end: frame.len() - rest.len() })
+}
+
+/// Returns the first record of `records` and the bytes behind it, if it has one part and a head of this length.
+#[inline(always)]
+pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Packed<'_>, &[u8])> {
+    let (front @ &[high, low, 1, a, b, c, d], rest) =
+        records.split_first_chunk::<{ PREFIX + PART_LENGTH }>()?
+    else {
+        return None;
+    };
+    let (head, rest) =
+        rest.split_at_checked(head_length).filter(|_| [high, low] == (head_length as u16).to_be_bytes())?;
+    let (parts, rest) = rest.split_at_checked(u32::from_be_bytes([a, b, c, d]) as usize)?;
+    Some((Packed { head, lengths: &front[PREFIX..], parts, end: records.len() - rest.len() }, rest))
 }
 
 /// Returns the lengths of a packed record's parts.
@@ -169,8 +209,17 @@ pub(crate) fn put(pack: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
 /// Does the same as [`put`] for a pack that has begun, and writes the head in place.
 #[inline(always)]
 pub(crate) fn put_record(pack: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {
-    put_lengths(pack, record.head_bytes(), parts);
-    record.emit(pack);
+    if let (Record::ChannelSend { channel }, [part]) = (record, parts) {
+        // Each append checks the capacity, and bursts consist of this record.
+        let mut front = [channel.as_bytes().len() as u8; PREFIX + PART_LENGTH + BODY_AT + 1];
+        front[..PREFIX + PART_LENGTH].copy_from_slice(&single_lengths(record.head_bytes(), part));
+        front[PREFIX + PART_LENGTH..][..BODY_AT].copy_from_slice(&head_of(record.command()));
+        pack.extend_from_slice(&front);
+        pack.extend_from_slice(channel.as_bytes());
+    } else {
+        put_lengths(pack, record.head_bytes(), parts);
+        record.emit(pack);
+    }
     for part in parts {
         pack.extend_from_slice(part);
     }
@@ -178,15 +227,20 @@ pub(crate) fn put_record(pack: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]
 
 #[inline(always)]
 fn put_lengths(pack: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
-    let [high, low] = (head as u16).to_be_bytes();
     if let [part] = parts {
-        let [a, b, c, d] = (part.len() as u32).to_be_bytes();
-        return pack.extend_from_slice(&[high, low, 1, a, b, c, d]);
+        return pack.extend_from_slice(&single_lengths(head, part));
     }
+    let [high, low] = (head as u16).to_be_bytes();
     pack.extend_from_slice(&[high, low, parts.len() as u8]);
     for part in parts {
         pack.extend_from_slice(&(part.len() as u32).to_be_bytes());
     }
+}
+
+#[inline(always)]
+fn single_lengths(head: usize, part: &[u8]) -> [u8; PREFIX + PART_LENGTH] {
+    let ([high, low], [a, b, c, d]) = ((head as u16).to_be_bytes(), (part.len() as u32).to_be_bytes());
+    [high, low, 1, a, b, c, d]
 }
 
 /// Reads the preamble of a packed record: exactly the bytes before its parts. Returns the head,
@@ -213,7 +267,7 @@ mod tests {
     use super::*;
 
     fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> {
-        super::check(frame, bytes_max, PACK_RECORDS_MAX)
+        open(frame, bytes_max, PACK_RECORDS_MAX).map(|(_, records)| records)
     }
     use crate::wire::Record;
 

@@ -77,9 +77,17 @@ pub(crate) enum Allowed {
     No,
 }
 
+impl Command {
+    /// Returns the command of a head that begins as it must.
+    #[inline(always)]
+    pub(crate) fn of_head(head: &[u8]) -> Option<Self> {
+        let &[0x5A, 0x4D, MAJOR, command, FLAGS, ..] = head else { return None };
+        Self::from_number(command)
+    }
+}
+
 impl<'a> Record<'a> {
     /// Parses the head of a record with `parts` payload parts. Borrows from `head` and allocates nothing.
-    #[inline]
     pub(crate) fn parse(head: &'a [u8], parts: usize) -> Result<Self, DecodeError> {
         let &[0x5A, 0x4D, MAJOR, command, FLAGS, ..] = head else {
             return Err(head_fault(head));
@@ -102,27 +110,43 @@ impl<'a> Record<'a> {
             Command::Cancel => {
                 Self::Cancel(body.take("requests", ((head.len() - BODY_AT) / 8).clamp(1, CANCELS_MAX) * 8)?)
             }
-            Command::TimedRequest => Self::TimedRequest {
-                correlation: correlation(&mut body)?,
-                millis: body.u32("time left")?,
-                channel: if body.is_at_end() { None } else { Some(channel(&mut body)?) },
-            },
             Command::Closing => Self::Closing,
             Command::LastCall => {
                 Self::LastCall { revision: body.u64("revision")?, records: body.u64("records")? }
             }
-            Command::NodeSend => Self::NodeSend,
-            Command::NodeRequest => Self::NodeRequest { correlation: correlation(&mut body)? },
-            Command::ChannelSend => Self::ChannelSend { channel: channel(&mut body)? },
-            Command::ChannelRequest => {
-                Self::ChannelRequest { correlation: correlation(&mut body)?, channel: channel(&mut body)? }
-            }
-            Command::Reply => Self::Reply {
-                correlation: correlation(&mut body)?,
-                outcome: body.checked("outcome", Reader::u8, Outcome::from_number)?,
-            },
+            _ => Self::read_payload(command, &mut body)?,
         };
         record.ending(body, parts)
+    }
+
+    /// Does the same, but only for a valid application record. `command` is [that of the head](Command::of_head).
+    #[inline(always)]
+    pub(crate) fn parse_payload(command: Command, head: &'a [u8], parts: usize) -> Option<Self> {
+        let mut body = Reader::new(head, BODY_AT);
+        let record = Self::read_payload(command, &mut body).ok()?;
+        (body.is_at_end() && record.parts().contains(&parts)).then_some(record)
+    }
+
+    #[inline(always)]
+    fn read_payload(command: Command, body: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        Ok(match command {
+            Command::NodeSend => Self::NodeSend,
+            Command::NodeRequest => Self::NodeRequest { correlation: correlation(body)? },
+            Command::ChannelSend => Self::ChannelSend { channel: channel(body)? },
+            Command::ChannelRequest => {
+                Self::ChannelRequest { correlation: correlation(body)?, channel: channel(body)? }
+            }
+            Command::TimedRequest => Self::TimedRequest {
+                correlation: correlation(body)?,
+                millis: body.u32("time left")?,
+                channel: if body.is_at_end() { None } else { Some(channel(body)?) },
+            },
+            Command::Reply => Self::Reply {
+                correlation: correlation(body)?,
+                outcome: body.checked("outcome", Reader::u8, Outcome::from_number)?,
+            },
+            _ => return Err(Fault::Command { command: command.number() }.at(3)),
+        })
     }
 
     /// Returns the channel that the head of a message names, or `None` if the message goes to the node.
@@ -202,7 +226,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the command.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn command(&self) -> Command {
         match self {
             Self::Hello(_) => Command::Hello,
@@ -228,7 +252,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the length of an application record's head.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn head_bytes(&self) -> usize {
         debug_assert!(self.carries_payload());
         BODY_AT
@@ -251,7 +275,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the correlation of a request, its channel, and the milliseconds for which its caller waits.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn request(&self) -> Option<(Correlation, Option<Name<'a>>, u32)> {
         match *self {
             Self::NodeRequest { correlation } => Some((correlation, None, u32::MAX)),
@@ -262,7 +286,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn carries_payload(&self) -> bool {
         self.command().number() >= Command::NodeSend.number()
     }
@@ -274,6 +298,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether only a peer with credit may send this record.
+    #[inline(always)]
     pub(crate) const fn needs_credit(&self) -> bool {
         matches!(
             self,
@@ -287,7 +312,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns how many payload parts may follow this head.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn parts(&self) -> RangeInclusive<usize> {
         match self {
             Self::NodeSend
@@ -302,7 +327,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether `sender` may send this record on this lane. Ignores the phase of the connection.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn allowed(&self, topology: TopologyKind, lane: PairLane, sender: Sender) -> Allowed {
         let command = match self {
             // These go where the plain request goes.
@@ -361,7 +386,12 @@ const fn opens_lane(command: Command, sender: Sender) -> bool {
 /// Appends the five bytes that every head begins with.
 #[inline]
 pub(super) fn put_head(command: Command, out: &mut Vec<u8>) {
-    out.extend_from_slice(&[MAGIC[0], MAGIC[1], MAJOR, command.number(), FLAGS]);
+    out.extend_from_slice(&head_of(command));
+}
+
+#[inline]
+pub(super) const fn head_of(command: Command) -> [u8; BODY_AT] {
+    [MAGIC[0], MAGIC[1], MAJOR, command.number(), FLAGS]
 }
 
 #[inline]
@@ -369,12 +399,12 @@ fn probe_id(body: &mut Reader<'_>) -> Result<ProbeId, DecodeError> {
     body.checked("id", Reader::u64, ProbeId::new)
 }
 
-#[inline]
+#[inline(always)]
 fn correlation(body: &mut Reader<'_>) -> Result<Correlation, DecodeError> {
     body.checked("correlation", Reader::u64, Correlation::new)
 }
 
-#[inline]
+#[inline(always)]
 fn channel<'a>(body: &mut Reader<'a>) -> Result<Name<'a>, DecodeError> {
     Name::read(body, "channel")
 }

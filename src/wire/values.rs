@@ -21,7 +21,7 @@ macro_rules! numbered {
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// Returns the variant with this number, if there is one.
-            #[inline]
+#[inline(always)]
             pub(crate) const fn from_number(number: u8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*
@@ -247,7 +247,7 @@ impl ProbeId {
 pub(crate) struct Name<'a>(&'a [u8]);
 
 impl<'a> Name<'a> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Self, DecodeError> {
         let mut text = *reader;
         let bytes = reader.bytes8(what)?;

@@ -280,7 +280,7 @@ fn put_short(bytes: &[u8], put: &mut impl FnMut(&[u8])) {
     put(bytes);
 }
 
-#[inline]
+#[inline(always)]
 fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
     if let Ok(length) = u8::try_from(length) {
         out.extend_from_slice(&[flags, length]);
@@ -291,7 +291,7 @@ fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
 }
 
 /// Appends what comes before a frame of this length.
-#[inline]
+#[inline(always)]
 pub(crate) fn put_frame_header(out: &mut Vec<u8>, length: usize, has_more: bool) {
     put_header(out, if has_more { MORE } else { 0 }, length);
 }
@@ -303,7 +303,7 @@ pub(crate) const fn header_bytes(length: usize) -> usize {
 }
 
 /// Appends a whole message.
-#[inline]
+#[inline(always)]
 pub(crate) fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     put_frame_header(out, head.len(), !parts.is_empty());
     out.extend_from_slice(head);
@@ -382,7 +382,7 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     /// Decodes the beginning of `input`. A frame may have `frame_bytes_max` bytes, and a message little more.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn next(&mut self, input: &[u8], frame_bytes_max: u32) -> Result<Decoded, Fault> {
         loop {
             let Some((flags, length, header)) = header(&input[self.at..]) else {
@@ -409,6 +409,15 @@ impl Decoder {
                 return Ok(self.finish(flags & MORE != 0));
             }
         }
+    }
+
+    /// Does the same, but only for a whole message of one frame.
+    #[inline(always)]
+    pub(crate) fn single(&self, input: &[u8], frame_bytes_max: u32) -> Option<Message> {
+        let (flags, length, header) = header(input)?;
+        let is_single = self.at == 0 && flags & !LONG == 0 && length <= frame_bytes_max.into();
+        let last = Some(length as usize).filter(|length| is_single && *length <= input.len() - header)?;
+        Some(Message { encoded: header + last, bytes: last, last, parts: 0, is_truncated: false })
     }
 
     #[inline]

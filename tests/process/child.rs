@@ -121,6 +121,7 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["heartbeat", at] => crate::aborts::send_a_heartbeat(&at.parse().unwrap()),
         ["fork"] => fork::play(),
         ["fork", "deferred"] => fork::play_deferred(),
+        ["fork", "handler"] => fork::play_in_handler(),
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         ["allocator", kind] => crate::memory::play(kind == "mesh"),
         ["price"] => descriptor_counts::say(),

@@ -16,6 +16,7 @@ use wakeful_testkit::{Node, any, channel, rid, seeded, settle, transport, until_
 
 use crate::child;
 use crate::exhaustion::{round_trips, shake_hands};
+use wakeful::{Event, host_fn};
 
 /// Reported in zeromq/libzmq#3223, zeromq/php-zmq#59.
 #[test]
@@ -122,4 +123,43 @@ pub fn play_deferred() {
     rustix::process::wait(rustix::process::WaitOptions::empty()).unwrap();
     settle(&mut [&mut client, &mut server]);
     println!("arrived: {}", texts(&server.events()).join(" "));
+}
+
+#[test]
+#[ignore = "needs a C compiler"]
+fn the_first_call_after_a_turn_notices_a_fork_in_its_handler() {
+    let mut scene = child::start_with(&["fork", "handler"], &[("LD_PRELOAD", &child::shim())]);
+    assert_eq!(scene.said("inert children"), FORKS.to_string());
+    assert_eq!(scene.said("arrived"), FORKS.to_string());
+}
+
+const FORKS: usize = 50;
+
+/// Forks in the handler of each message. The child makes its next call at once, within microseconds of its last one.
+pub fn play_in_handler() {
+    let (mut server, mut client) = (Node::new(), Node::new());
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    client.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();
+    until_ready(&mut [&mut client, &mut server], 1);
+    settle(&mut [&mut client, &mut server]);
+    let (mut inert, mut arrived) = (0, 0);
+    for round in 1..=FORKS {
+        client.engine.send(&channel(), &[b"fork"]).unwrap();
+        let mut is_child = false;
+        while arrived < round {
+            server.engine.wait(Some(Duration::from_secs(1))).unwrap();
+            let _ = server.engine.turn(&mut host_fn(|event, _| {
+                if let Event::Message { .. } = event {
+                    (arrived, is_child) = (arrived + 1, parent_id() == 0);
+                }
+            }));
+        }
+        if is_child {
+            process::exit(i32::from(server.engine.drain(None) != Err(StateError::Stopped)));
+        }
+        let ended = rustix::process::wait(rustix::process::WaitOptions::empty()).unwrap();
+        inert += usize::from(ended.and_then(|(_, status)| status.exit_status()) == Some(0));
+    }
+    println!("inert children: {inert}");
+    println!("arrived: {arrived}");
 }

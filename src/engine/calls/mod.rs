@@ -1,7 +1,8 @@
 //! The calls that a host makes in a handler or between turns. Each is written once, and is a method of both [`Engine`]
 //! and [`Outbox`]. An engine lends itself an outbox for the one call.
 
-/// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox.
+/// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox. A call that only
+/// sends a record takes `self.lend_for_record()`, which does not count as a change.
 macro_rules! calls {
     ($($call:item)*) => {
         impl crate::engine::Engine { $($call)* }
@@ -32,8 +33,16 @@ impl Engine {
         self.outbox().request_status(token)
     }
 
+    #[inline]
     fn lend(&mut self) -> Outbox<'_> {
-        self.outbox()
+        self.core.schedule.note_change();
+        self.lend_for_record()
+    }
+
+    #[inline]
+    fn lend_for_record(&mut self) -> Outbox<'_> {
+        let now = self.check_process();
+        Outbox::between_turns(self.for_records(), Some(now))
     }
 
     /// While a turn is due for earlier calls, a message that only joins a pack needs no outbox, and no system call to
@@ -42,6 +51,9 @@ impl Engine {
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
             return self.outbox().send_message(to, parts);
+        }
+        if calls::join_only_server(&mut self.core, to, parts) {
+            return Ok(());
         }
         let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
         let mut outbox = self.outbox();
@@ -70,11 +82,20 @@ impl Outbox<'_> {
 
     #[inline]
     fn lend(&mut self) -> &mut Self {
+        self.core.schedule.note_change();
+        self
+    }
+
+    #[inline]
+    fn lend_for_record(&mut self) -> &mut Self {
         self
     }
 
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        if calls::join_only_server(self.core, to, parts) {
+            return Ok(());
+        }
         calls::send_message(self.core, to, parts).map(drop).inspect_err(|error| self.note_refusal(*error))
     }
 }

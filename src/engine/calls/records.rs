@@ -66,7 +66,7 @@ calls!(
         to: impl Into<Target<'t>>,
         parts: &[&[u8]],
     ) -> Result<Receipt, SendError> {
-        let outbox = &mut self.lend();
+        let outbox = &mut self.lend_for_record();
         let index = calls::send_message(outbox.core, to.into(), parts)
             .inspect_err(|error| outbox.note_refusal(*error))?;
         let connection = outbox.core.table.get(index).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
@@ -89,8 +89,8 @@ calls!(
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
-        let outbox = &mut self.lend();
-        calls::send_request(outbox.core, to.into(), parts, timeout)
+        let outbox = &mut self.lend_for_record();
+        calls::send_request(outbox.core, to.into(), parts, timeout, outbox.called_at)
             .inspect_err(|error| outbox.note_refusal(*error))
     }
 
@@ -107,7 +107,7 @@ calls!(
     ///
     /// `WouldBlock`, `TooLarge`, `TooManyParts`, `RouteNotConnected` and `RequestGone` of [`SendError`].
     pub fn reply<T: Answerable>(&mut self, token: T, parts: &[&[u8]]) -> Result<(), ReplyError<T>> {
-        self.lend().answer(token, Outcome::Reply, parts)
+        self.lend_for_record().answer(token, Outcome::Reply, parts)
     }
 
     /// Declines a request, and tells the caller the reason. An error returns the right to answer, as in
@@ -209,6 +209,7 @@ calls!(
     #[allow(clippy::needless_pass_by_value, reason = "a message is confirmed only once")]
     #[allow(clippy::needless_borrow, reason = "the engine owns its core")]
     fn settle(&mut self, message: Confirmation, is_handled: bool) {
+        self.core.schedule.idle_until = None;
         // Most calls join a confirmation that is due already. They need no outbox, and so no system call.
         if confirmation::settle(&mut self.core, &message, is_handled) {
             self.lend();

@@ -57,8 +57,15 @@ impl Input {
         self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.at..self.end])
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.buffer.is_none()
+    }
+
+    /// Returns whether nothing is left here or in the socket.
+    #[inline]
+    pub(super) fn is_used_up(&self) -> bool {
+        self.buffer.is_none() && self.unread == Unread::Nothing
     }
 
     #[inline]
@@ -69,14 +76,31 @@ impl Input {
         }
     }
 
+    /// Passes on the next message if it is a single frame that has come whole, as a pack is. Returns whether it has.
+    #[inline(always)]
+    pub(super) fn hand_over_whole(&mut self, frame_bytes_max: u32, to: &mut Framed, pool: &mut Pool) -> bool {
+        let message = self.decoder.single(self.bytes(), frame_bytes_max);
+        message
+            .map(
+                #[inline(always)]
+                |message| self.hand_over(message, to, pool),
+            )
+            .is_some()
+    }
+
     /// Passes on the message that was just decoded.
-    #[inline]
+    #[inline(always)]
     pub(super) fn hand_over(&mut self, message: Message, to: &mut Framed, pool: &mut Pool) {
-        if let Some(buffer) = &self.buffer {
-            to.share(buffer, self.at, message, pool);
+        let at = self.at;
+        (self.at, self.last) = (at + message.encoded, self.last.max(message.encoded));
+        if self.at < self.end {
+            if let Some(buffer) = &self.buffer {
+                to.share(buffer, at, message, pool);
+            }
+        } else if let Some(buffer) = self.buffer.take() {
+            to.take(buffer, at, message, pool);
+            self.replace(None, 0, pool);
         }
-        self.last = self.last.max(message.encoded);
-        self.consume(message.encoded, pool);
     }
 
     #[inline]
@@ -95,7 +119,7 @@ impl Input {
 
     /// Reads once, at most `most` bytes, into a buffer of at least `size_min`. The next message has at least `needed` bytes, which may have
     /// come already.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(
         &mut self,
         stream: &mut Stream,
@@ -133,8 +157,11 @@ impl Input {
     /// Returns the room behind the unused bytes, which is never empty, or `None` if there is no memory. `wanted` is more
     /// than their number. The buffer grows only when it is full, so memory follows the bytes that have come and not the
     /// length that was announced.
-    #[inline]
+    #[inline(always)]
     fn make_room(&mut self, wanted: usize, size_min: usize, pool: &mut Pool) -> Option<&mut [u8]> {
+        if self.buffer.is_none() {
+            return Some(Arc::get_mut(self.buffer.insert(pool.take_read(size_min)?))?);
+        }
         let have = self.end - self.at;
         let size_min = size_min.max(have + 1);
         let is_usable = |buffer: &ReadBuffer| buffer.len() >= size_min && Arc::strong_count(buffer) == 1;
@@ -178,7 +205,7 @@ impl Input {
     }
 
     /// Moves the unused bytes to another buffer of at least this size. Returns `None` if there is no memory.
-    #[inline]
+    #[inline(never)]
     fn move_to(&mut self, size: usize, pool: &mut Pool) -> Option<()> {
         let mut other = pool.take_read(size)?;
         let bytes = self.bytes();
@@ -189,7 +216,7 @@ impl Input {
         Some(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn replace(&mut self, buffer: Option<ReadBuffer>, end: usize, pool: &mut Pool) {
         if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
             pool.give_back_read(before);

@@ -27,6 +27,7 @@ const SLICES_MAX: usize = 64;
 /// The most bytes of one read.
 pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
+#[repr(u8)]
 pub(super) enum Stage {
     Shaking(Handshake),
     /// Accepted and past ZeroMQ's handshake. The first record has not come.
@@ -174,6 +175,29 @@ impl Link {
         self.input.unread != Unread::Nothing || self.listing != Listing::Quiet
     }
 
+    #[inline(always)]
+    pub(super) fn read(&mut self, shared: &mut Shared, needed: usize, size_min: usize) -> Filled {
+        match &mut self.stream {
+            None => Filled::Ended,
+            Some(_) if self.input.unread == Unread::Nothing => Filled::Empty,
+            Some(stream) => self.input.read(
+                stream,
+                needed,
+                (size_min, shared.step_bytes.min(READ_BYTES_MAX)),
+                &mut shared.pool,
+            ),
+        }
+    }
+
+    /// Lists an open link for the caller, unless the caller knows it.
+    #[inline]
+    pub(super) fn list(&mut self, listed: &mut Vec<u32>, index: u32) {
+        if self.listing == Listing::Quiet {
+            self.listing = Listing::Listed;
+            listed.push(index);
+        }
+    }
+
     pub(super) fn allow_last(&mut self, slots: u16) {
         self.output.last_slots = slots;
     }
@@ -185,13 +209,15 @@ pub(super) struct Links {
     /// What the next call of [`Links::put`] writes.
     pub(super) out: Vec<u8>,
     /// Open links that may have input. An index may be out of date.
-    pub(super) listed: VecDeque<u32>,
+    pub(super) listed: Vec<u32>,
     /// Other links with a step to take. An index may be out of date.
     pub(super) busy: VecDeque<u32>,
     /// Links with output that their socket may take. An index may be out of date.
     pub(super) writers: Worklist<u32>,
     /// The only link that may keep a large buffer for few bytes.
-    last_reader: u32,
+    pub(super) last_reader: u32,
+    /// Whether that link was also the one before.
+    pub(super) is_reader_repeated: bool,
     /// How many links of subscribers were reset.
     pub(super) resets: u64,
 }
@@ -206,10 +232,11 @@ impl Links {
             all: Slots::new(),
 
             out: Vec::new(),
-            listed: VecDeque::new(),
+            listed: Vec::new(),
             busy: VecDeque::new(),
             writers: Worklist::default(),
             last_reader: 0,
+            is_reader_repeated: false,
             resets: 0,
         }
     }
@@ -243,15 +270,12 @@ impl Links {
     }
 
     /// Lists a link for the caller if it is open, and otherwise for a step.
-    #[inline]
+    #[inline(never)]
     pub(super) fn attend(&mut self, index: u32) {
         let link = &mut self.all[index];
         match link.stage {
-            Stage::Open(_) if link.listing == Listing::Quiet => {
-                link.listing = Listing::Listed;
-                self.listed.push_back(index);
-            }
-            Stage::Open(_) | Stage::Spoiled(_) | Stage::Ended => {}
+            Stage::Open(_) => link.list(&mut self.listed, index),
+            Stage::Spoiled(_) | Stage::Ended => {}
             _ if link.is_busy => {}
 
             _ => {
@@ -277,25 +301,18 @@ impl Links {
     #[inline]
     pub(super) fn turn_to(&mut self, shared: &mut Shared, index: u32) {
         let before = mem::replace(&mut self.last_reader, index);
-        if let Some(link) = self.all.at_mut(before).filter(|link| before != index && !link.input.is_empty()) {
+        self.is_reader_repeated = before == index;
+        if let Some(link) =
+            (before != index).then(|| self.all.at_mut(before)).flatten().filter(|link| !link.input.is_empty())
+        {
             link.input.shrink(&mut shared.pool);
         }
     }
 
     /// Reads once, unless the socket is known to be empty.
-    #[inline]
+    #[inline(never)]
     pub(super) fn read(&mut self, shared: &mut Shared, index: u32, needed: usize, size_min: usize) -> Filled {
-        let Link { stream, input, .. } = &mut self.all[index];
-        match stream {
-            None => Filled::Ended,
-            Some(_) if input.unread == Unread::Nothing => Filled::Empty,
-            Some(stream) => input.read(
-                stream,
-                needed,
-                (size_min, shared.step_bytes.min(READ_BYTES_MAX)),
-                &mut shared.pool,
-            ),
-        }
+        self.all[index].read(shared, needed, size_min)
     }
 
     pub(super) fn consume(&mut self, shared: &mut Shared, index: u32, bytes: usize) {
@@ -303,8 +320,27 @@ impl Links {
     }
 
     /// Sends a message, whole or not at all. The link keeps what its socket does not take at once.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send(
+        &mut self,
+        shared: &mut Shared,
+        index: u32,
+        head: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendRefused> {
+        let link = &mut self.all[index];
+        if link.has_rest() || !parts.is_empty() || head.len() > COPIED_BYTES_MAX {
+            return self.send_any(shared, index, head, parts);
+        }
+        zmtp::put_message(&mut self.out, head, &[]);
+        if let Err(written) = write_all(link, &mut self.out, shared) {
+            self.put_rest(shared, index, written);
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn send_any(
         &mut self,
         shared: &mut Shared,
         index: u32,
@@ -363,18 +399,21 @@ impl Links {
         if self.out.is_empty() {
             return;
         }
-        if !link.has_rest() {
-            shared.count_write(self.out.len());
-            let written = write_once(link, |stream| stream.write(&self.out));
-            if written.is_none_or(|written| written == self.out.len()) {
-                self.out.clear();
-                if written.is_none() {
-                    self.attend(index);
-                }
-                return;
-            }
-            self.out.drain(..written.unwrap_or(0));
+        if let Err(written) =
+            if link.has_rest() { Err(Some(0)) } else { write_all(link, &mut self.out, shared) }
+        {
+            self.put_rest(shared, index, written);
         }
+    }
+
+    /// Keeps what a write has left in `out`, unless the link is broken.
+    #[cold]
+    fn put_rest(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
+        let Some(written) = written else {
+            self.out.clear();
+            return self.attend(index);
+        };
+        self.out.drain(..written);
         self.keep(shared, index);
         self.want_room(shared, index, true);
     }
@@ -458,8 +497,24 @@ impl Links {
     }
 }
 
+/// Writes `out` and empties it. Otherwise returns the result of the write.
+#[inline(always)]
+fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<(), Option<usize>> {
+    shared.count_write(out.len());
+    let written = write_once(
+        link,
+        #[inline(always)]
+        |stream| stream.write(out),
+    );
+    if written != Some(out.len()) {
+        return Err(written);
+    }
+    out.clear();
+    Ok(())
+}
+
 /// Makes one write. Returns `None` if the link can write no more. Its end is reported when its input is read.
-#[inline]
+#[inline(always)]
 fn write_once(link: &mut Link, write: impl FnOnce(&mut Stream) -> Option<usize>) -> Option<usize> {
     let written = link.stream.as_mut().filter(|_| !link.output.is_broken).and_then(write);
     if written.is_none() {

@@ -35,7 +35,7 @@ use self::link::{Links, Listing, Stage};
 use self::listener::Listener;
 use super::lane::{Arrival, LaneEvent, LaneId, Limits, SubscriberCounts};
 use super::stream::Stream;
-use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime};
+use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime, nanos};
 use crate::collections::slots::{Key, Slots};
 
 /// The size of the buffer for a link that brings no records.
@@ -129,10 +129,25 @@ impl Direct {
         self.dropped + publishers.map(|publisher| publisher.dropped).sum::<u64>()
     }
 
-    /// Handles one wake-up from the poller.
-    #[inline]
-    pub(super) fn woken(&mut self, event: &Event) {
-        let index = event.token().0 as u32;
+    /// Handles one wake-up from the poller. Returns whether it has brought only input for an open link.
+    #[inline(always)]
+    pub(super) fn woken(&mut self, event: &Event) -> bool {
+        let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
+        let is_input =
+            event.is_readable() && !(event.is_read_closed() || event.is_error() || event.is_writable());
+        match all.at_mut(index).filter(|link| is_input && matches!(link.stage, Stage::Open(_))) {
+            Some(link) => {
+                link.input.unread = link.input.unread.max(Unread::Maybe);
+                link.list(listed, index);
+                return true;
+            }
+            None => self.woken_otherwise(index, event),
+        }
+        false
+    }
+
+    #[inline(never)]
+    fn woken_otherwise(&mut self, index: u32, event: &Event) {
         let Some(link) = self.links.all.at_mut(index) else { return };
         if event.is_error() {
             link.stream_mut().map(Stream::note_reset);
@@ -171,7 +186,7 @@ impl Direct {
     #[inline]
     pub(super) fn begin_turn(&mut self, moment: &Moment) {
         self.moment = *moment;
-        self.gaps = self.gaps.wrapping_add((moment.gap >= ORDERLY).into());
+        self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(ORDERLY)).into());
     }
 
     #[inline]
@@ -220,6 +235,11 @@ impl Direct {
     }
 
     #[inline]
+    pub(super) fn has_attended(&self) -> bool {
+        !self.attended.is_empty()
+    }
+
+    #[inline]
     pub(super) fn has_tending(&self) -> bool {
         self.attended.is_in_pass()
             || self.openings.first().is_some_and(|((at, _), _)| at <= self.moment.watched)
@@ -253,13 +273,14 @@ impl Direct {
         publishers.chain(self.openings.first().map(|((at, _), _)| at)).min().map(|at| self.moment.watches(at))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_work(&mut self) -> bool {
-        self.settle()
+        self.has_listed()
             || self.has_steps()
             || self.has_output()
             || self.scan.is_under_way()
-            || !(self.heard.is_empty() && self.arrivals.is_empty() && self.undecided.is_empty())
+            || self.has_news()
+            || self.has_requests()
     }
 
     #[inline]
@@ -267,23 +288,28 @@ impl Direct {
         !self.undecided.is_empty()
     }
 
-    /// Returns whether a lane is listed. It is then at the front of the list.
     #[inline]
-    pub(super) fn settle(&mut self) -> bool {
-        while let Some(&index) = self.links.listed.front() {
-            if self.links.all.at(index).is_some_and(|link| link.listing == Listing::Listed) {
-                return true;
-            }
-            self.links.listed.pop_front();
-        }
-        false
+    pub(super) fn has_news(&self) -> bool {
+        !(self.heard.is_empty() && self.arrivals.is_empty())
     }
 
-    #[inline]
-    pub(super) fn next_readable(&mut self) -> Option<LaneId> {
-        let index = self.settle().then(|| self.links.listed.pop_front())??;
-        self.links.all[index].listing = Listing::Taken;
-        self.links.all.key_at(index).map(LaneId)
+    /// Returns whether a lane is listed.
+    #[inline(always)]
+    fn has_listed(&self) -> bool {
+        let is_listed =
+            |index: &u32| self.links.all.at(*index).is_some_and(|link| link.listing == Listing::Listed);
+        self.links.listed.iter().any(is_listed)
+    }
+
+    #[inline(always)]
+    pub(super) fn take_readable(&mut self, mut found: impl FnMut(u32)) {
+        for &index in &self.links.listed {
+            if let Some(link) = self.links.all.at_mut(index).filter(|link| link.listing == Listing::Listed) {
+                link.listing = Listing::Taken;
+                link.owner.map(&mut found);
+            }
+        }
+        self.links.listed.clear();
     }
 
     #[inline]

@@ -10,6 +10,7 @@ use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage};
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::io::error::SendRefused;
+use crate::io::framed::Framed;
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
@@ -30,7 +31,7 @@ const CATCH_UP_BYTES: usize = 1 << 20;
 const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
 impl Direct {
-    #[inline]
+    #[inline(always)]
     pub(in crate::io) fn receive(
         &mut self,
         shared: &mut Shared,
@@ -38,21 +39,77 @@ impl Direct {
         into: &mut Inbound,
     ) -> Reading {
         let (index, into) = (key.index(), into.begin_framed());
-        if !self.links.all.get(key).is_some_and(|link| matches!(link.stage, Stage::Open(_))) {
-            into.clear(&mut shared.pool);
-            return Reading::Nothing;
+        match self.links.all.get_mut(key).filter(|link| matches!(link.stage, Stage::Open(_))) {
+            Some(link) if link.input.is_used_up() && link.catch_up_bytes == 0 && !link.is_opening => {
+                link.listing = Listing::Quiet;
+            }
+            Some(link) => {
+                link.listing = Listing::Taken;
+                return self.read_record(shared, index, into);
+            }
+            None => {}
         }
+        into.clear(&mut shared.pool);
+        Reading::Nothing
+    }
+
+    fn read_record(&mut self, shared: &mut Shared, index: u32, into: &mut Framed) -> Reading {
         self.links.turn_to(shared, index);
-        let (mut bytes, mut commands, bytes_max) = (0, 0, shared.step_bytes.min(READ_BYTES_MAX));
-        self.links.all[index].listing = Listing::Taken;
+        let link = &mut self.links.all[index];
+        let mut bytes = 0;
+        // Most reads find no earlier input, and bring whole records.
+        if link.input.is_empty() && link.catch_up_bytes == 0 {
+            into.clear(&mut shared.pool);
+            match link.read(shared, 1, READ_BYTES) {
+                Filled::Bytes(read) if link.gap == self.gaps => bytes = read,
+                filled => {
+                    self.note_filled(shared, index, filled);
+                    let Filled::Bytes(read) = filled else { return Reading::Nothing };
+                    return self.read_on(shared, index, read, into);
+                }
+            }
+        }
+        let is_plain = link.catch_up_bytes == 0 && !link.is_opening && link.input.unread != Unread::ToTheEnd;
+        if is_plain && link.input.hand_over_whole(link.frame_bytes_max, into, &mut shared.pool) {
+            if link.input.is_used_up() {
+                (link.listing, into.is_last) = (Listing::Quiet, true);
+            }
+            Reading::Record
+        } else {
+            self.read_on(shared, index, bytes, into)
+        }
+    }
+
+    /// Reads the link that has brought the last two records, if it has nothing else to read. The caller has just polled.
+    pub(in crate::io) fn read_likely(&mut self, shared: &mut Shared) -> Option<bool> {
+        let index = self.links.is_reader_repeated.then_some(self.links.last_reader)?;
+        let link = self.links.all.at_mut(index).filter(|link| {
+            matches!(link.stage, Stage::Open(_)) && link.listing == Listing::Quiet && link.input.is_used_up()
+        })?;
+        link.input.unread = Unread::Maybe;
+        match link.read(shared, 1, READ_BYTES) {
+            Filled::Empty => return Some(false),
+            Filled::Bytes(_) => {}
+            Filled::Ended => link.input.unread = Unread::ToTheEnd,
+        }
+        self.links.attend(index);
+        Some(true)
+    }
+
+    /// Reads until a record is whole, or the step is over. It has cost `bytes` so far.
+    #[inline(never)]
+    fn read_on(&mut self, shared: &mut Shared, index: u32, mut bytes: usize, into: &mut Framed) -> Reading {
+        let (mut commands, bytes_max) = (0, shared.step_bytes.min(READ_BYTES_MAX));
+
         loop {
-            if self.links.all[index].catch_up_bytes > 0 {
+            let mut link = &mut self.links.all[index];
+            if link.catch_up_bytes > 0 {
                 into.clear(&mut shared.pool);
                 if !self.catch_up(shared, index) {
                     return Reading::Unfinished;
                 }
+                link = &mut self.links.all[index];
             }
-            let link = &mut self.links.all[index];
             let decoded = link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(BROKEN));
             if let Decoded::Message(message) = decoded {
                 link.input.hand_over(message, into, &mut shared.pool);
@@ -100,7 +157,7 @@ impl Direct {
     }
 
     /// Acts on the result of a read for records.
-    #[inline]
+    #[inline(never)]
     fn note_filled(&mut self, shared: &mut Shared, index: u32, filled: Filled) {
         let link = &mut self.links.all[index];
         match filled {
@@ -191,7 +248,7 @@ impl Direct {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(in crate::io) fn send(
         &mut self,
         shared: &mut Shared,

@@ -51,7 +51,7 @@ impl Direct {
 
     #[inline]
     pub(in crate::io) fn has_new_output(&self) -> bool {
-        self.unflushed.new_entries() + self.links.writers.new_entries() > 0
+        self.unflushed.has_new() || self.links.writers.has_new()
     }
 
     /// Writes the new output as far as `quota` allows. The rest joins the output that waits.

@@ -34,6 +34,7 @@ use super::lane::{
 use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::io::anchor::Anchor;
 
 pub(crate) use self::curve::{generate_keys, has_curve};
 
@@ -124,6 +125,11 @@ impl Libzmq {
         !self.unheard.is_empty()
     }
 
+    #[inline]
+    pub(super) fn has_news(&self) -> bool {
+        !self.heard.is_empty()
+    }
+
     /// Reads some events of the monitor that has waited longest. If it has more, it goes back on the list.
     pub(super) fn hear_next(&mut self, registry: &Registry) {
         let Some(index) = self.unheard.pop_front() else { return };
@@ -187,8 +193,9 @@ impl Libzmq {
     }
 
     #[inline]
-    pub(super) fn receive(&mut self, lane: LaneId, into: &mut Inbound) -> Reading {
+    pub(super) fn receive(&mut self, lane: LaneId, into: &mut Inbound, anchor: &mut Anchor) -> Reading {
         self.fresh = None;
+        into.offer_payload(anchor);
         let Some(Lane { socket: Some(socket), routed, input, .. }) = self.lane_mut(lane) else {
             into.clear();
             return Reading::Nothing;
@@ -221,9 +228,10 @@ impl Libzmq {
         to: Option<&[u8]>,
         head: &[u8],
         parts: &[&[u8]],
+        anchor: &mut Anchor,
     ) -> Result<(), SendRefused> {
         let socket = self.lane(lane).and_then(|lane| lane.socket.as_ref()).ok_or(SendRefused::NoLane)?;
-        let sent = send_whole(socket, to, head, parts);
+        let sent = send_whole(socket, to, head, parts, anchor);
         self.list(lane.0.index());
         sent
     }
@@ -394,11 +402,11 @@ impl Libzmq {
         }
     }
 
-    /// Handles one wake-up from the poller. Ignores a wake-up of a lane that is gone.
-    pub(super) fn woken(&mut self, token: Token) {
+    /// Handles one wake-up from the poller. Ignores a wake-up of a lane that is gone. Returns whether it is a lane's own.
+    pub(super) fn woken(&mut self, token: Token) -> bool {
         let Token(token) = token;
         if self.list_authentication(token) {
-            return;
+            return false;
         }
         let (index, is_monitor) = ((token >> 1) as u32, token & 1 == 1);
         if is_monitor {
@@ -406,6 +414,7 @@ impl Libzmq {
         } else {
             self.list(index);
         }
+        !is_monitor
     }
 
     /// Lists a lane whose monitor may have events.

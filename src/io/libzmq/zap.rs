@@ -6,6 +6,7 @@
 //! its first lane listens under keys, and keeps it while any lane listens.
 
 use crate::collections::slots::Key;
+use crate::io::anchor::Anchor;
 use crate::io::calls::{catch_panic, send_whole};
 use crate::io::error::IoError;
 use crate::io::inbound::{Inbound, Reading};
@@ -96,6 +97,6 @@ impl ZapSocket {
             Err(status) => (status, b"not allowed", b""),
         };
         let answer: [&[u8]; 6] = [VERSION, request, status, text, user, b""];
-        let _ = send_whole(&self.socket, Some(self.question.peer()), b"", &answer);
+        let _ = send_whole(&self.socket, Some(self.question.peer()), b"", &answer, &mut Anchor::default());
     }
 }

@@ -3,7 +3,7 @@
 use super::scan;
 use super::{confirmed_close, drain, half_close, teardown};
 use crate::clock::ClockTime;
-use crate::collections::pool::Pool;
+
 use crate::error::StateError;
 use crate::io::LaneId;
 use crate::protocol::last_call;
@@ -238,7 +238,7 @@ fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     core.timers.clear();
     core.sending = Sending::default();
-    *core.io.pool() = Pool::default();
+    core.io.shared.free_spares();
     core.ends.forget_all();
     core.file_descriptors.stop();
     core.host.leaving = None;

@@ -49,6 +49,7 @@ pub(crate) fn after_call(core: &mut Core) {
 pub(crate) fn open_prepared(core: &mut Core) {
     if core.host.handlers == Handlers::JustPrepared {
         core.host.handlers = Handlers::Prepared;
+        core.schedule.note_change();
         core.ends.scan.begin(core.table.end());
     }
 }

@@ -1,8 +1,6 @@
 //! The last step of every end: notifies the host once, ends the connection's requests, and frees its lane and
 //! its place in the table.
 
-use std::sync::Arc;
-
 use super::confirmed_close;
 use crate::clock::ClockTime;
 use crate::flow::Control;
@@ -16,7 +14,7 @@ use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, Peer};
+use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::timers::HANDSHAKE_PATIENCE;
 use crate::wire::{HostState, PairLane, RejectReason};
@@ -69,7 +67,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         if account.unhandled > 0 {
             core.topologies.get_mut(topology).note_loss();
         }
-        let peer = Arc::new(Peer { account: Some(account), ..Peer::clone(&peer) });
+        let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });
     }
     subscribing::lost(core, index, how);

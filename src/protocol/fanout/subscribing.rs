@@ -206,14 +206,14 @@ fn report_late(core: &mut Core, index: ConnectionIx, run: u64, &Received { head,
 fn report_unread(core: &mut Core, index: ConnectionIx) {
     let lane = core.table.get(index).and_then(|it| Some(core.table.lane(it.lane)?.id));
     let (Some(run), Some(lane)) = (orphaned_run(&core.table, index), lane) else { return };
-    let mut records = std::mem::take(&mut core.receiving.records);
+    let mut records = core.receiving.records.take().unwrap_or_default();
     for _ in 0..UNREAD_FRAMES_MAX {
         if !matches!(core.io.receive(lane, &mut records.inbound), Reading::Record) {
             break;
         }
         report_late(core, index, run, &records.inbound.look());
     }
-    core.receiving.records = records;
+    core.receiving.records = Some(records);
 }
 
 /// Notifies the host that a publisher is lost, if it was ready.

@@ -276,7 +276,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     if let Err(reason) = judged {
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
-    let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid.clone()));
+    let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid().clone()));
     remember_newer(&mut core.table, application, admit);
     credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {

@@ -78,11 +78,11 @@ fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
 /// Closes a connection that finds no place, after a reject to its hello.
 #[cold]
 fn turn_away(core: &mut Core, Arrival { lane, listener, .. }: Arrival) {
-    let mut records = std::mem::take(&mut core.receiving.records);
+    let mut records = core.receiving.records.take().unwrap_or_default();
     // A first record that is too large to be there yet is taken for a hello.
     let is_whole = core.io.receive(lane, &mut records.inbound) == Reading::Record;
     let is_hello = !is_whole || is_hello(&records.inbound.look());
-    core.receiving.records = records;
+    core.receiving.records = Some(records);
     core.stats.counters.unadmitted += 1;
     let reason = refuse_without_place(core, LaneIx::of_number(listener), is_hello);
     if let Some(reason) = reason {

@@ -72,7 +72,7 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
     let held =
         held.and_then(|held| core.table.find(held)).filter(|held| held.phase() == Phase::AwaitingReplacement);
     let Some(Connection { id, topology, peer: Some(peer), .. }) = held else { return };
-    let (index, existing) = (id.index(), core.table.by_rid(*topology, &peer.rid));
+    let (index, existing) = (id.index(), core.table.by_rid(*topology, peer.rid()));
     if core.state_in(*topology).admits() {
         accept_hello(core, index, existing);
     } else {
@@ -167,7 +167,7 @@ pub(crate) fn refuse_waiting(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn is_overtaken(table: &Table, index: ConnectionIx) -> bool {
     let Some(connection) = table.get(index) else { return false };
     let held = connection.waiting_hello.and_then(|held| table.find(held));
-    let generation = |connection: &Connection| connection.peer.as_ref().map(|peer| peer.generation);
+    let generation = |connection: &Connection| connection.peer.as_ref().map(|peer| peer.generation());
     held.is_some_and(|held| {
         held.phase() == Phase::AwaitingReplacement
             && (generation(held) != generation(connection)
@@ -192,7 +192,7 @@ pub(crate) fn end_dials(core: &mut Core, index: ConnectionIx) {
         let dial = core.table.get(connection).filter(|dial| dial.id.index() != index)?;
         let is_under_way =
             matches!(dial.phase(), Phase::Dialling | Phase::HelloSent | Phase::AwaitingCompletion);
-        let leads_to = dial.peer.as_ref().map(|peer| &peer.rid).or(entry.expected.rid.as_ref());
+        let leads_to = dial.peer.as_ref().map(|peer| peer.rid()).or(entry.expected.rid.as_ref());
         (entry.topology == topology && is_under_way && leads_to == Some(&rid)).then_some(connection)
     };
     let rivals: Vec<ConnectionIx> = core.table.intents().filter_map(|(_, entry)| rival(entry)).collect();
@@ -210,5 +210,5 @@ pub(crate) fn identity(
 ) -> Option<(TopologyIx, Rid)> {
     let connection = table.get(index)?;
     let peer = connection.peer.as_ref()?;
-    topologies.get(connection.topology).is_mesh().then(|| (connection.topology, peer.rid.clone()))
+    topologies.get(connection.topology).is_mesh().then(|| (connection.topology, peer.rid().clone()))
 }

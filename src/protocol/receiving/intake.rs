@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::records;
 use crate::clock::RealTime;
 use crate::flow::Overrun;
-use crate::io::{Inbound, Reading, Received, Records, Rest};
+use crate::io::{Inbound, Reading, Received, Records, Rest, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::flushing;
 use crate::protocol::handshake::monitor;
@@ -19,7 +19,7 @@ use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Attached;
-use crate::state::table::Table;
+
 use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Record, RejectReason, pack};
@@ -33,6 +33,11 @@ pub(crate) trait Handler {
     const HAS_HOST: bool;
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
+
+    /// Handles the next records of a pack for as long as they are like the last one. Returns whether any are left.
+    fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
+        true
+    }
 }
 
 struct ControlOnly;
@@ -50,16 +55,19 @@ impl Handler for ControlOnly {
 }
 
 /// Takes what a poll or a step of `io` has found: events, new connections, and lanes with input. Returns whether that was all.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_input(core: &mut Core) -> bool {
-    monitor::drain_events(core);
-    newcomers::take_arrivals(core);
+    if core.io.has_news() {
+        core.schedule.note_change();
+        monitor::drain_events(core);
+        newcomers::take_arrivals(core);
+    }
     session::timers::take_wakeups(core);
     mark_readable(core)
 }
 
 /// Takes what the last poll has found, and notes whether the poll is complete.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_poll(core: &mut Core) {
     let since = core.schedule.polls_since.unwrap_or(core.watch.moment().now);
     core.rotation.begin_poll(since);
@@ -77,32 +85,50 @@ pub(crate) fn poll_on(core: &mut Core) {
 }
 
 /// Tells the rotation which lanes have input. Returns whether that were all.
-#[inline]
+#[inline(always)]
 fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
-    io.take_readable(|owner| {
-        if let Some(lane) = table.lane(LaneIx::of_number(owner)) {
-            rotation.mark(lane.key);
-        }
-    })
+    io.take_readable(
+        #[inline(always)]
+        |owner| {
+            if let Some(lane) = table.lane(LaneIx::of_number(owner)) {
+                rotation.mark(lane.key);
+            }
+        },
+    )
 }
 
-/// Flushes the open queues while records are received. A strict budget counts the time of that at once.
-#[inline]
+/// Flushes the open queues while records are received, and counts the time of that at once.
+#[inline(always)]
 pub(crate) fn flush(core: &mut Core) {
     if flushing::has_open(core) {
-        flushing::flush_open(core);
-        if core.tuning.strict_budget {
+        flushing::flush_new(core);
+        core.rotation.note_time(core.clock.now());
+    }
+}
+
+/// Sends the answer to the first record of a service at once, because most requests come alone. If the service `ends` here,
+/// its last step counts the time of that.
+#[inline(always)]
+pub(crate) fn flush_first(core: &mut Core, ends: bool) {
+    if flushing::has_open(core) {
+        flushing::flush_new(core);
+        if !ends && core.tuning.strict_budget {
             core.rotation.note_time(core.clock.now());
         }
     }
 }
 
+/// Lets records wait for further ones from now on, for the time of a share.
 #[inline]
+pub(crate) fn delay_flush(core: &mut Core) {
+    core.sending.flush_at = core.rotation.now().plus_nanos(core.rotation.share_nanos());
+}
+
+#[inline(always)]
 fn flush_in_time(core: &mut Core) {
-    let now = core.rotation.now();
-    if flushing::is_flush_due(core, now) {
+    if flushing::is_flush_due(core, core.rotation.now()) {
         flush(core);
-        core.sending.flushed_at = now;
+        delay_flush(core);
     }
 }
 
@@ -122,11 +148,15 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
     while core.rotation.may_read() {
         match core.io.receive(lane, &mut records.inbound) {
             Reading::Record => {
-                let from = only.or_else(|| sender(core, index, &mut records.inbound));
+                let (from, is_last) =
+                    (only.or_else(|| sender(core, index, &mut records.inbound)), records.inbound.is_last());
                 offer(core, index, from, records, handler);
-                // A lone request is answered before the read that finds the lane empty.
                 if std::mem::take(&mut is_first) {
-                    flush(core);
+                    flush_first(core, is_last);
+                }
+                if is_last {
+                    records.inbound.release(core.io.pool());
+                    core.rotation.emptied();
                 }
             }
             Reading::PassedOver => core.rotation.passed_over(),
@@ -146,9 +176,9 @@ pub(crate) fn read_ahead(core: &mut Core, now: RealTime, end: RealTime) {
 /// Reads the next lane of that pass. Returns false if the pass is over.
 pub(crate) fn read_next_ahead(core: &mut Core) -> bool {
     let Some(service) = core.rotation.next_ahead() else { return false };
-    let mut records = std::mem::take(&mut core.receiving.records);
+    let mut records = core.receiving.records.take().unwrap_or_default();
     read(core, LaneIx::of_number(service.owner), &mut records, &mut ControlOnly);
-    core.receiving.records = records;
+    core.receiving.records = Some(records);
     flush(core);
     true
 }
@@ -158,6 +188,7 @@ pub(crate) fn read_next_ahead(core: &mut Core) -> bool {
 #[cold]
 pub(crate) fn catch_up(core: &mut Core) {
     core.sending.is_starved = false;
+    core.schedule.note_change();
     let now = core.clock.now();
     if now.since(core.sending.looked_at) < CATCH_UP_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err() {
         return;
@@ -175,9 +206,9 @@ pub(crate) fn catch_up(core: &mut Core) {
 
 /// Tells the rotation that one step of the lane's service is done. Then sends the unfinished packs that have
 /// waited long enough for more records.
-#[inline]
+#[inline(always)]
 pub(crate) fn step_done(core: &mut Core) {
-    let clock = core.clock;
+    let clock = &core.clock;
     core.rotation.done(|| clock.now());
     flush_in_time(core);
 }
@@ -186,7 +217,7 @@ pub(crate) fn step_done(core: &mut Core) {
 /// waited long enough for more records.
 #[inline]
 pub(crate) fn pack_step_done(core: &mut Core) {
-    let clock = core.clock;
+    let clock = &core.clock;
     core.rotation.step(|| clock.now());
     flush_in_time(core);
 }
@@ -199,7 +230,7 @@ pub(crate) fn load_of(rest: Rest) -> Load {
 /// Returns the connection of a record on a shared lane. If the sender's route is not in the connection table,
 /// adds a connection for it. Returns `None` if the table is full, if the route is too long, or if another
 /// client has taken over the route of a lost connection.
-#[inline]
+#[inline(never)]
 fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
     if inbound.peer().len() > newcomers::ROUTE_BYTES_MAX {
         return None;
@@ -207,6 +238,7 @@ fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<Connec
     if let Some(known) = core.table.listener_mut(lane)?.find_route(inbound.peer()) {
         return Some(known).filter(|_| !newcomers::is_taken_over(&mut core.table, known, inbound));
     }
+    core.schedule.note_change();
     let met = newcomers::add_newcomer(core, lane, inbound.peer())?;
     newcomers::note_key(core, met, inbound);
     newcomers::note_address(core, met, inbound);
@@ -215,7 +247,7 @@ fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<Connec
 }
 
 /// Handles one frame that was read, or holds it until its peer's next share.
-#[inline]
+#[inline(always)]
 fn offer<H: Handler>(
     core: &mut Core,
     lane: LaneIx,
@@ -223,24 +255,54 @@ fn offer<H: Handler>(
     records: &mut Records,
     handler: &mut H,
 ) {
-    let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get(index)?))) else {
+    let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
         core.rotation.note_unknown_sender();
         return newcomers::reject_without_place(core, lane, records.inbound.peer(), &records.inbound.look());
     };
-    let (account, may_bring_work) = (connection.account, connection.may_bring_work());
-    let is_pack = may_bring_work
-        && records.inbound.is_pack()
-        && open_pack(&core.topologies, connection, &mut records.inbound);
-    if connection.has_credit() && !matches!(connection.phase(), Phase::Fenced) {
-        return offer_under_credit(core, index, is_pack, records, handler);
+    let pack = open_pack(&core.topologies, connection, &records.inbound);
+    let has_credit = connection.has_credit() && !matches!(connection.phase(), Phase::Fenced);
+    let mut walk = match pack {
+        Some(walk) => walk,
+        None if has_credit => Walk::of_one(records.inbound.look()),
+        None => return offer_plain(core, lane, index, records, handler),
+    };
+    let (account, left) = (connection.account, walk.rest());
+    if walk.is_pack() {
+        connection.ledger.read += u64::from(left.records);
+    } else if !note_plain(connection, walk.record()) {
+        // Under credit, a control record acts at once, even behind held records.
+        core.rotation.offer_control(account, walk.record().bytes as u64);
+        return handler.handle(core, index, walk.record());
     }
-    let (is_paused, has_ended) = (egress::is_paused(core, connection), connection.has_ended());
-    if is_pack {
-        note_read(&mut core.table, index, records.inbound.left().records);
-        return offer_payload(core, index, records, handler);
+    if has_credit {
+        let cost = cost_of_packed(left.bytes, left.records);
+        if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
+        {
+            return refuse(core, index, left, overrun);
+        }
     }
-    let received = records.inbound.look();
-    note_read(&mut core.table, index, (may_bring_work && pack::is_application(received.head)).into());
+    if !handle_share(core, index, &mut walk, handler) {
+        if let Some(rest) = walk.is_pack().then(|| walk.rest()) {
+            records.inbound.keep(rest);
+        }
+        hold(core, index, records);
+    }
+}
+
+/// Does the same for a frame that is no pack, from a peer without credit.
+#[inline(never)]
+fn offer_plain<H: Handler>(
+    core: &mut Core,
+    lane: LaneIx,
+    index: ConnectionIx,
+    records: &mut Records,
+    handler: &mut H,
+) {
+    let (Some(connection), received) = (core.table.get_mut(index), records.inbound.look()) else { return };
+    let (account, may_bring_work, has_ended) =
+        (connection.account, connection.may_bring_work(), connection.has_ended());
+    connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
+    let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
     // While the host is paused, held records count against the bound of the whole lane. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
@@ -258,78 +320,71 @@ fn offer<H: Handler>(
     }
 }
 
-#[inline]
-fn note_read(table: &mut Table, index: ConnectionIx, records: u32) {
-    if let Some(connection) = table.get_mut(index) {
-        connection.ledger.read += u64::from(records);
+/// Counts a frame that is no pack, from a peer with credit. Returns whether it costs credit.
+fn note_plain(connection: &mut Connection, received: &Received<'_>) -> bool {
+    if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
+        return false;
     }
+    if received.head == PIECE_HEAD {
+        connection.ledger.read_piece(received.parts.get(0).unwrap_or_default());
+    } else {
+        connection.ledger.read += 1;
+    }
+    true
 }
 
-/// Charges the payload of a peer with credit. Any other frame acts at once, even behind held records.
-#[inline]
-fn offer_under_credit(
-    core: &mut Core,
-    index: ConnectionIx,
-    is_pack: bool,
-    records: &mut Records,
-    handler: &mut impl Handler,
-) {
-    let Some(connection) = core.table.get_mut(index) else { return };
-    let (account, left) = (connection.account, records.inbound.left());
-    if is_pack {
-        connection.ledger.read += u64::from(left.records);
-    } else {
-        let received = records.inbound.look();
-        if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
-            core.rotation.offer_control(account, received.bytes as u64);
-            return handler.handle(core, index, &received);
-        }
-        if received.head == PIECE_HEAD {
-            connection.ledger.read_piece(received.parts.get(0).unwrap_or_default());
-        } else {
-            connection.ledger.read += 1;
-        }
-    }
-    let Err(overrun) = credit::charge(core, index, cost_of_packed(left.bytes, left.records)) else {
-        return offer_payload(core, index, records, handler);
-    };
-    core.rotation.offer_control(account, left.bytes);
+/// Drops a frame that the window does not take.
+#[cold]
+fn refuse(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
+    let Some(connection) = core.table.get(index) else { return };
+    core.rotation.offer_control(connection.account, frame.bytes);
     match overrun {
         Overrun::Limit => records::broken(core, index, Some(RejectReason::NotAdmitted)),
-        Overrun::Budget => core.stats.counters.unadmitted += u64::from(left.records),
+        Overrun::Budget => core.stats.counters.unadmitted += u64::from(frame.records),
     }
 }
 
-/// Handles the records of a frame as far as its peer's share allows, and holds the rest as one piece.
-fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut Records, handler: &mut H) {
-    let mut walk = records.inbound.walk();
+/// Handles the records of a frame as far as its peer's share allows. Returns false if the rest must be held.
+#[inline(always)]
+fn handle_share<H: Handler>(
+    core: &mut Core,
+    index: ConnectionIx,
+    walk: &mut Walk<'_>,
+    handler: &mut H,
+) -> bool {
     let mut is_first = true;
-    let (account, has_credit) = loop {
-        let record = walk.record();
-        let Some(connection) = core.table.get(index) else { return };
-        let (account, bytes) = (connection.account, record.bytes as u64);
-        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(&record);
-        let offered = if is_first {
-            core.rotation.offer(account, bytes, can_take)
+    loop {
+        let Some(connection) = core.table.get(index) else { return true };
+        let (account, record) = (connection.account, walk.record());
+        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(record);
+        let offered = if std::mem::take(&mut is_first) {
+            core.rotation.offer(account, record.bytes as u64, can_take)
         } else {
-            core.rotation.offer_more(account, bytes, can_take)
+            core.rotation.offer_more(account, record.bytes as u64, can_take)
         };
         match offered {
-            Offer::Deliver => handler.handle(core, index, &record),
-            Offer::Hold => break (account, connection.has_credit()),
-            Offer::Gone => return,
+            Offer::Deliver => handler.handle(core, index, record),
+            Offer::Hold => return false,
+            Offer::Gone => return true,
         }
-        is_first = false;
         if !walk.go_on() {
-            return;
+            return true;
         }
         pack_step_done(core);
-    };
-    if !is_first {
-        records.inbound.keep(walk.rest());
+        if !handler.handle_alike(core, index, walk) {
+            return true;
+        }
     }
-    if let Some(Connection { calls, window, .. }) = core.table.get_mut(index).filter(|_| has_credit) {
-        let now = core.rotation.now().as_clock().max(core.watch.moment().now);
+}
+
+/// Holds what is left of the frame that was just offered, as one piece.
+#[inline(never)]
+fn hold(core: &mut Core, index: ConnectionIx, records: &mut Records) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let (account, has_credit) = (connection.account, connection.has_credit());
+    if has_credit {
+        let (now, Connection { calls, window, .. }) =
+            (core.rotation.now().as_clock().max(core.watch.moment().now), connection);
         calls.deadlines.note_held(window.place() + window.held(), window.place(), now);
     }
     let load = load_of(records.inbound.left());
@@ -340,14 +395,17 @@ fn offer_payload<H: Handler>(core: &mut Core, index: ConnectionIx, records: &mut
     }
 }
 
-/// Checks a frame that begins like a pack against what this host has announced. Returns whether it is valid.
-fn open_pack(topologies: &Topologies, connection: &Connection, inbound: &mut Inbound) -> bool {
+/// Returns the records of a frame, if it is a valid pack by what this host has announced.
+#[inline(always)]
+fn open_pack<'a>(topologies: &Topologies, connection: &Connection, inbound: &'a Inbound) -> Option<Walk<'a>> {
+    let frame = inbound.as_pack().filter(|_| connection.may_bring_work())?;
     let bytes_max = topologies.get(connection.topology).bytes_max;
-    if connection.has_credit() {
-        inbound.open_pack(Terms::own(0, bytes_max).pack_bytes_max as usize, u32::MAX)
+    let (bytes_max, records_max) = if connection.has_credit() {
+        (Terms::own(0, bytes_max).pack_bytes_max, u32::MAX)
     } else {
-        inbound.open_pack(pack::taken(bytes_max) as usize, pack::PACK_RECORDS_MAX)
-    }
+        (pack::taken(bytes_max), pack::PACK_RECORDS_MAX)
+    };
+    Walk::of_pack(frame, bytes_max as usize, records_max)
 }
 
 /// Returns whether a record carries a payload for the host.

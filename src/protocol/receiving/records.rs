@@ -2,6 +2,7 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
+use crate::clock::nanos;
 use crate::flow::{Assembly, Control, Tenure};
 use crate::io::Received;
 use crate::logs::About;
@@ -9,19 +10,21 @@ use crate::protocol::handshake::{client_server, mesh, replacement};
 use crate::protocol::last_call;
 use crate::protocol::transfer::{confirmation, credit, egress};
 use crate::protocol::{calls, deadlines, lifecycle};
+use crate::requests::deadlines::Patience;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
+
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
-use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::state::topology::Topologies;
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{
-    Admission, AdmissionChange, Allowed, DeclineReason, HostState, Name, Outcome, PairLane, Record,
+    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, Name, Outcome, PairLane, Record,
     RejectReason, Sender, TopologyKind,
 };
 
@@ -33,7 +36,7 @@ pub(crate) enum Step<'a> {
     /// Pass the parts to the host as a message, to this channel or to the node itself.
     Message(Option<Name<'a>>),
     /// Pass the parts to the host as a request, to this channel or to the node itself.
-    Request(Option<Name<'a>>, ReplyToken),
+    Request(Option<Name<'a>>, ReplyToken, Patience),
     /// Pass the parts to the host as the answer to its request.
     Answer(RequestId, Outcome),
     /// The last piece of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
@@ -46,45 +49,99 @@ struct Violation;
 type Taken<'a> = Result<Step<'a>, Violation>;
 
 /// Handles one record that arrived on a connection.
-#[inline]
 pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
-    if take_usual(core, index, received) {
-        return Step::Message(Record::channel_of(received.head));
+    take_payload(core, index, Command::of_head(received.head), received)
+        .unwrap_or_else(|| dispatch(core, index, received))
+}
+
+/// Counts a record with this `command`, and handles it if it is a valid application record on a ready connection. Any other
+/// must go to [`dispatch`].
+#[inline(always)]
+pub(crate) fn take_payload<'a>(
+    core: &mut Core,
+    index: ConnectionIx,
+    command: Option<Command>,
+    received: &Received<'a>,
+) -> Option<Step<'a>> {
+    let connection = core.table.get_mut(index)?;
+    if matches!(command, Some(Command::NodeSend | Command::ChannelSend))
+        && is_usual(&core.topologies, connection, received)
+    {
+        count_usual(core, index, true);
+        refund_usual(core, index, cost(received.bytes, received.parts.len()));
+        return Some(Step::Message(Record::channel_of(received.head)));
     }
-    let Some(connection) = core.table.get_mut(index) else { return Step::Done };
     connection.note_record(core.watch.moment().now);
     core.ends.touch(connection);
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
-    dispatch(core, index, received)
+    let record = Record::parse_payload(command?, received.head, received.parts.len())?;
+    let fits = !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
+    if !(fits && connection.is_ready() && is_allowed(&core.topologies, connection, &record)) {
+        return None;
+    }
+    let step = application(core, index, &record);
+    note_message(core, index, &record, &step, received.head);
+    Some(step)
 }
 
-/// Counts a message that has the head of the last one, and returns true. While the connection is in use and the
-/// host takes work, a repeated head always has the same meaning. Changes nothing for any other record.
+/// Counts a record if it is a message, and remembers its head if the host gets it.
 #[inline(always)]
-pub(crate) fn take_usual(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> bool {
-    let Some(connection) = core.table.get_mut(index) else { return false };
-    let topology = core.topologies.get(connection.topology);
-    let is_usual = topology.body.as_ref().is_some_and(|body| body.state().takes_work())
-        && connection.is_in_use()
-        && connection.is_usual_head(received.head)
-        && !received.parts.is_empty()
-        && !received.exceeds(topology.bytes_max as usize);
-    if is_usual {
-        let now = core.watch.moment().now;
-        connection.last_received = Some(now);
-        connection.ledger.taken += 1;
-        if connection.has_credit() {
-            credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
+fn note_message(core: &mut Core, index: ConnectionIx, record: &Record<'_>, step: &Step<'_>, head: &[u8]) {
+    if let Some(connection) = record.is_message().then(|| core.table.get_mut(index)).flatten() {
+        let is_handled = matches!(step, Step::Message(_));
+        confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
+        if is_handled {
+            connection.keep_head(head);
         }
-        confirmation::count_message(&mut core.sending, connection, true, now);
     }
-    is_usual
+}
+
+/// Returns whether a record is a message with the head of the last one. While the connection is in use and the
+/// host takes work, a repeated head always has the same meaning.
+#[inline(always)]
+pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, received: &Received<'_>) -> bool {
+    let topology = topologies.get(connection.topology);
+    connection.is_usual_head(received.head)
+        && connection.is_in_use()
+        && topology.body.as_ref().is_some_and(|body| body.state().takes_work())
+        && !received.parts.is_empty()
+        && !received.exceeds(topology.bytes_max as usize)
+}
+
+/// Counts such a message. What the first of a run does holds for all, because a run ends when a grant leaves.
+#[inline(always)]
+pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) {
+    let (now, Some(connection)) = (core.watch.moment().now, core.table.get_mut(index)) else { return };
+    connection.ledger.taken += 1;
+    if is_first {
+        connection.last_received = Some(now);
+        confirmation::count_message(&mut core.sending, connection, true, now);
+    } else {
+        connection.ledger.fates.add(true);
+    }
+}
+
+/// Returns the credit for such messages.
+#[inline(always)]
+pub(crate) fn refund_usual(core: &mut Core, index: ConnectionIx, cost: u64) {
+    if let Some(connection) = core.table.get_mut(index).filter(|it| it.has_credit()) {
+        credit::refund(&mut core.sending, connection, cost);
+    }
+}
+
+/// Returns the size of the largest record that a connection may bring.
+pub(crate) fn bytes_max(core: &Core, index: ConnectionIx) -> usize {
+    let limit =
+        core.table.get(index).map_or(0, |connection| core.topologies.get(connection.topology).bytes_max);
+    if limit == 0 { usize::MAX } else { limit as usize }
 }
 
 /// Parses a record and handles it as the connection's phase demands.
+#[inline(never)]
 pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
+    core.schedule.note_change();
     let Some(connection) = core.table.get(index) else { return Step::Done };
     let (phase, bytes_max) =
         (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
@@ -129,12 +186,8 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         // held, its connection must send nothing else.
         Phase::Dialling | Phase::AwaitingReplacement | Phase::Fenced | Phase::Closing(_) => Err(Violation),
     };
-    if let (Ok(step), true, Some(connection)) = (&taken, record.is_message(), core.table.get_mut(index)) {
-        let is_handled = matches!(step, Step::Message(_));
-        confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
-        if is_handled {
-            connection.keep_head(received.head);
-        }
+    if let Ok(step) = &taken {
+        note_message(core, index, record, step, received.head);
     }
     taken.unwrap_or_else(|Violation| {
         // A reject is never answered (WIRE.md).
@@ -150,6 +203,7 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
 }
 
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.
+#[inline(always)]
 fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
     let has_place = matches!(connection.side, Side::Loopback)
         || match record.allowed(topology(topologies, connection), connection.pair_lane, sender(connection)) {
@@ -222,33 +276,27 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         | Record::ChannelSend { .. }
         | Record::ChannelRequest { .. }
         | Record::TimedRequest { .. }
-        | Record::Reply { .. } => {
-            connection.ledger.taken += u64::from(connection.numbers(record));
-            let number = connection.topology;
-            return Ok(application(core, index, number, record));
-        }
+        | Record::Reply { .. } => return Ok(application(core, index, record)),
     }
     Ok(Step::Done)
 }
 
 /// Handles a message, a request or a reply.
-fn application<'a>(
-    core: &mut Core,
-    index: ConnectionIx,
-    number: TopologyIx,
-    record: &Record<'a>,
-) -> Step<'a> {
+#[inline(always)]
+fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Step<'a> {
+    let Some(connection) = core.table.get_mut(index) else { return Step::Done };
+    connection.ledger.taken += u64::from(connection.numbers(record));
     // A pair's requests belong to its application lane, whichever lane brought this record.
-    let owner = core.table.application_lane_of(index);
+    let (number, owner) = (connection.topology, core.table.application_lane_of(index));
     let state = core.state_in(number);
-    if record.carries_new_work() && !state.takes_work() && refuse_work(core, owner, state, record) {
+    if record.carries_new_work() && !state.takes_work() && refuse_work(core, owner, state, *record) {
         return Step::Done;
     }
     let topology = core.topologies.get_mut(number);
     if let Some((correlation, channel, millis)) = record.request() {
         if channel.is_none_or(|channel| topology.serves(channel)) {
             return deadlines::open(core, owner, correlation, millis)
-                .map_or(Step::Done, |token| Step::Request(channel, token));
+                .map_or(Step::Done, |(token, patience)| Step::Request(channel, token, patience));
         }
         calls::decline(core, owner, correlation, DeclineReason::NotFound);
         return Step::Done;
@@ -307,7 +355,9 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
 
 /// Refuses new work while this host takes none: declines a request, drops a message. Returns false for a message
 /// that was sent before its sender knew that this host leaves.
-fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: &Record<'_>) -> bool {
+#[cold]
+fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: Record<'_>) -> bool {
+    core.schedule.note_change();
     let Some(connection) = core.table.get_mut(owner) else { return true };
     connection.ledger.too_late += u64::from(state == HostState::Stopped && record.is_message());
     if state.is_leaving() && last_call::is_earlier_call(connection) {
@@ -423,7 +473,7 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
         connection.ledger.probe_answered();
         (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
         if let Some(trip) = trip {
-            core.topologies.get_mut(topology).totals.round_trips.add(trip);
+            core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
         }
         replacement::refuse_held(core, held);
     }
@@ -488,6 +538,7 @@ fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure:
 /// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
 /// is one, and is fenced. A dialled connection is closed.
 pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
+    core.schedule.note_change();
     core.stats.counters.protocol_errors += 1;
     if let Some(reason) = told {
         lifecycle::reject(core, index, reason);
@@ -497,6 +548,7 @@ pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectRe
 }
 
 /// Returns the topology kind of a connection with service records.
+#[inline(always)]
 fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
     if topologies.get(connection.topology).is_mesh() {
         TopologyKind::RouteMesh
@@ -506,6 +558,7 @@ fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
 }
 
 /// Returns which end sends the records that arrive on a connection.
+#[inline(always)]
 fn sender(connection: &Connection) -> Sender {
     match connection.side {
         Side::Dialled { .. } | Side::Loopback => Sender::Acceptor,

@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use super::output::{self, Shared};
+use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
@@ -78,12 +79,13 @@ pub(crate) fn request(
     id: SessionId,
     packet: &Packet<'_>,
     timeout: Duration,
+    called_at: Option<RealTime>,
 ) -> Result<RequestId, SendError> {
     packet.check_name()?;
     if !core.host.state.admits() {
         return Err(SendError::ShuttingDown);
     }
-    let (key, deadline) = (core.sessions.key(id), core.clock_now().plus(timeout));
+    let (key, deadline) = (core.sessions.key(id), core.call_time(called_at).plus(timeout));
     if core.sessions.open(key).ok_or(LOST)?.1.is_listener() {
         return Err(SendError::Unsupported);
     }
@@ -153,19 +155,25 @@ pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: D
 }
 
 /// Ends an open request. Returns whether it was open.
+#[inline(always)]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
     let leaving =
         core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host.state));
-    core.sessions.draining.extend(leaving.filter(|_| !core.sessions.replies.has_any(owner)));
+    if let Some(key) = leaving.filter(|_| !core.sessions.replies.has_any(owner)) {
+        core.schedule.note_change();
+        core.sessions.draining.insert(key);
+    }
     true
 }
 
+#[inline(always)]
 fn asked(sessions: &Sessions, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
     let (owner, sequence) = sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
     sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
 }
 
+#[inline(never)]
 fn send_error(
     core: &mut Core,
     key: Key,
@@ -181,6 +189,7 @@ fn send_error(
     sent
 }
 
+#[inline(always)]
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_metadata()?;
     let has_room = output::has_room(core, key);
@@ -190,6 +199,7 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<()
 }
 
 /// Counts a payload of `bytes`, or refuses it.
+#[inline(always)]
 fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<(), SendError> {
     let (link, origin) = sessions.open(key).ok_or(LOST)?;
     let bytes_max = origin.limits.payload_bytes_max;

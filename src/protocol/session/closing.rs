@@ -185,6 +185,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
 
 /// Handles the end of a socket's input.
 pub(crate) fn input_ended(core: &mut Core, key: Key) {
+    core.schedule.note_change();
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.input_end = InputEnd::Read;
     let is_flushed = link.output.is_empty();
@@ -206,13 +207,13 @@ pub(super) fn cut_off(core: &mut Core, key: Key) {
 /// Does the same when the time of a stop is over. If the last bytes have waited only for the budget, the other end gets the
 /// time to read them: any input after the close would reset the connection.
 pub(super) fn end_at_stop(core: &mut Core, key: Key) {
-    let has_output = |core: &Core| core.sessions.links.get(key).is_some_and(|link| !link.output.is_empty());
-    let has_waited = core.io.shared.is_strict() && has_output(core);
+    output::note_step(core, key);
     core.unbudgeted(|core| output::flush(core, key));
-    if has_waited && !has_output(core) {
-        core.sessions.limits.set(key.index(), (core.watch.moment().now.plus(io::ORDERLY), key));
-    } else {
-        remove(core, key);
+    let written = core.sessions.links.get(key).filter(|link| link.output.is_empty());
+    let until = written.and_then(|link| link.stepped_at).map(|at| at.plus(io::ORDERLY));
+    match until.filter(|until| *until > core.watch.moment().now) {
+        Some(until) => core.sessions.limits.set(key.index(), (until, key)),
+        None => remove(core, key),
     }
 }
 

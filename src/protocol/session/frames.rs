@@ -5,7 +5,7 @@ use crate::collections::slots::Key;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionEnd;
-use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG, Packet};
+use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG};
 use crate::wire::{DeclineReason, HostState};
 
 /// What the host gets for a frame.
@@ -16,6 +16,7 @@ pub(crate) enum Step {
     Error(Option<RequestId>),
 }
 
+#[inline(always)]
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
     let Some((link, origin)) = core.sessions.open(key) else {
         core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
@@ -30,7 +31,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
         origin.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
-        Kind::Control => control(core, key, &frame.packet),
+        Kind::Control => control(core, key, frame.packet.name(), frame.packet.payload()),
         // A client learns of a drain only by the closing notice.
         Kind::Send if state.takes_work() || state.is_leaving() || is_dialled => {
             return Some(Step::Message);
@@ -65,12 +66,14 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
     None
 }
 
-fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
-    match packet.name() {
-        PING | PONG if !packet.payload().is_empty() => broken(core, key, "a heartbeat has a payload"),
+#[cold]
+fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
+    core.schedule.note_change();
+    match name {
+        PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
         PONG => core.sessions.links[key.index()].output.note_pong(),
-        CLOSING => match session::parse_closing(packet.payload()) {
+        CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
             }
@@ -81,7 +84,9 @@ fn control(core: &mut Core, key: Key, packet: &Packet<'_>) {
 }
 
 /// Closes a session whose other end has broken the protocol. Its further input is not read as frames.
+#[cold]
 pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
+    core.schedule.note_change();
     core.stats.counters.protocol_errors +=
         u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
     if let Some(link) = core.sessions.links.get_mut(key) {

@@ -39,6 +39,7 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         anonymous_since: None,
         unfinished_since: None,
         stuck_since: None,
+        stepped_at: None,
         lingers_until: None,
         late_bytes: 0,
         counted_bytes: None,

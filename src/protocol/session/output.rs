@@ -16,19 +16,26 @@ const UNFLUSHED_MAX: usize = 256;
 const LATEST_UNSENT_BYTES: u32 = 16 << 10;
 
 /// Appends bytes, whatever the size of the queue. They leave with the next flush.
-#[inline]
+#[inline(always)]
 pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut WebSocket>, &mut Vec<u8>)) {
     if core.sessions.unflushed.new_entries() >= UNFLUSHED_MAX {
-        flush_new(core, core.io.shared.quota());
+        flush_all_new(core);
     }
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let is_first = link.output.is_empty();
     fill(link.websocket.as_deref_mut(), link.output.tail(core.io.pool()));
     if is_first {
-        flush_soon(&mut core.sessions, key);
+        if !std::mem::replace(&mut link.is_unflushed, true) {
+            core.sessions.unflushed.push(key);
+        }
     } else if link.stuck_since.is_some() || core.io.shared.is_strict() {
         charge(&mut core.sessions, key);
     }
+}
+
+#[cold]
+fn flush_all_new(core: &mut Core) {
+    flush_new(core, core.io.shared.quota());
 }
 
 /// Lists a session for the next flush.
@@ -40,13 +47,24 @@ pub(super) fn flush_soon(sessions: &mut Sessions, key: Key) {
 }
 
 /// Appends a frame. Over WebSocket it is one message, which is what existing clients need.
+#[inline(always)]
 pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
-    append(core, key, |websocket, out| match websocket {
-        None => session::emit(kind, packet, out),
-        Some(websocket) => {
-            websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
-        }
-    });
+    append(
+        core,
+        key,
+        #[inline(always)]
+        |websocket, out| match websocket {
+            None => session::emit(kind, packet, out),
+            Some(websocket) => {
+                emit_message(websocket, kind, packet, out);
+            }
+        },
+    );
+}
+
+#[inline(never)]
+fn emit_message(websocket: &mut WebSocket, kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
+    websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
 }
 
 /// A push that is encoded once, when the first session takes it.
@@ -124,7 +142,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
 }
 
 /// Writes a step of `frame`, or of the queue.
-#[inline]
+#[inline(always)]
 fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
@@ -145,7 +163,15 @@ fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
 }
 
 /// Returns whether an open session's queue takes another frame.
+#[inline(always)]
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
+    let is_empty =
+        |link: &Link| link.stage == Stage::Open && link.lingers_until.is_none() && link.output.is_empty();
+    core.sessions.links.get(key).is_some_and(is_empty) || make_room(core, key)
+}
+
+#[inline(never)]
+fn make_room(core: &mut Core, key: Key) -> bool {
     let fits = |core: &mut Core| {
         core.sessions.open(key).is_some_and(|(link, origin)| fits(link, origin, link.output.bytes().len()))
     };
@@ -222,6 +248,7 @@ fn charge(sessions: &mut Sessions, key: Key) {
 }
 
 /// Flushes the sessions that were listed since the last flush, as far as `quota` allows.
+#[inline(always)]
 pub(crate) fn flush_new(core: &mut Core, quota: Quota) {
     while let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop_new()).flatten() {
         flush_listed(core, key);
@@ -236,23 +263,39 @@ pub(crate) fn flush_old(core: &mut Core, quota: Quota) {
         let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop()).flatten() else {
             return;
         };
+        note_step(core, key);
         flush_listed(core, key);
     }
 }
 
-#[inline]
-fn flush_listed(core: &mut Core, key: Key) {
-    core.io.shared.count_work(io::LOOK_BYTES);
-    if let Some(link) = core.sessions.links.get_mut(key) {
-        link.is_unflushed = false;
-        flush(core, key);
+/// Notes that the output of a session, if it has any, has waited for a strict budget until now.
+pub(super) fn note_step(core: &mut Core, key: Key) {
+    let link =
+        core.sessions.links.get_mut(key).filter(|link| core.io.shared.is_strict() && !link.output.is_empty());
+    if let Some(link) = link {
+        link.stepped_at = Some(core.watch.moment().now);
     }
 }
 
+#[inline(always)]
+fn flush_listed(core: &mut Core, key: Key) {
+    core.io.shared.count_work(io::LOOK_BYTES);
+    write_queue(core, key, true);
+}
+
 /// Writes what the socket takes, or for one step. A full socket wakes the poller when it has room.
+#[inline(never)]
 pub(super) fn flush(core: &mut Core, key: Key) {
-    let moment = core.watch.moment();
-    let Some(link) = core.sessions.links.get_mut(key).filter(|link| !link.output.is_empty()) else { return };
+    write_queue(core, key, false);
+}
+
+#[inline(always)]
+fn write_queue(core: &mut Core, key: Key, unlists: bool) {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    link.is_unflushed &= !unlists;
+    if link.output.is_empty() {
+        return;
+    }
     let quota = core.io.shared.quota();
     while !link.output.is_empty() {
         if !core.io.shared.allows(quota) {
@@ -268,7 +311,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
             link.output.bytes().len()
         });
         if written == 0 {
-            link.stuck_since.get_or_insert(moment.watched);
+            link.stuck_since.get_or_insert(core.watch.moment().watched);
             if link.stream.has_output() {
                 link.output.pin_first();
             }
@@ -277,6 +320,17 @@ pub(super) fn flush(core: &mut Core, key: Key) {
         link.stuck_since = None;
         link.output.consume(written, core.io.pool());
     }
+    if link.lingers_until.is_some() || link.wants_room || link.stuck_since.is_some() || link.queue_memory > 0
+    {
+        note_flushed(core, key);
+    }
+}
+
+/// Follows a flush of a link that is ending, or has been short of room.
+#[inline(never)]
+fn note_flushed(core: &mut Core, key: Key) {
+    core.schedule.note_change();
+    let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
     let is_over = is_written_out(link) && link.is_over();
     if link.stuck_since.is_some() || link.queue_memory > 0 {
         charge(&mut core.sessions, key);

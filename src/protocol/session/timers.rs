@@ -15,17 +15,20 @@ use crate::state::sessions::{InputEnd, Stage};
 
 /// Handles what the poller has reported. A report may be meant for an earlier socket with the same number, so
 /// none is taken as proof.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_wakeups(core: &mut Core) {
     while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
-        let Some(key) = core.sessions.links.key_at(number) else { continue };
-        if core.sessions.links[number].stage == Stage::Connecting {
+        let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
+        if link.stage == Stage::Connecting {
+            core.schedule.note_change();
             dialling::check(core, key, false);
+            let Some(connected) =
+                core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
+            else {
+                continue;
+            };
+            link = connected;
         }
-        let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
-        else {
-            continue;
-        };
         if has_ended {
             link.input_end = link.input_end.max(InputEnd::Reported);
         }

@@ -40,7 +40,7 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 }
 
 /// Leaves the fate of a connection's last message to the host.
-#[inline]
+#[inline(always)]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
     let gets_confirmations = |it: &Connection| it.has_credit() || matches!(it.side, Side::Loopback);
     let connection = core.table.find_mut(id).filter(|it| it.stands() && gets_confirmations(it))?;
@@ -54,7 +54,7 @@ pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
 }
 
 /// Notes the fate of a deferred message. Returns whether that may need a turn of which the host does not know.
-#[inline]
+#[inline(always)]
 pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) -> bool {
     let Some(connection) = core.table.find_mut(message.connection) else { return false };
     if !connection.ledger.fates.settle(message.number, is_handled) || !connection.stands() {

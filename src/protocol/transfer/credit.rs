@@ -2,7 +2,7 @@
 
 use super::egress;
 use crate::config::Tuning;
-use crate::flow::{Control, Overrun, Tenure};
+use crate::flow::{Budget, Control, Overrun, Tenure};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -63,21 +63,26 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
 
 /// Charges a frame whose records have this cost. The frame's own charge returns at once, because it is read.
 #[inline]
-pub(crate) fn charge(core: &mut Core, index: ConnectionIx, cost: u64) -> Result<(), Overrun> {
-    let Some(connection) = core.table.get_mut(index) else { return Ok(()) };
-    connection.window.receive(cost + FRAME_CHARGE, &mut core.receiving.budget)?;
-    refund(&mut core.sending, connection, FRAME_CHARGE);
+pub(crate) fn charge(
+    sending: &mut Sending,
+    budget: &mut Budget,
+    connection: &mut Connection,
+    cost: u64,
+) -> Result<(), Overrun> {
+    connection.window.receive(cost + FRAME_CHARGE, budget)?;
+    refund(sending, connection, FRAME_CHARGE);
     Ok(())
 }
 
 /// Returns the credit of a record that is handled or discarded.
-#[inline]
+#[inline(always)]
 pub(crate) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u64) {
     if connection.window.consume(cost) {
         grant_soon(sending, connection);
     }
 }
 
+#[cold]
 pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     if connection.has_credit() {
         connection.queue.controls.insert(Control::Grant);

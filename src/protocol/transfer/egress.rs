@@ -3,7 +3,7 @@
 
 use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
-use crate::io::{LaneId, SendRefused};
+use crate::io::{Io, LaneId, Quota, SendRefused};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
@@ -17,18 +17,19 @@ use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
 
 /// Accepts an application record that joins no open pack. The caller has checked that there is room.
+#[inline(never)]
 pub(crate) fn accept(
     core: &mut Core,
     index: ConnectionIx,
-    record: &Record<'_>,
+    record: Record<'_>,
     parts: &[&[u8]],
     packed: usize,
 ) -> Result<(), TransportLost> {
     if core.table.get(index).ok_or(TransportLost)?.queue.has_payload() {
         flush(core, index)?;
     }
-    write_head(&mut core.sending, record);
-    if pass(core, index, record, parts, packed)? {
+    write_head(&mut core.sending, &record);
+    if pass(core, index, &record, parts, packed)? {
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
@@ -62,7 +63,7 @@ fn pass(
 }
 
 /// Lists a connection for the next flush of all open queues.
-#[inline]
+#[inline(always)]
 pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
     if !std::mem::replace(&mut connection.listed.open, true) {
         sending.open.push(connection.id.index());
@@ -70,21 +71,96 @@ pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
 }
 
 /// Sends what can leave the queue of a connection. Returns the control records that have left.
+#[inline]
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
-    let mut left = Controls::default();
-    let Some(connection) = core.table.get(index).filter(|connection| !connection.has_ended()) else {
-        return Ok(left);
+    let Core { table, io, sending, ends, .. } = core;
+    let Some((connection, lane)) = table.with_lane(index).filter(|(connection, _)| !connection.has_ended())
+    else {
+        return Ok(Controls::default());
     };
-    let Some(lane) = core.table.lane(connection.lane).map(|lane| lane.id) else { return Ok(left) };
+    if !connection.queue.controls.is_empty() {
+        return flush_with_controls(core, index, lane);
+    }
+    let (was_stuck, Connection { queue, side, bound_as, .. }) =
+        (connection.queue.is_stuck(), &mut *connection);
+    let mut step = Step::new(io, lane, side.address(bound_as.as_ref()));
+    queue.flush_payload(
+        io,
+        #[inline(always)]
+        |io, outgoing| step.send(io, outgoing),
+    )?;
+    step.progress.note(was_stuck, sending, connection);
+    ends.touch(connection);
+    let is_awaited =
+        connection.wants_room || connection.is_backed_up || connection.sent.blocked_since.is_some();
+    if is_awaited || connection.queue.has_payload() {
+        note_room(core, index);
+    }
+    Ok(Controls::default())
+}
+
+/// The payload of one flush.
+struct Step<'a> {
+    lane: LaneId,
+    to: Option<&'a [u8]>,
+    quota: Quota,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    has_moved: bool,
+    is_cut_short: bool,
+}
+
+impl<'a> Step<'a> {
+    #[inline]
+    fn new(io: &Io, lane: LaneId, to: Option<&'a [u8]>) -> Self {
+        Self { lane, to, quota: io.shared.quota(), progress: Progress::default() }
+    }
+
+    #[inline(always)]
+    fn send(&mut self, io: &mut Io, outgoing: Outgoing<'_>) -> Result<(), Refusal> {
+        match outgoing {
+            Outgoing::Payload(head, parts) if io.shared.allows(self.quota) => io
+                .send(self.lane, self.to, head, parts)
+                .map(|()| self.progress.has_moved = true)
+                .map_err(refusal),
+            _ => {
+                self.progress.is_cut_short = true;
+                Err(Refusal::Later)
+            }
+        }
+    }
+}
+
+impl Progress {
+    #[inline]
+    fn note(self, was_stuck: bool, sending: &mut Sending, connection: &mut Connection) {
+        if was_stuck && self.has_moved {
+            sending.moved_at = None;
+        }
+        if self.is_cut_short {
+            flush_soon(sending, connection);
+        }
+    }
+}
+
+#[inline(never)]
+fn flush_with_controls(
+    core: &mut Core,
+    index: ConnectionIx,
+    lane: LaneId,
+) -> Result<Controls, TransportLost> {
+    core.schedule.note_change();
+    let mut left = Controls::default();
+    let Some(connection) = core.table.get(index) else { return Ok(left) };
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
     let Core { table, io, sending, receiving, topologies, watch, .. } = core;
-    let Some(Connection {
-        queue, side, bound_as, control, window, ledger, topology, pair_lane, pair, ..
-    }) = table.get_mut(index)
-    else {
-        return Ok(left);
-    };
+    let Some(connection) = table.get_mut(index) else { return Ok(left) };
+    let Connection { queue, side, bound_as, control, window, ledger, topology, pair_lane, pair, .. } =
+        connection;
     let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
     let mut writer = ControlWriter {
         topology: topologies.get_mut(*topology),
@@ -97,18 +173,11 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
         moment: watch.moment(),
         is_paused,
     };
-    let (to, was_stuck, mut has_moved) = (side.address(bound_as.as_ref()), queue.is_stuck(), false);
-    let first_waiting = queue.first_serial();
-    let head = &mut sending.head;
-    let (quota, mut is_cut_short) = (io.shared.quota(), false);
+    let (to, was_stuck, first_waiting) =
+        (side.address(bound_as.as_ref()), queue.is_stuck(), queue.first_serial());
+    let (mut step, head) = (Step::new(io, lane, to), &mut sending.head);
     queue.flush(deferred, io, |io, outgoing| match outgoing {
-        Outgoing::Payload(..) if !io.shared.allows(quota) => {
-            is_cut_short = true;
-            Err(Refusal::Later)
-        }
-        Outgoing::Payload(head, parts) => {
-            io.send(lane, to, head, parts).map(|()| has_moved = true).map_err(refusal)
-        }
+        Outgoing::Payload(..) => step.send(io, outgoing),
         Outgoing::Release(cost) => {
             head.clear();
             Record::Release(cost).emit(head);
@@ -122,30 +191,29 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
             io.send(lane, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
         }
     })?;
-    if was_stuck && has_moved {
-        sending.moved_at = None;
-    }
     // In a stuck queue a probe goes before the payload, and otherwise behind what can leave.
     let behind_probe = if was_stuck { first_waiting } else { queue.first_serial() };
-    if let Some(connection) = table.get_mut(index).filter(|_| is_cut_short) {
-        flush_soon(sending, connection);
+    step.progress.note(was_stuck, sending, connection);
+    note_controls(core, index, left, is_paused, behind_probe);
+    note_room(core, index);
+    if left.contains(Control::Grant) {
+        note_granted(core, index);
     }
-    note_flushed(core, index, left, is_paused, behind_probe);
     Ok(left)
 }
 
-/// Updates the lists, the liveness check and the host after a flush.
-fn note_flushed(
+/// Updates the lists and the liveness check after control records have left.
+fn note_controls(
     core: &mut Core,
     index: ConnectionIx,
     left: Controls,
     is_paused: bool,
     behind_probe: Option<u64>,
 ) {
-    let Core { table, sending, liveness, clock, watch, ends, .. } = core;
+    let Core { table, sending, liveness, watch, ends, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
     ends.touch(connection);
-    let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
+    let moment = watch.moment();
     if let (true, Some(key), Some(id)) =
         (left.contains(Control::Probe), connection.check, connection.control.probe)
     {
@@ -168,6 +236,15 @@ fn note_flushed(
     if has_withheld && !std::mem::replace(&mut connection.listed.withheld, true) {
         sending.withheld.push(connection.id);
     }
+}
+
+/// Updates the lists and the host after a flush that has left something behind, or has made room.
+#[inline(never)]
+fn note_room(core: &mut Core, index: ConnectionIx) {
+    core.schedule.note_change();
+    let Core { table, sending, clock, watch, .. } = core;
+    let Some(connection) = table.get_mut(index) else { return };
+    let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
     if connection.queue.is_stuck() && !std::mem::replace(&mut connection.listed.stuck, true) {
         sending.stuck.push(connection.id);
         sending.moved_at = None;
@@ -181,9 +258,6 @@ fn note_flushed(
             let_requests_pass(core, index);
         }
         emit_writable(core, index);
-    }
-    if left.contains(Control::Grant) {
-        note_granted(core, index);
     }
 }
 
@@ -202,7 +276,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
     if connection.window.watch_ceiling(now, round_trip, core.sending.steps.count) {
         let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
         let application = core.table.get(core.table.application_lane_of(index));
-        let Some(peer) = application.and_then(|it| Some(&it.peer.as_ref()?.rid)) else { return };
+        let Some(peer) = application.and_then(|it| Some(it.peer.as_ref()?.rid())) else { return };
         core.logs.change(
             now,
             About::Connection,
@@ -275,9 +349,7 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
 /// Returns the control records that the phase of a connection does not allow yet (WIRE.md).
 fn deferred(core: &Core, connection: &Connection) -> Controls {
     let mut deferred = Controls::default();
-    if connection.queue.controls.is_empty() {
-        return deferred;
-    }
+
     if !may_update(core, connection) {
         deferred.insert(Control::Update);
     }
@@ -399,6 +471,7 @@ fn write_head(sending: &mut Sending, record: &Record<'_>) {
     record.emit(&mut sending.head);
 }
 
+#[inline]
 fn refusal(refused: SendRefused) -> Refusal {
     match refused {
         SendRefused::WouldBlock => Refusal::NoSlot,

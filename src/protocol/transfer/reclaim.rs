@@ -52,18 +52,17 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
 /// Returns when [`free_buffers`] has work.
 #[inline]
 pub(crate) fn buffers_due_at(core: &Core) -> Option<ClockTime> {
-    let pool = &core.io.shared.pool;
-    if pool.has_discarded() {
+    if core.io.shared.pool.has_discarded() {
         return Some(core.watch.moment().now);
     }
-    pool.has_excess().then(|| core.sending.trimmed_at.plus(INTERVAL))
+    core.io.shared.has_excess().then(|| core.sending.trimmed_at.plus(INTERVAL))
 }
 
 /// Frees some of the buffers that are not needed.
 pub(crate) fn free_buffers(core: &mut Core) {
     if !core.io.pool().has_discarded() {
         core.sending.trimmed_at = core.watch.moment().now;
-        core.io.pool().trim();
+        core.io.shared.trim();
     }
     core.io.pool().free_some();
 }

@@ -18,7 +18,7 @@ use crate::state::topology::{handover, selection};
 /// allows. These records are never packed, so each needs a place of its own.
 const LOOPBACK_FRAMES: usize = 8;
 
-#[inline]
+#[inline(always)]
 pub(crate) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
     match connection.side {
         Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
@@ -53,6 +53,13 @@ pub(crate) fn note_refused(
 /// Notifies the host of each channel on which a refused call could have another result now.
 #[inline]
 pub(crate) fn emit_channels(core: &mut Core) {
+    if !core.sending.refused.is_empty() {
+        review_refused(core);
+    }
+}
+
+#[cold]
+fn review_refused(core: &mut Core) {
     let mut at = 0;
     while let Some((topology, channel, obstacle)) = core.sending.refused.get(at) {
         if core.host.state.admits() && still_stands(core, *topology, channel, *obstacle) {

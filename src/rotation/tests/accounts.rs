@@ -80,7 +80,7 @@ fn the_report_and_the_counters_count_handled_and_held_records() {
     world.send(waiting, 10, 3, 100);
     world.send(handled, 4, 7, 100);
     world.turn();
-    let RotationReport { lanes, records, bytes, held, .. } = world.rotation.report();
+    let RotationReport { lanes, records, bytes, held, .. } = world.rotation.take_report();
     assert_eq!((lanes, records, bytes, held), (2, 4, 28, 10));
     let expected = AccountCounters { served: 4, bytes: 28, ..AccountCounters::default() };
     assert_eq!(world.counters(handled), expected);
@@ -213,7 +213,7 @@ fn records_that_go_into_a_hold_share_clock_readings() {
     world.send(peer, 64, 10, 100);
     world.turn();
     assert_eq!(world.holding(peer).records, 64);
-    assert_eq!(world.readings, 64 / u64::from(STRIDE_MAX) + 1, "one more when the lane is empty");
+    assert_eq!(world.readings, 64 / u64::from(STRIDE_MAX), "the end of the only lane needs none");
 }
 
 #[test]
@@ -409,7 +409,7 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     world.send(peer, 2, 10, 100);
     let rotation = &mut world.rotation;
     rotation.begin(now(0));
-    rotation.charge_nobody(now(5_000));
+    rotation.charge_nobody(Load::default(), now(5_000));
     assert!(rotation.next_lane().is_some() && rotation.next_held().is_none() && rotation.may_read());
     assert_eq!(rotation.offer(world.peers[peer].key, 10, true), Offer::Deliver);
     rotation.done(|| now(5_001));

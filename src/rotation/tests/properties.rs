@@ -206,7 +206,7 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
                 check_holds(&world);
                 let overrun = u64::from(STRIDE_MAX) * (COST_MAX + RECEIVE);
                 assert!(world.clock - began <= caps.turn_time.as_nanos() as u64 + overrun);
-                if world.rotation.report().end != RotationEnd::TurnTime && is_calm {
+                if world.rotation.end() != RotationEnd::TurnTime && is_calm {
                     assert_eq!(lanes.len(), expected.len(), "a whole round serves every ready lane");
                 }
             }

@@ -372,6 +372,7 @@ impl World {
     /// deed waits after the previous deed.
     pub(super) fn turn_with(&mut self, deeds: &mut VecDeque<(u32, Deed)>) -> Vec<Served> {
         let mut turn = Vec::new();
+        self.rotation.take_report();
         self.rotation.begin(Self::now(self.clock));
         while let Some(service) = self.rotation.next_lane() {
             let lane = service.owner as usize;

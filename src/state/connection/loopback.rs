@@ -51,7 +51,7 @@ impl Loopback {
     }
 
     /// Returns whether a waiting record may be handled now.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_work(&self) -> bool {
         !self.nodes.is_empty() && (!self.replies.is_empty() || self.nodes.iter().any(Calls::has_work))
     }

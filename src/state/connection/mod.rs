@@ -33,7 +33,7 @@ use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record, pac
 pub(crate) type Route = SmallVec<[u8; 8]>;
 
 /// The longest message head that a connection remembers, in bytes.
-const USUAL_HEAD_MAX: usize = 24;
+const USUAL_HEAD_MAX: usize = 32;
 
 /// Our end of the connection.
 #[derive(Debug)]
@@ -50,6 +50,7 @@ pub(crate) enum Side {
 
 impl Side {
     /// Returns the identity by which our ROUTER addresses the peer: its route, or the identity that it is bound as.
+    #[inline]
     pub(crate) fn address<'a>(&'a self, bound_as: Option<&'a [u8; 1]>) -> Option<&'a [u8]> {
         match self {
             Self::Accepted { route, .. } => Some(route),
@@ -162,7 +163,7 @@ pub(crate) struct Connection {
     /// The peer's last admission.
     pub(crate) admission: Option<KeptAdmission>,
     pub(crate) peer_state: HostState,
-    /// The largest record that the peer accepts, in bytes; 0 means no limit.
+    /// The largest record that the peer accepts, in bytes.
     pub(crate) peer_bytes_max: u32,
     pub(crate) queue: SendQueue,
     pub(crate) listed: Listed,
@@ -244,7 +245,7 @@ impl Connection {
             source: None,
             admission: None,
             peer_state: HostState::Preparing,
-            peer_bytes_max: 0,
+            peer_bytes_max: u32::MAX,
             queue: SendQueue::default(),
             listed: Listed::default(),
             wants_room: false,
@@ -337,9 +338,9 @@ impl Connection {
     }
 
     /// Returns whether the last message had this head.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_usual_head(&self, head: &[u8]) -> bool {
-        !head.is_empty() && *self.last_head == *head
+        is_same_head(&self.last_head, head)
     }
 
     /// Remembers the head of a message that was parsed without error, if the head is short enough.
@@ -392,6 +393,11 @@ impl Connection {
         self.ledger.is_acknowledged() || self.queue.credit().is_some_and(|credit| credit.in_flight() == 0)
     }
 
+    /// Sets the largest record that the peer takes; 0 if it has no limit.
+    pub(crate) fn set_peer_limit(&mut self, bytes_max: u32) {
+        self.peer_bytes_max = if bytes_max == 0 { u32::MAX } else { bytes_max };
+    }
+
     /// Returns whether the connection is ready, and neither end has begun to close it.
     #[inline]
     pub(crate) fn is_in_use(&self) -> bool {
@@ -423,6 +429,7 @@ impl Connection {
     }
 
     /// Returns whether records of this connection can still reach the host.
+    #[inline]
     pub(crate) fn may_deliver(&self) -> bool {
         matches!(self.phase, Phase::Ready | Phase::HalfClosed(_))
     }
@@ -432,6 +439,7 @@ impl Connection {
     ///
     /// Admitted connections that are not ready yet are included. Their opening probe may still be held while the
     /// record behind it is read.
+    #[inline]
     pub(crate) fn may_bring_work(&self) -> bool {
         self.may_deliver()
             || matches!(self.phase, Phase::Admitted | Phase::AwaitingCompletion | Phase::CompletionAdmitted)
@@ -444,6 +452,7 @@ impl Connection {
     }
 
     /// Returns whether the connection has ended. Its last records may still be delivered.
+    #[inline]
     pub(crate) fn has_ended(&self) -> bool {
         matches!(self.phase, Phase::HalfClosed(_) | Phase::Closing(_) | Phase::Fenced)
     }
@@ -477,4 +486,21 @@ impl Connection {
             (Side::Accepted { .. } | Side::Loopback, _) => End::Unadmitted,
         }
     }
+}
+
+/// Returns whether two heads are equal and short enough to be remembered. Two loads cover such a head, which costs less than
+/// a call of `memcmp`.
+#[inline(always)]
+pub(crate) fn is_same_head(one: &[u8], other: &[u8]) -> bool {
+    #[inline(always)]
+    fn ends<const N: usize>(head: &[u8]) -> ([u8; N], [u8; N]) {
+        (head.first_chunk().copied().unwrap_or([0; N]), head.last_chunk().copied().unwrap_or([0; N]))
+    }
+    one.len() == other.len()
+        && match one.len() {
+            8..=16 => ends::<8>(one) == ends(other),
+            17..=USUAL_HEAD_MAX => ends::<16>(one) == ends(other),
+            4..8 => ends::<4>(one) == ends(other),
+            _ => false,
+        }
 }

@@ -41,8 +41,8 @@ pub(crate) struct Sending {
     /// When payload of a stuck queue last made progress. Progress sets this to `None`, and the next turn sets it
     /// to its own time.
     pub(crate) moved_at: Option<ClockTime>,
-    /// When the queues were last flushed while records were being received.
-    pub(crate) flushed_at: RealTime,
+    /// When the queues must be flushed again while records are being received.
+    pub(crate) flush_at: RealTime,
     /// Whether calls between turns wait for a flush. A turn is due then.
     pub(crate) is_deferred: bool,
     /// Whether a flush has left payload behind since the engine last looked for grants.
@@ -66,6 +66,8 @@ pub(crate) struct Sending {
     pub(crate) batches: Vec<TopologyIx>,
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Vec<TopologyIx>,
+    /// The channel of the last call that had only one server, its connection, and the count of changes at which that held.
+    pub(crate) only_server: Option<(ChannelName, ConnectionIx, u64)>,
     /// The buffer for the head of the record that is being sent.
     pub(crate) head: Vec<u8>,
 

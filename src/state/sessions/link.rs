@@ -89,6 +89,8 @@ pub(crate) struct Link {
     pub(crate) unfinished_since: Option<WatchTime>,
     /// Since when the socket has taken nothing of `output`.
     pub(crate) stuck_since: Option<WatchTime>,
+    /// When output last left that had waited for a strict budget.
+    pub(crate) stepped_at: Option<ClockTime>,
     /// Set when its last frames are queued: how long it waits for the other end's close.
     pub(crate) lingers_until: Option<WatchTime>,
     /// How many bytes have arrived since then.

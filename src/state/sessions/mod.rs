@@ -22,6 +22,8 @@ use crate::wire::HostState;
 
 /// The rotation knows a session by its index plus this number, and a ZeroMQ lane by a lower one.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
+/// The most bytes of one read.
+pub(crate) const READ_BYTES: usize = 16 << 10;
 /// The most sockets that wait for the other end's close without the place of a session. Clients that are refused
 /// again and again must not use up the file descriptors.
 const LINGERING_MAX: usize = 1_024;
@@ -53,8 +55,11 @@ pub(crate) struct Sessions {
     /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
     pub(crate) drains: Vec<(Key, Option<ClockTime>)>,
 
+    /// Whether the host has ever drained a listener.
+    pub(crate) has_drained: bool,
+
     /// Every socket is read into this buffer.
-    pub(crate) scratch: Vec<u8>,
+    pub(crate) scratch: Option<Box<[u8; READ_BYTES]>>,
 }
 
 impl Sessions {
@@ -75,8 +80,9 @@ impl Sessions {
             unflushed: Worklist::default(),
             draining: BTreeSet::new(),
             drains: Vec::new(),
+            has_drained: false,
 
-            scratch: Vec::new(),
+            scratch: None,
         }
     }
 
@@ -102,12 +108,13 @@ impl Sessions {
     }
 
     /// Returns the key of a session of this engine.
+    #[inline]
     pub(crate) fn key(&self, id: SessionId) -> Key {
         if id.engine == self.engine { id.key } else { Key::NOTHING }
     }
 
     /// Returns an open session, with its listener or dialler.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn open(&mut self, key: Key) -> Option<(&mut Link, &mut Origin)> {
         let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
         let origin = self.origins.get_mut(link.origin)?;
@@ -115,7 +122,11 @@ impl Sessions {
     }
 
     /// Returns whether a session was accepted, its host or its listener leaves, and it has no closing notice yet.
+    #[inline(always)]
     pub(crate) fn is_leaving(&self, key: Key, host: HostState) -> bool {
+        if host.admits() && !self.has_drained {
+            return false;
+        }
         let link = self.links.get(key).filter(|link| link.lingers_until.is_none());
         let origin = link.and_then(|link| self.origins.get(link.origin));
         origin.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())

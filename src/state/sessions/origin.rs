@@ -95,6 +95,7 @@ impl Origin {
         }
     }
 
+    #[inline]
     pub(crate) fn is_listener(&self) -> bool {
         matches!(self.role, Role::Listener(_))
     }

@@ -17,15 +17,18 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
+    #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.buffer[self.at..]
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
     /// Returns the buffer to append to.
+    #[inline(always)]
     pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         if self.buffer.capacity() == 0 {
             self.buffer = pool.take();
@@ -35,6 +38,7 @@ impl Backlog {
         &mut self.buffer
     }
 
+    #[inline]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.at += bytes;
         if bytes > 0 && self.at == self.buffer.len() {
@@ -104,7 +108,7 @@ impl Output {
         self.backlog.is_empty()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         self.backlog.tail(pool)
     }
@@ -130,10 +134,17 @@ impl Output {
     }
 
     /// Notes that the socket has taken the first bytes.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.written += bytes as u64;
         self.backlog.consume(bytes, pool);
+        if self.latest.capacity() > 0 {
+            self.forget_written();
+        }
+    }
+
+    #[inline(never)]
+    fn forget_written(&mut self) {
         while self.latest.front().is_some_and(|first| first.position < self.written) {
             self.latest.pop_front();
         }

@@ -120,7 +120,8 @@ enum Whom<'a> {
 impl fmt::Display for Whom<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Peer(Peer { rid, generation, endpoint, .. }) => {
+            Self::Peer(peer) => {
+                let (rid, generation, endpoint) = (peer.rid(), peer.generation(), peer.endpoint());
                 write!(f, "{rid}, generation {}", generation.get())?;
                 endpoint.as_ref().map_or(Ok(()), |endpoint| write!(f, ", at {endpoint}"))
             }
@@ -138,23 +139,23 @@ struct LogText<'a> {
 impl LogText<'_> {
     fn write(&self, put: &mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result {
         match self.event {
-            HostEvent::Admitted(peer) => put(anonymous!("{}: a peer is admitted", peer.topology)),
-            HostEvent::Ready(peer) => put(anonymous!("{}: a peer is ready", peer.topology)),
+            HostEvent::Admitted(peer) => put(anonymous!("{}: a peer is admitted", peer.topology())),
+            HostEvent::Ready(peer) => put(anonymous!("{}: a peer is ready", peer.topology())),
             HostEvent::StateChanged { peer, state } => {
-                put(anonymous!("{}: the state of a peer's host: {}", peer.topology, state))
+                put(anonymous!("{}: the state of a peer's host: {}", peer.topology(), state))
             }
             HostEvent::Missed { peer, asks } => {
-                put(anonymous!("{}: a peer left {} of 3 probes unanswered", peer.topology, asks))
+                put(anonymous!("{}: a peer left {} of 3 probes unanswered", peer.topology(), asks))
             }
             HostEvent::Lost { peer, reason } => {
-                put(anonymous!("{}: a peer is lost: {}", peer.topology, reason))?;
+                put(anonymous!("{}: a peer is lost: {}", peer.topology(), reason))?;
                 self.carried(put)?;
                 let Some(records @ 1..) = peer.unhandled() else { return Ok(()) };
                 put(anonymous!("; {} of its records were not handled", records))
             }
             HostEvent::Disconnected { peer, reason, unhandled } => put(anonymous!(
                 "{}: a peer is gone, and {} of its records wait: {}",
-                peer.topology,
+                peer.topology(),
                 unhandled,
                 reason
             )),

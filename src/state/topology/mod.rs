@@ -219,6 +219,7 @@ impl Topology {
     }
 
     /// Returns whether this end offers a channel to its peers.
+    #[inline]
     pub(crate) fn serves(&self, channel: Name<'_>) -> bool {
         match &self.name {
             TopologyName::RouteMesh(_) => self.body.as_ref().is_some_and(|body| body.serves(channel)),
@@ -318,7 +319,7 @@ pub(crate) struct Topologies {
     served: BTreeMap<ChannelName, TopologyIx>,
     clients: BTreeMap<ChannelName, TopologyIx>,
     /// The client of the last call. Most calls name the same channel as the call before.
-    last_called: Option<TopologyIx>,
+    last_called: Option<(ChannelName, TopologyIx)>,
     publishers: BTreeMap<ChannelName, TopologyIx>,
     subscribers: BTreeMap<ChannelName, TopologyIx>,
     /// The highest revision of all unregistered ends. A host can register an end again with the same lifecycle
@@ -368,6 +369,7 @@ impl Topologies {
     /// Unregisters a topology, and returns which end it was. No name leads to the topology any more. Its
     /// index is reused only when nothing is left of it.
     pub(crate) fn remove(&mut self, index: TopologyIx) -> TopologyEnd {
+        self.last_called = None;
         self.meshes.retain(|_, there| *there != index);
         for names in [&mut self.served, &mut self.clients, &mut self.publishers, &mut self.subscribers] {
             names.retain(|_, there| *there != index);
@@ -430,16 +432,21 @@ impl Topologies {
     }
 
     /// Returns the selector of a channel's client, for a call.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn called(&mut self, name: &ChannelName) -> Option<&mut Topology> {
-        let is_of_name = |index: &TopologyIx| {
-            let Topology { name: there, end, .. } = &self.list[index.place()];
-            matches!((there, end), (TopologyName::ClientServer(there), TopologyEnd::Client { .. })
-                if std::ptr::eq(there.as_str(), name.as_str()) || there == name)
+        let index = match &self.last_called {
+            Some((last, index)) if last.is_clone_of(name) => *index,
+            _ => self.find_called(name)?,
         };
-        let index = self.last_called.filter(is_of_name).or_else(|| self.client(name))?;
-        self.last_called = Some(index);
         Some(self.get_mut(index))
+    }
+
+    #[inline(never)]
+    fn find_called(&mut self, name: &ChannelName) -> Option<TopologyIx> {
+        let known = self.last_called.as_ref().filter(|(last, _)| last == name).map(|(_, index)| *index);
+        let index = known.or_else(|| self.client(name))?;
+        self.last_called = Some((name.clone(), index));
+        Some(index)
     }
 
     pub(crate) fn publisher(&self, name: &ChannelName) -> Option<TopologyIx> {

@@ -67,7 +67,7 @@ impl From<ConnectionId> for Target<'_> {
 
 impl From<&Peer> for Target<'_> {
     fn from(peer: &Peer) -> Self {
-        Self::Peer(peer.connection)
+        Self::Peer(peer.connection())
     }
 }
 

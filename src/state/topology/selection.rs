@@ -86,7 +86,7 @@ pub(super) fn score(key: u64, rid_hash: u64) -> u64 {
 }
 
 pub(super) fn rid_hash(member: &Connection) -> u64 {
-    member.peer.as_ref().map_or(0, |peer| mix(fnv1a(peer.rid.as_bytes())))
+    member.peer.as_ref().map_or(0, |peer| mix(fnv1a(peer.rid().as_bytes())))
 }
 
 fn mix(number: u64) -> u64 {
@@ -155,17 +155,15 @@ fn takes_work(table: &Table, connection: &Connection) -> bool {
     connection.takes_work() && !table.is_retired(connection)
 }
 
-/// Returns the connection for a call of a client with one server, if that server takes calls. This costs much
-/// less than [`select`].
+/// Returns the connection for a call of a client with one server. This costs much less than [`select`].
 #[inline(always)]
-pub(crate) fn only_server<'t>(
+pub(crate) fn only_server(
     topologies: &mut Topologies,
-    table: &'t Table,
-    to: Target<'_>,
-) -> Option<&'t Connection> {
-    let Target::Channel(channel) = to else { return None };
+    table: &Table,
+    channel: &ChannelName,
+) -> Option<ConnectionIx> {
     let TopologyEnd::Client { selector } = &topologies.called(channel)?.end else { return None };
-    table.get(connected(table, selector.only()?)?).filter(|connection| connection.takes_work())
+    connected(table, selector.only()?)
 }
 
 /// Returns whether a channel has members that take calls, and `is_full` is true of all that a call may pick.
@@ -200,7 +198,7 @@ pub(crate) fn evidence(
     let is_that_run = |connection: ConnectionIx| {
         let connection = table.get(connection).filter(|connection| connection.is_in_use());
         let peer = connection.and_then(|connection| connection.peer.as_ref());
-        peer.is_some_and(|peer| peer.generation == generation)
+        peer.is_some_and(|peer| peer.generation() == generation)
     };
     let node = topologies.mesh(mesh).and_then(|index| topologies.node(index));
     match node.map(|node| node.members.route_to_node(rid, is_that_run)) {

@@ -70,6 +70,7 @@ pub enum CloseReason {
 
 /// Reads the first frame of `input`. Returns `None` if it is not whole yet. Lengths and header are checked as
 /// soon as they are there, so no payload of a bad frame is ever stored. An error is a text for the other end.
+#[inline(always)]
 pub(crate) fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame<'_>>, &'static str> {
     let Some((&[high, low, length @ ..], rest)) = input.split_first_chunk::<PREFIX>() else {
         return Ok(None);
@@ -91,6 +92,7 @@ pub(crate) fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame
     }))
 }
 
+#[inline(always)]
 fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
     let (&[_, kind, codec, flags], mut rest) = header.split_first_chunk()?;
     let (rest, has) = (&mut rest, |flag: u8| flags & flag != 0);
@@ -99,7 +101,8 @@ fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
     } else {
         None
     };
-    let mut packet = Packet::new(std::str::from_utf8(packet::take_sized(rest, 1)?).ok()?, &[]);
+    let name = packet::take_sized(rest, 1)?;
+    let mut packet = Packet::new(if name.is_empty() { "" } else { std::str::from_utf8(name).ok()? }, &[]);
     packet.codec = *Codec::ALL.get(usize::from(codec))?;
     packet.is_compressed = has(COMPRESSED);
     if has(METADATA) {
@@ -125,13 +128,15 @@ fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
 }
 
 /// Returns the length of what [`emit`] appends.
+#[inline(always)]
 pub(crate) fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
     let (_, sequence, name) = fields(kind, packet);
-    let metadata = packet.metadata().next().map_or(0, |_| 2 + packet.metadata.bytes());
+    let metadata = if packet.metadata.is_empty() { 0 } else { 2 + packet.metadata.bytes() };
     PREFIX + 4 + sequence.map_or(0, |_| 8) + 1 + name.len() + metadata + packet.payload.len()
 }
 
 /// Returns the number of a kind, its sequence, and the name that it carries.
+#[inline(always)]
 fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a str) {
     match kind {
         Kind::Send => (1, None, packet.name),
@@ -143,26 +148,31 @@ fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a s
 }
 
 /// Appends a frame. The packet is checked, and its payload fits the length field.
+#[inline(always)]
 pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
     let (number, sequence, name) = fields(kind, packet);
-    let has_metadata = packet.metadata().next().is_some();
+    let has_metadata = !packet.metadata.is_empty();
     let flags = u8::from(sequence.is_some()) * SEQUENCE
         + u8::from(has_metadata) * METADATA
         + u8::from(packet.is_compressed) * COMPRESSED;
-    let start = out.len();
+    let [high, low] = ((frame_bytes(kind, packet) - PREFIX - packet.payload.len()) as u16).to_be_bytes();
     let [a, b, c, d] = (packet.payload.len() as u32).to_be_bytes();
-    out.extend_from_slice(&[0, 0, a, b, c, d, MARKER, number, packet.codec as u8, flags]);
-    if let Some(sequence) = sequence {
-        out.extend_from_slice(&sequence.get().to_be_bytes());
+    let (codec, length) = (packet.codec as u8, name.len() as u8);
+    match sequence.map(|sequence| sequence.get().to_be_bytes()) {
+        None => out.extend_from_slice(&[high, low, a, b, c, d, MARKER, number, codec, flags, length]),
+        Some(sequence) => {
+            let mut front = [length; PREFIX + 4 + 8 + 1];
+            front[..PREFIX + 4].copy_from_slice(&[high, low, a, b, c, d, MARKER, number, codec, flags]);
+            front[PREFIX + 4..][..8].copy_from_slice(&sequence);
+            out.extend_from_slice(&front);
+        }
     }
-    out.push(name.len() as u8);
     out.extend_from_slice(name.as_bytes());
     if has_metadata {
         out.extend_from_slice(&(packet.metadata.bytes() as u16).to_be_bytes());
         packet.metadata.emit(out);
     }
-    let header_bytes = (out.len() - start - PREFIX) as u16;
-    out[start..start + 2].copy_from_slice(&header_bytes.to_be_bytes());
+
     out.extend_from_slice(packet.payload);
 }
 

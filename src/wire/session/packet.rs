@@ -60,6 +60,7 @@ pub struct Packet<'a> {
 
 impl<'a> Packet<'a> {
     /// Makes a packet with the codec `Raw`. The name has 1 to 255 bytes. A response is sent without its name.
+    #[inline]
     pub const fn new(name: &'a str, payload: &'a [u8]) -> Self {
         Self {
             name,
@@ -125,6 +126,7 @@ impl<'a> Packet<'a> {
         self.flow_id
     }
 
+    #[inline]
     pub(crate) fn check_name(&self) -> Result<(), PacketError> {
         match self.name.len() {
             1..=255 if self.name.starts_with(RESERVED_PREFIX) => Err(PacketError::ReservedName),
@@ -133,8 +135,9 @@ impl<'a> Packet<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn check_metadata(&self) -> Result<(), PacketError> {
-        self.metadata.is_valid().then_some(()).ok_or(PacketError::Metadata)
+        (self.metadata.is_empty() || self.metadata.is_valid()).then_some(()).ok_or(PacketError::Metadata)
     }
 }
 
@@ -195,6 +198,11 @@ impl<'a> Metadata<'a> {
             .then_some(read)
     }
 
+    #[inline]
+    pub(super) fn is_empty(self) -> bool {
+        matches!(self, Self::Pairs([]) | Self::Encoded([]))
+    }
+
     fn entries(mut self) -> impl Iterator<Item = (&'a str, &'a [u8])> {
         std::iter::from_fn(move || match &mut self {
             Self::Pairs(pairs) => {
@@ -238,6 +246,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
+#[inline]
 pub(super) fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Option<&'a [u8]> {
     let (taken, others) = rest.split_at_checked(bytes)?;
     *rest = others;
@@ -245,6 +254,7 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Option<&'a [u8]> {
 }
 
 /// Takes a length of `width` bytes, and then that many bytes.
+#[inline]
 pub(super) fn take_sized<'a>(rest: &mut &'a [u8], width: usize) -> Option<&'a [u8]> {
     let bytes = take(rest, width)?.iter().fold(0, |number, &byte| number << 8 | usize::from(byte));
     take(rest, bytes)

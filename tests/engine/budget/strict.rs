@@ -195,24 +195,31 @@ fn the_removal_of_a_publisher_drops_nothing_that_has_waited_only_for_the_budget(
 
 #[test]
 fn the_deadline_of_a_drain_cuts_off_no_push_that_has_waited_only_for_the_budget() {
+    pushes_outlast_the_deadline(false);
+    pushes_outlast_the_deadline(true);
+}
+
+fn pushes_outlast_the_deadline(are_written_before: bool) {
     const PUSHES: usize = 8;
     let mut rig = Rig::on(Node::of(hasty(true).build().unwrap()), listener().queue_bytes_max(1 << 20));
-    let clients: Vec<_> = (0..4).map(|_| rig.open()).collect();
+    let crowd: Vec<_> = (0..4).map(|_| rig.open()).collect();
     for _ in 0..PUSHES {
-        assert_eq!(
-            rig.node.engine.push_many(clients.iter().map(|it| it.1), Packet::new("m", LARGEST)),
-            Ok(4)
-        );
+        assert_eq!(rig.node.engine.push_many(crowd.iter().map(|it| it.1), Packet::new("m", LARGEST)), Ok(4));
     }
+    // Each call has written to the first client at once.
+    let clients = &crowd[1..];
     rig.node.engine.drain(rig.node.now + ms(1)).unwrap();
+    if are_written_before {
+        settle(&mut [&mut rig.node]);
+    }
     rig.node.now += ms(1);
     settle(&mut [&mut rig.node]);
     // Input must not meet a closed socket, whose reset would destroy the pushes.
-    for (socket, _) in &clients {
+    for (socket, _) in clients {
         (&*socket).write_all(&message(b"late")).unwrap();
     }
     let all = [message(LARGEST).repeat(PUSHES), closing(4, "")].concat();
-    for (socket, _) in &clients {
+    for (socket, _) in clients {
         let read = rig.read(socket, usize::MAX);
         assert!(read == all, "{} of {} bytes", read.len(), all.len());
     }
@@ -233,7 +240,9 @@ fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
     node.engine.subscribe(subscriber).unwrap();
     settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
     // The numbers of a publisher count from its first record on.
-    publishers.iter_mut().for_each(|it| it.engine.publish(&ticks(), b"t", &[b"x"]).unwrap());
+    for publisher in &mut publishers {
+        publisher.engine.publish(&ticks(), b"t", &[b"x"]).unwrap();
+    }
     settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
     for publisher in &mut publishers {
         let mut outbox = publisher.engine.outbox();

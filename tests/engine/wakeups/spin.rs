@@ -1,9 +1,11 @@
 //! A wait that polls before it sleeps.
 
-use wakeful::Config;
-use wakeful_testkit::ms;
+use std::thread;
+
+use wakeful::{Config, Event, Server, Transport, host_fn};
 use wakeful_testkit::stream::{TCP, ready, run};
 use wakeful_testkit::transport;
+use wakeful_testkit::{Node, any, channel, ms, rid, until, wait_until};
 
 #[test]
 fn a_wait_that_spins_sees_input_and_the_spin_has_a_limit() {
@@ -15,4 +17,44 @@ fn a_wait_that_spins_sees_input_and_the_spin_has_a_limit() {
     run(&mut ends, |[receiver, _]| receiver.host.messages == 1);
     ends[0].engine.wait(Some(2 * spin)).unwrap();
     assert!(transport::builder(Config::default()).spin_time_max(21 * spin).build().is_err());
+}
+
+#[test]
+fn a_spin_that_reads_its_usual_peer_misses_no_record_no_other_peer_and_no_end() {
+    transport::pin(Transport::Direct);
+    let mut server = Node::of(transport::builder(Config::default()).spin_time_max(ms(100)).build().unwrap());
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let [mut usual, mut other] = ["usual", "other"].map(|name| Node::new().dialling(name, &at));
+    until(&mut [&mut server, &mut usual, &mut other], "both clients", |nodes| {
+        nodes.iter().map(|node| node.ready_peers()).eq([2, 1, 1])
+    });
+    let sizes = || (0..60).map(|number| [1, 300, 70_000][number % 7 % 3]);
+    let clients = thread::spawn(move || {
+        for (number, bytes) in sizes().enumerate() {
+            let client = if number % 10 == 9 { &mut other } else { &mut usual };
+            client.engine.request(&channel(), &[&vec![number as u8; bytes]], ms(60_000)).unwrap();
+            let mut is_answered = false;
+            wait_until("the reply", || {
+                let _ = client
+                    .engine
+                    .turn(&mut host_fn(|event, _| is_answered |= matches!(event, Event::Completed { .. })));
+                is_answered
+            });
+        }
+    });
+    let (mut asked, mut lost) = (Vec::new(), 0);
+    wait_until("both ends", || {
+        server.engine.wait(Some(ms(100))).unwrap();
+        let _ = server.engine.turn(&mut host_fn(|event, outbox| match event {
+            Event::Request { parts, token, .. } => {
+                asked.push(parts.get(0).unwrap().to_vec());
+                outbox.reply(token, &[]).unwrap();
+            }
+            Event::Lost { .. } => lost += 1,
+            _ => {}
+        }));
+        lost == 2
+    });
+    clients.join().unwrap();
+    assert!(asked.into_iter().eq(sizes().enumerate().map(|(number, bytes)| vec![number as u8; bytes])));
 }

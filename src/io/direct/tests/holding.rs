@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::frames;
 use crate::collections::pool::Pool;
+use crate::io::Walk;
 use crate::io::{Inbound, Records};
 use crate::model::{Dice, with_seeds};
 use crate::wire::pack;
@@ -30,7 +31,9 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     let Ok(Decoded::Message(message)) = Decoder::default().next(&bytes, u32::MAX) else { panic!() };
     into.begin_framed().share(&buffer, at, message, pool);
     pool.give_back_read(buffer);
-    assert_eq!(into.is_pack() && into.open_pack(usize::MAX, u32::MAX), packed > 0);
+    let rest =
+        into.as_pack().and_then(|frame| Walk::of_pack(frame, usize::MAX, u32::MAX)).map(|walk| walk.rest());
+    assert_eq!(rest.map(|rest| into.keep(rest)).is_some(), packed > 0);
     records
 }
 

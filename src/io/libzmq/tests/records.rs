@@ -60,16 +60,18 @@ fn forget_rest_frees_the_memory_that_a_longer_record_left() {
 }
 
 #[test]
-fn the_last_record_keeps_its_memory_until_the_next_one_unless_it_is_large() {
+fn the_last_record_keeps_its_memory_only_if_it_is_small_or_serves_as_an_anchor() {
     let io = &mut io();
     let (router, dealer, _) = pair(io);
-    for (bytes, left) in [(64 << 10, 4 + (64 << 10)), (3 << 20, 0)] {
+    for (bytes, left, is_anchor) in [(100, 104, false), (3 << 20, 0, false), (64 << 10, 4, true)] {
         io.send(dealer, None, b"head", &[&vec![7; bytes]]).unwrap();
         let mut record = record_of(io, router);
         assert_eq!(io.receive(router, &mut record), Reading::Nothing);
         assert_eq!((record.look().head, record.look().parts.len(), record.look().bytes), (&b""[..], 0, 0));
-        assert_eq!(record.rest(), left);
+        assert_eq!((record.rest(), io.shared.has_excess()), (left, is_anchor));
     }
+    io.shared.trim();
+    assert!(!io.shared.has_excess());
 }
 
 #[test]

@@ -59,8 +59,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "pack-reorder",
         file: "flow/queue.rs",
-        text: "self.entries.push_back(Entry::new(",
-        by: "if PLANTED { self.entries.make_contiguous().reverse(); } self.entries.push_back(Entry::new(",
+        text: "self.entries.push_back(entry);",
+        by: "if PLANTED { self.entries.make_contiguous().reverse(); } self.entries.push_back(entry);",
     },
     // A large record overtakes an open pack.
     Plant {

@@ -228,6 +228,12 @@ impl From<&[u8]> for Message {
     }
 }
 
+impl AsRef<[u8]> for Message {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl Deref for Message {
     type Target = [u8];
 

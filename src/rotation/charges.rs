@@ -1,0 +1,135 @@
+//! Charges the records and the time of a rotation to their peers, and reads the clock when the meter asks for that.
+
+use std::time::Duration;
+
+use super::lane::Stop;
+use super::meter::{Measured, Meter};
+use super::peer::Cost;
+use super::serve::peer_mut;
+use super::{AccountKey, Load, Rotation};
+use crate::clock::RealTime;
+
+impl<R> Rotation<R> {
+    /// Takes a reading of the clock beside the steps, because the caller has done other work.
+    pub(crate) fn note_time(&mut self, now: RealTime) {
+        self.charge_time(now);
+    }
+
+    /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
+    /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
+    /// charges no time yet.
+    #[inline]
+    pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
+        if let Some(key) = self.lent.take() {
+            self.remove_lent(key);
+        }
+        self.reads_min = self.reads_min.saturating_sub(1);
+        self.step(now);
+    }
+
+    /// Ends one step within a pack. [`done`](Self::done) ends the last one.
+    #[inline]
+    pub(crate) fn step(&mut self, now: impl FnOnce() -> RealTime) {
+        let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
+        // A lane's service ends with a clock reading, so that no peer is charged for another lane.
+        if wants_reading || !self.is_serving() && self.has_unmeasured() {
+            self.charge_time(now());
+        }
+    }
+
+    /// Ends the service of a lane. If steps are left without a clock reading, reads the clock now, so that no
+    /// peer of the next lane is charged for them.
+    #[inline]
+    pub(crate) fn leave(&mut self, now: impl FnOnce() -> RealTime) {
+        if self.meter.has_steps() && self.has_unmeasured() {
+            self.charge_time(now());
+        }
+    }
+
+    /// Returns the last reading of the clock.
+    #[inline]
+    pub(crate) fn now(&self) -> RealTime {
+        self.meter.now()
+    }
+
+    /// Charges a record that is about to be handled.
+    #[inline(always)]
+    pub(super) fn charge_record(&mut self, key: AccountKey, bytes: u64) {
+        self.charge(key, Load::of_one(bytes), |meter, stride| meter.step_handled(key, bytes, stride));
+    }
+
+    /// Charges records. `step` gets their peer's stride, and tells the meter.
+    #[inline(always)]
+    fn charge(&mut self, key: AccountKey, load: Load, step: impl FnOnce(&mut Meter, u8) -> bool) {
+        let Some(peer) = peer_mut(&mut self.peers, key) else { return };
+        self.metered = Some(step(&mut self.meter, peer.stride));
+        self.report.records += load.records;
+        self.report.bytes += load.bytes;
+        peer.counters.served += u64::from(load.records);
+        peer.counters.bytes += load.bytes;
+        if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Records(load)) {
+            self.stop_spent(key.index(), cap);
+        }
+    }
+
+    fn charge_time(&mut self, now: RealTime) {
+        if self.meter.has_earlier_payers() {
+            self.charge_earlier_payers(now);
+        }
+        let (payer, reading) = (self.meter.payer(), self.meter.measure(now));
+        self.meter.begin(now);
+        self.pay(payer, reading);
+        if self.meter.now() >= self.turn_end && self.reads_min == 0 {
+            self.stop(Stop::TurnTime);
+        }
+    }
+
+    #[inline(never)]
+    fn charge_earlier_payers(&mut self, now: RealTime) {
+        let reading = self.meter.measure(now);
+        // If only the last step was measured, the others count as fast. The next record of each is measured to check that.
+        let reading = if reading.is_of_last { Measured { each: 0, stride: 1, ..reading } } else { reading };
+        while let Some(payer) = self.meter.take_earlier_payer() {
+            self.pay(payer, reading);
+        }
+    }
+
+    #[inline(always)]
+    fn pay(&mut self, (key, steps): (AccountKey, u8), reading: Measured) {
+        let Some(peer) = peer_mut(&mut self.peers, key) else { return };
+        peer.stride = reading.stride;
+        let time = Cost::Time { nanos: reading.each * u64::from(steps), most: self.nanos.0 };
+        if let Some(cap) = peer.charge(self.number, &self.caps, time) {
+            self.stop_spent(key.index(), cap);
+        }
+    }
+
+    /// Returns whether a record has not been measured, or another lane waits to be served or read.
+    #[inline]
+    fn has_unmeasured(&self) -> bool {
+        self.meter.payer().1 > 0 || self.ready.head().is_some()
+    }
+
+    /// Counts records that came through no lane, and charges the time until `now` to no peer. The rotation still serves at
+    /// least one lane.
+    pub(crate) fn charge_nobody(&mut self, load: Load, now: RealTime) {
+        (self.report.records, self.report.bytes) =
+            (self.report.records + load.records, self.report.bytes + load.bytes);
+        self.meter.begin(now);
+        self.turn_end = self.turn_end.max(self.meter.now().plus(Duration::from_nanos(1)));
+    }
+
+    #[inline]
+    pub(crate) fn charge_run(&mut self, key: AccountKey, run: Load) {
+        self.charge(key, run, |meter, stride| meter.step_run(key, run.records as u8, stride));
+    }
+
+    /// Charges a record that was put together from pieces, so that the byte cap bounds what the host gets.
+    pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
+        let spent = peer_mut(&mut self.peers, key)
+            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));
+        if let Some(cap) = spent {
+            self.stop_spent(key.index(), cap);
+        }
+    }
+}
