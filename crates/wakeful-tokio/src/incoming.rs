@@ -137,6 +137,7 @@ impl<T> Incoming<T> {
 }
 
 /// Lets the senders go on if the queue allows it, and tells a drain that waits for the queue.
+#[inline]
 fn note_room(State { engine, host }: &mut State) {
     host.resume_after_take(engine);
     if host.stopped.is_some() {

@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::task::Waker;
 use std::thread::{self, ThreadId};
 
-use crate::queue::Wakeups;
 use crate::state::State;
 
 type Job = Box<dyn FnOnce(&mut State) + Send>;
@@ -29,6 +28,7 @@ impl Lock {
     }
 
     /// Takes the lock. Returns `None` within a user's closure, which has it already.
+    #[inline]
     pub(crate) fn lock_unless_lent(&self) -> Option<Locked<'_>> {
         let state = match self.state.try_lock() {
             Ok(state) => state,
@@ -41,9 +41,10 @@ impl Lock {
                 whole(&self.state)
             }
         };
-        Some(Locked { state, wakeups: WakeOnDrop(Wakeups::new()) })
+        Some(Locked(Some(state)))
     }
 
+    #[inline]
     pub(crate) fn lock(&self) -> Locked<'_> {
         self.lock_unless_lent()
             .expect("within `Handle::with` or a handler of sessions, use its argument for calls")
@@ -82,40 +83,37 @@ impl Drop for Lent<'_> {
 }
 
 /// The locked state. It wakes tasks only after it has freed the lock, so that none of them runs into it.
-pub(crate) struct Locked<'a> {
-    // The fields are dropped in this order.
-    state: MutexGuard<'a, State>,
-    wakeups: WakeOnDrop,
-}
+pub(crate) struct Locked<'a>(Option<MutexGuard<'a, State>>);
 
-struct WakeOnDrop(Wakeups);
+const IS_HELD: &str = "only the drop frees the lock";
 
 impl Deref for Locked<'_> {
     type Target = State;
 
+    #[inline]
     fn deref(&self) -> &State {
-        &self.state
+        self.0.as_ref().expect(IS_HELD)
     }
 }
 
 impl DerefMut for Locked<'_> {
+    #[inline]
     fn deref_mut(&mut self) -> &mut State {
-        &mut self.state
+        self.0.as_mut().expect(IS_HELD)
     }
 }
 
 impl Drop for Locked<'_> {
+    #[inline]
     fn drop(&mut self) {
-        if !self.state.host.wakeups.is_empty() {
-            mem::swap(&mut self.wakeups.0, &mut self.state.host.wakeups);
+        if let Some(state) = self.0.take_if(|state| !state.host.wakeups.is_empty()) {
+            free_and_wake(state);
         }
     }
 }
 
-impl Drop for WakeOnDrop {
-    fn drop(&mut self) {
-        if !self.0.is_empty() {
-            self.0.drain(..).for_each(Waker::wake);
-        }
-    }
+fn free_and_wake(mut state: MutexGuard<'_, State>) {
+    let wakeups = mem::take(&mut state.host.wakeups);
+    drop(state);
+    wakeups.into_iter().for_each(Waker::wake);
 }

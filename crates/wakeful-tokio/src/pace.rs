@@ -24,6 +24,7 @@ impl Pace {
     }
 
     /// Charges the task for one step. After the end of a slice, the task yields at its next step.
+    #[inline]
     pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) {
         step.made_progress();
         let now = clock::now();

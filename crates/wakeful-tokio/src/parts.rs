@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::{Deref, Index};
 
 use smallvec::SmallVec;
+use wakeful::Parts;
 
 /// The parts of a received record. All their bytes share one allocation.
 ///
@@ -30,16 +31,29 @@ impl OwnedParts {
         Self { bytes, ends }
     }
 
+    /// Does the same for a record as the engine shows it.
+    #[inline]
+    pub(crate) fn of(parts: Parts<'_>) -> Self {
+        match parts.get(0).filter(|_| parts.len() == 1) {
+            Some(only) => {
+                Self { bytes: only.to_vec(), ends: SmallVec::from_buf_and_len([0, only.len(), 0, 0, 0], 2) }
+            }
+            None => Self::copy(&[], parts.iter()),
+        }
+    }
+
     pub(crate) fn topic(&self) -> &[u8] {
         &self.bytes[..self.ends[0]]
     }
 
     /// Returns the bytes that count towards the bound of a queue.
+    #[inline]
     pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns the number of parts, 0 to 255.
+    #[inline]
     pub fn len(&self) -> usize {
         self.ends.len() - 1
     }
@@ -74,6 +88,7 @@ impl OwnedParts {
 impl Index<usize> for OwnedParts {
     type Output = [u8];
 
+    #[inline]
     fn index(&self, index: usize) -> &[u8] {
         assert!(index < self.len(), "there is no part {index} among {}", self.len());
         &self.bytes[self.ends[index]..self.ends[index + 1]]

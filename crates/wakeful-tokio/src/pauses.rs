@@ -43,6 +43,7 @@ impl Pauses {
 
 impl Dispatcher {
     /// Pauses the registration of a peer if its call has filled the queue.
+    #[inline]
     pub(crate) fn pause_if_full(&mut self, place: Place, peer: &Peer, outbox: &mut Outbox<'_>) {
         if !self.level(place).is_full {
             return;
@@ -61,6 +62,7 @@ impl Dispatcher {
     }
 
     /// Ends the pauses whose queues are at most half full.
+    #[inline]
     pub(crate) fn resume_after_take(&mut self, engine: &mut Engine) {
         self.resume_if(engine, |host, _, place, _| host.level(place).is_half_empty);
     }
@@ -82,6 +84,7 @@ impl Dispatcher {
         });
     }
 
+    #[inline]
     fn resume_if(
         &mut self,
         engine: &mut Engine,

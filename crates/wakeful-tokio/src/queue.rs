@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::{ChannelName, Confirmation, MeshName, Outbox, Peer};
+use wakeful::{ChannelName, Confirmation, ConnectionId, MeshName, Outbox, Peer, TopologyName};
 
 use crate::clock;
 
@@ -127,6 +127,7 @@ impl<T> Queue<T> {
         self.streams.insert(None)
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, entry: Entry<T>, wakeups: &mut Wakeups) {
         if self.records.is_empty() {
             self.wake(wakeups);
@@ -136,6 +137,7 @@ impl<T> Queue<T> {
         self.records.push_back(entry);
     }
 
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Entry<T>> {
         let entry = self.records.pop_front()?;
         self.bytes -= entry.bytes;
@@ -192,11 +194,13 @@ pub(crate) struct Queues<T> {
     pub(crate) all: Vec<Queue<T>>,
     channels: BTreeMap<Box<str>, usize>,
     nodes: BTreeMap<Box<str>, usize>,
+    /// The last connection of ClientServer that brought a call, and its queue.
+    last: Option<(ConnectionId, usize)>,
 }
 
 impl<T> Queues<T> {
     pub(crate) fn new(kind: Option<&'static str>, bounds: Bounds) -> Self {
-        Self { kind, bounds, all: Vec::new(), channels: BTreeMap::new(), nodes: BTreeMap::new() }
+        Self { kind, bounds, all: Vec::new(), channels: BTreeMap::new(), nodes: BTreeMap::new(), last: None }
     }
 
     /// Returns the place of a queue in `all`, and adds the queue if it is new.
@@ -227,8 +231,15 @@ impl<T> Queues<T> {
     }
 
     /// Returns the place of the queue for a call of a peer.
+    #[inline]
     pub(crate) fn of(&mut self, peer: &Peer, channel: Option<&str>) -> usize {
-        self.index(channel.unwrap_or_else(|| peer.topology().as_str()), channel.is_none())
+        if let Some((_, index)) = self.last.filter(|(connection, _)| *connection == peer.connection()) {
+            return index;
+        }
+        let index = self.index(channel.unwrap_or_else(|| peer.topology().as_str()), channel.is_none());
+        self.last =
+            matches!(peer.topology(), TopologyName::ClientServer(_)).then(|| (peer.connection(), index));
+        index
     }
 
     pub(crate) fn has_stream(&self, channel: &str) -> bool {

@@ -189,7 +189,7 @@ impl Dispatcher {
             Some(Call::Cancelled) => drop(self.calls.remove(&request)),
             Some(call) => {
                 let result = match outcome {
-                    Completion::Reply(parts) => Ok(OwnedParts::copy(&[], parts.iter())),
+                    Completion::Reply(parts) => Ok(OwnedParts::of(parts)),
                     Completion::Declined(reason) => Err(RequestError::Declined(reason)),
                     Completion::Unanswered(why) => Err(RequestError::Unanswered(why)),
                     _ => Err(RequestError::Declined(DeclineReason::ProtocolError)),
@@ -244,7 +244,7 @@ impl Host for Dispatcher {
                     return;
                 }
                 let responder = Responder { caller, token: Some(token.claim()), handle: None };
-                let parts = OwnedParts::copy(&[], parts.iter());
+                let parts = OwnedParts::of(parts);
                 let bytes = parts.size();
                 queue.push(
                     Entry::new(Request { peer: peer.clone(), parts, responder }, bytes),
@@ -254,7 +254,7 @@ impl Host for Dispatcher {
             }
             Event::Message { peer, channel, parts } => {
                 self.news.records += 1;
-                let (index, parts) = (self.messages.of(peer, channel), OwnedParts::copy(&[], parts.iter()));
+                let (index, parts) = (self.messages.of(peer, channel), OwnedParts::of(parts));
                 let queue = &mut self.messages.all[index];
                 if queue.streams.is_empty() {
                     queue.make_room(queue.bounds.with_reserve(), outbox);
