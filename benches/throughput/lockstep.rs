@@ -1,11 +1,15 @@
 //! A client and a server that take turns on one thread. Before each turn, libzmq gets time to deliver everything.
 //! So a step does nearly the same work on any machine, and its cost can be counted.
 
+use std::hint::black_box;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Config, Engine, Event, Packet, SessionEvent};
-use wakeful_benchkit::engine::{PATIENCE, builder, channel, dial, engine, listen, step};
+use wakeful::{
+    ChannelName, Config, Engine, Event, IoError, Packet, SessionDialler, SessionEvent, SessionId, Transport,
+    host_fn,
+};
+use wakeful_benchkit::engine::{PATIENCE, builder, channel, dial, listen, step};
 use wakeful_benchkit::options::{full_or, option};
 use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
@@ -14,15 +18,40 @@ const RECORD: &[&[u8]] = &[&[7; 64]];
 /// A burst fits into the smallest window.
 const BURST: usize = 256;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Burst,
+    Deferred,
+    Single,
+    Trip,
+    Session,
+    Pushes,
+    Idle,
+}
+
+/// Each work with its name on the command line, and its label.
+const WORKS: [(Work, &str, &str); 7] = [
+    (Work::Burst, "burst", "messages in bursts"),
+    (Work::Deferred, "deferred", "messages with deferred flushing"),
+    (Work::Single, "single", "single messages"),
+    (Work::Trip, "trip", "round trips"),
+    (Work::Session, "session", "round trips of a session"),
+    (Work::Pushes, "pushes", "pushes to a session"),
+    (Work::Idle, "idle", "idle turns"),
+];
+
 struct Pair {
     client: Engine,
     server: Engine,
     channel: ChannelName,
-    settle: Duration,
+    /// The session of the client, and that of the server.
+    sessions: [Option<SessionId>; 2],
+    /// The time that libzmq gets.
+    settle: Option<Duration>,
 }
 
 impl Pair {
-    fn new(work: &str) -> Self {
+    fn new(work: Work) -> Self {
         // Under valgrind the default time caps would end shares early.
         let config = Config {
             share_time_max: Duration::from_millis(10),
@@ -31,67 +60,106 @@ impl Pair {
             ..Config::default()
         };
         let [mut client, mut server] = [config.clone(), config]
-            .map(|config| builder(config).deferred_flush(work == "deferred").build().unwrap());
-        dial(&mut client, "client", &listen(&mut server));
-        let settle = Duration::from_micros(option("--settle-micros").unwrap_or(200));
-        let (begin, mut ready) = (Instant::now(), 0);
+            .map(|config| builder(config).deferred_flush(work == Work::Deferred).build().unwrap());
+        if matches!(work, Work::Session | Work::Pushes) {
+            let endpoint = session::listen(&mut server, "tcp").parse().unwrap();
+            client.dial_session(SessionDialler::new(channel(), endpoint)).unwrap();
+        } else {
+            dial(&mut client, "client", &listen(&mut server));
+        }
+        let (begin, mut ready, mut sessions) = (Instant::now(), 0, [None; 2]);
         while ready < 2 {
-            for engine in [&mut client, &mut server] {
-                step(engine, settle, |event, _| ready += usize::from(matches!(event, Event::Ready { .. })));
+            for (engine, own) in [&mut client, &mut server].into_iter().zip(&mut sessions) {
+                step(engine, Duration::from_millis(1), |event, _| match event {
+                    Event::Ready { .. } => ready += 1,
+                    Event::Session(SessionEvent::Opened { session, .. }) => {
+                        (ready, *own) = (ready + 1, Some(session.id()));
+                    }
+                    _ => {}
+                });
             }
             assert!(begin.elapsed() < PATIENCE, "the pair is not ready in time");
         }
-        Self { client, server, channel: channel(), settle }
+        let settle = (client.transport() == Transport::Libzmq)
+            .then(|| Duration::from_micros(option("--settle-micros").unwrap_or(200)));
+        Self { client, server, channel: channel(), sessions, settle }
     }
 
-    /// Does one step of this work. Returns how many messages or round trips that was.
-    fn step(&mut self, work: &str) -> usize {
-        match work {
-            "burst" => {
-                let mut outbox = self.client.outbox();
-                (0..BURST).for_each(|_| outbox.send(&self.channel, RECORD).unwrap());
+    /// Does one step of this work. Returns how many messages, round trips or turns that was.
+    fn step(&mut self, work: Work) -> usize {
+        let Self { client, server, channel, sessions: [dialled, accepted], settle } = self;
+        let packet = || Packet::new("echo", RECORD[0]);
+        let (there, back) = match work {
+            Work::Burst => (burst(client, channel), 0),
+            Work::Deferred => {
+                (0..BURST).for_each(|_| client.send(&*channel, RECORD).unwrap());
+                client.flush();
+                (BURST, 0)
             }
-            "deferred" => {
-                (0..BURST).for_each(|_| self.client.send(&self.channel, RECORD).unwrap());
-                self.client.flush();
+            Work::Single => client.send(&*channel, RECORD).map(|()| (1, 0)).unwrap(),
+            Work::Trip => client.request(&*channel, RECORD, PATIENCE).map(|_| (1, 1)).unwrap(),
+            Work::Session => {
+                client.session_request(dialled.unwrap(), packet(), PATIENCE).map(|_| (1, 1)).unwrap()
             }
-            "single" => self.client.send(&self.channel, RECORD).unwrap(),
-            "trip" => _ = self.client.request(&self.channel, RECORD, PATIENCE).unwrap(),
-            _ => panic!("no such work: {work}"),
+            Work::Pushes => {
+                server.push(accepted.unwrap(), packet()).unwrap();
+                server.push_many(*accepted, packet()).unwrap();
+                (0, 2)
+            }
+            Work::Idle => return turn(server, &mut 0).map(|()| 1).unwrap(),
+        };
+        receive(server, *settle, there);
+        receive(client, *settle, back);
+        there.max(back)
+    }
+}
+
+#[inline(never)]
+fn burst(client: &mut Engine, channel: &ChannelName) -> usize {
+    let mut outbox = client.outbox();
+    (0..BURST).for_each(|_| outbox.send(channel, &[black_box(RECORD[0])]).unwrap());
+    BURST
+}
+
+/// Runs the README's loop until `count` records are handled. Without any, it runs one turn.
+fn receive(engine: &mut Engine, settle: Option<Duration>, mut count: usize) {
+    settle.into_iter().for_each(thread::sleep);
+    loop {
+        if count > 0 {
+            engine.wait(None).unwrap();
         }
-        let count = if matches!(work, "burst" | "deferred") { BURST } else { 1 };
-        receive(&mut self.server, self.settle, count);
-        receive(&mut self.client, self.settle, usize::from(work == "trip"));
-        count
+        turn(engine, &mut count).unwrap();
+        if count == 0 {
+            return;
+        }
     }
 }
 
-/// Runs a host's loop until `count` records are handled and no work is left.
-fn receive(engine: &mut Engine, settle: Duration, mut count: usize) {
-    thread::sleep(settle);
-    let (begin, mut work_left) = (Instant::now(), count == 0);
-    while count > 0 || work_left {
-        work_left =
-            step(engine, if work_left { Duration::ZERO } else { PATIENCE }, |event, outbox| match event {
-                Event::Message { .. }
-                | Event::Completed { .. }
-                | Event::Session(SessionEvent::Message { .. } | SessionEvent::Completed { .. }) => count -= 1,
-                Event::Request { token, .. } => {
-                    outbox.reply(token, RECORD).unwrap();
-                    count -= 1;
-                }
-                Event::Session(SessionEvent::Request { packet, token, .. }) => {
-                    outbox.session_reply(token, packet).unwrap();
-                    count -= 1;
-                }
-                _ => {}
-            });
-        assert!(begin.elapsed() < PATIENCE, "{count} records did not come");
-    }
+/// Runs a turn that answers requests, and counts the records down.
+fn turn(engine: &mut Engine, count: &mut usize) -> Result<(), IoError> {
+    let mut host = host_fn(|event, outbox| match event {
+        Event::Message { .. }
+        | Event::Completed { .. }
+        | Event::Session(SessionEvent::Message { .. } | SessionEvent::Completed { .. }) => *count -= 1,
+        Event::Request { token, .. } => {
+            outbox.reply(token, RECORD).unwrap();
+            *count -= 1;
+        }
+        Event::Session(SessionEvent::Request { packet, token, .. }) => {
+            outbox.session_reply(token, packet).unwrap();
+            *count -= 1;
+        }
+        Event::Lost { .. } | Event::Session(SessionEvent::Closed { .. }) => {
+            panic!("the connection has ended")
+        }
+        _ => {}
+    });
+    engine.turn(&mut host).polled()
 }
 
-/// Runs the steps that `.ci/budgets` counts, and prints the number of messages or round trips.
-pub fn run(work: &str, steps: usize) {
+/// Runs the steps that `.ci/budgets` counts, and prints the number of messages, round trips or turns.
+pub fn run(name: &str, steps: usize) {
+    let work = WORKS.iter().find(|it| it.1 == name).unwrap_or_else(|| panic!("no such work: {name}")).0;
     let mut pair = Pair::new(work);
     println!("{}", (0..steps).map(|_| pair.step(work)).sum::<usize>());
     // The work of closing depends on timing.
@@ -100,34 +168,12 @@ pub fn run(work: &str, steps: usize) {
 
 pub fn print_allocations() {
     table("allocations", &["64 B, both ends together", "counted", "Rust allocations"], || {
-        for (work, label) in
-            [("burst", "messages in bursts"), ("single", "single messages"), ("trip", "round trips")]
-        {
-            let mut pair = Pair::new(work);
-            count_allocations(label, || pair.step(work));
+        for (work, _, label) in WORKS {
+            let (mut pair, mut count) = (Pair::new(work), 0);
+            let mut run = || count = (0..full_or(500, 5)).map(|_| pair.step(work)).sum::<usize>();
+            run();
+            let allocations = allocation_counter::measure(run).count_total;
+            row(label, [whole(count), whole(allocations)]);
         }
-        let (mut client, mut server, packet) = (engine(), engine(), Packet::new("echo", RECORD[0]));
-        let dialled = session::dial(&mut client, &session::listen(&mut server, "tcp"));
-        let accepted = session::await_opened(&mut server, 1)[0];
-        count_allocations("round trips of a session", || {
-            client.outbox().session_request(dialled, packet, PATIENCE).unwrap();
-            receive(&mut server, Duration::ZERO, 1);
-            receive(&mut client, Duration::ZERO, 1);
-            1
-        });
-        count_allocations("pushes to a session", || {
-            server.outbox().push(accepted, packet).unwrap();
-            server.outbox().push_many([accepted], packet).unwrap();
-            receive(&mut client, Duration::ZERO, 2);
-            2
-        });
     });
-}
-
-fn count_allocations(label: &str, mut step: impl FnMut() -> usize) {
-    let (mut count, steps) = (0, full_or(500, 5));
-    let mut run = || count = (0..steps).map(|_| step()).sum::<usize>();
-    run();
-    let allocations = allocation_counter::measure(run).count_total;
-    row(label, [whole(count), whole(allocations)]);
 }

@@ -6,6 +6,7 @@ mod crowd;
 use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
+use wakeful_benchkit::tcp::Tcp;
 
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
 use wakeful::{Config, Engine, Tls, Transport};
@@ -24,7 +25,8 @@ const TLS: Contest = Contest {
     rounds: 5,
     columns: &[
         Column("wakeful", "wakeful", &[&Secured(None), &Secured(Some(16 << 20))]),
-        Column("rustls", "bare rustls", &[&Bare(0), &Bare(256 << 10)]),
+        Column("rustls", "bare rustls", &[&Bare(0, Tcp::Blocking), &Bare(256 << 10, Tcp::Blocking)]),
+        Column("polled", "rustls with a poller", &[&Bare(0, Tcp::Polled)]),
     ],
     rows: &[
         Row("trip", "round trip, two cores", TRIP, P50),
@@ -92,8 +94,8 @@ impl Library for Secured {
     }
 }
 
-/// rustls on blocking sockets, without framing. It reads the socket by itself, or through a buffer of this size.
-struct Bare(usize);
+/// rustls without framing, on a socket that waits as this one does. It reads the socket by itself, or through a buffer of this size.
+struct Bare(usize, Tcp);
 
 struct Link(Connection, BufReader<TcpStream>);
 
@@ -141,15 +143,20 @@ impl Link {
 }
 
 impl Library for Bare {
+    fn supports(&self, job: Job) -> bool {
+        self.1 == Tcp::Blocking || job.has_requests()
+    }
     fn serve(&self, job: Job, mut sink: Sink) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         announce([with_authority(&format!("tcp://{}", listener.local_addr().unwrap()))]);
         let connection = ServerConnection::new(USUAL.1.listener()).unwrap();
         let (mut link, mut record) =
             (self.link(connection.into(), listener.accept().unwrap().0), job.payload());
+        let mut wait = self.1.waiter(job, link.1.get_ref());
         while link.read(&mut record).is_some() {
             if job.has_requests() {
                 link.write(&record);
+                wait();
             } else {
                 sink.take(&record);
             }
@@ -170,8 +177,11 @@ impl Library for Bare {
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let (mut link, mut record) = (self.dial(endpoint), job.payload());
+        let mut wait = self.1.waiter(job, link.1.get_ref());
         while trips.due().is_some() {
-            link.write(&record).and_then(|()| link.read(&mut record)).unwrap();
+            link.write(&record).unwrap();
+            wait();
+            link.read(&mut record).unwrap();
             trips.replied();
         }
     }

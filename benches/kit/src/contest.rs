@@ -89,8 +89,11 @@ impl Contest<'_> {
         let (job, mut entrants) = (self.rows[row].2, Vec::new());
         for &column in columns {
             let settings = self.columns[column].2.iter().enumerate();
-            let able =
-                settings.filter(|(_, library)| library.supports(job) && (library.can_spin() || !job.spins));
+            let able = settings.filter(|(_, library)| {
+                library.supports(job)
+                    && (library.can_spin() || !job.spins)
+                    && (library.has_ipc() || !job.is_ipc)
+            });
             entrants.extend(able.map(|(setting, _)| Entrant { column, setting, runs: Vec::new() }));
         }
         let count = entrants.len();

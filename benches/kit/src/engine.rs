@@ -144,13 +144,13 @@ impl Wakeful {
         .unwrap()
     }
 
-    fn listen(self, engine: &mut Engine, names: Names) -> BindEndpoint {
+    fn listen(self, job: Job, engine: &mut Engine, names: Names) -> BindEndpoint {
         if self == Self::RouteMesh {
             let lanes = Lanes { application: any_port(), completion: any_port() };
             let node = MeshNode::new(names.mesh, names.server).listen(lanes);
             return engine.join(node).unwrap().unwrap().application;
         }
-        let server = Server::new(names.channel, names.server, any_port());
+        let server = Server::new(names.channel, names.server, job.bind().parse().unwrap());
         engine.serve(if self == Self::Curve { server.keys(keys()) } else { server }).unwrap()
     }
 
@@ -178,9 +178,15 @@ impl Library for Wakeful {
         true
     }
 
+    fn has_ipc(&self) -> bool {
+        true
+    }
+
     fn serve(&self, job: Job, sink: Sink) {
         let mut engine = self.engine(job);
-        announce((0..job.sockets()).map(|socket| self.listen(&mut engine, Names::of(socket)).to_string()));
+        announce(
+            (0..job.sockets()).map(|socket| self.listen(job, &mut engine, Names::of(socket)).to_string()),
+        );
         serve(&mut engine, sink);
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::options::{full_or, option};
 use crate::process::{say, say_numbers};
-use crate::system::{monotonic, spin};
+use crate::system::{World, monotonic, spin};
 use crate::table::percentile;
 
 /// The first byte of a quiet peer's record. The time of sending follows.
@@ -22,6 +22,11 @@ pub trait Library {
 
     /// Returns whether it can do a job in which both ends spin.
     fn can_spin(&self) -> bool {
+        false
+    }
+
+    /// Returns whether it listens where [`Job::bind`] says.
+    fn has_ipc(&self) -> bool {
         false
     }
 
@@ -55,6 +60,7 @@ pub enum Traffic {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the choices are independent")]
 pub struct Job {
     pub traffic: Traffic,
     pub bytes: usize,
@@ -64,6 +70,10 @@ pub struct Job {
     pub is_pinned: bool,
     /// Both ends poll without sleeping.
     pub spins: bool,
+    /// The ends meet at a Unix socket.
+    pub is_ipc: bool,
+    /// Before each request, the asker spends so long on work that clears the processor's caches.
+    pub own_work: Duration,
     /// wakeful defers its flushes. The other libraries send as they always do.
     pub is_deferred: bool,
     /// The measured time. A third as much passes before it, to warm up.
@@ -78,6 +88,8 @@ impl Job {
             cost: Duration::ZERO,
             is_pinned: false,
             spins: false,
+            is_ipc: false,
+            own_work: Duration::ZERO,
             is_deferred: false,
             millis: 1_000,
         }
@@ -85,6 +97,15 @@ impl Job {
 
     pub fn has_requests(self) -> bool {
         matches!(self.traffic, Traffic::Closed(_) | Traffic::Open(_))
+    }
+
+    /// Returns the endpoint at which a server listens.
+    pub fn bind(self) -> String {
+        if self.is_ipc {
+            format!("ipc://@wakeful-bench-{}", std::process::id())
+        } else {
+            "tcp://127.0.0.1:0".into()
+        }
     }
 
     pub fn sockets(self) -> usize {
@@ -233,16 +254,27 @@ pub struct Trips {
     schedule: Option<(Instant, Instant)>,
     pending: VecDeque<Instant>,
     times: Vec<f64>,
+    world: Option<World>,
 }
 
 impl Trips {
     pub(crate) fn new(job: Job) -> Self {
         let times = Vec::with_capacity(1 << 20);
-        Self { traffic: job.traffic, span: job.span(), schedule: None, pending: VecDeque::new(), times }
+        Self {
+            traffic: job.traffic,
+            span: job.span(),
+            schedule: None,
+            pending: VecDeque::new(),
+            times,
+            world: (!job.own_work.is_zero()).then(|| World::new(job.own_work)),
+        }
     }
 
     /// Returns how many requests have become due, or `None` when the job is done and reported.
     pub fn due(&mut self) -> Option<usize> {
+        if let Some(world) = self.world.as_mut().filter(|_| self.pending.is_empty()) {
+            world.advance();
+        }
         let (now, before) = (Instant::now(), self.pending.len());
         match (&mut self.schedule, self.traffic) {
             (Some((since, _)), _) if now >= *since + self.span && !self.times.is_empty() => {

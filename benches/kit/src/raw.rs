@@ -33,13 +33,17 @@ impl Library for Raw {
         *self == Self::Plain || job.traffic == Traffic::Bursts
     }
 
+    fn has_ipc(&self) -> bool {
+        true
+    }
+
     fn serve(&self, job: Job, mut sink: Sink) {
         let context = zmq::Context::new();
         let routers: Vec<_> = (0..job.sockets()).map(|_| self.socket(&context, zmq::ROUTER)).collect();
         announce(routers.iter().map(|router| {
             // A ROUTER would drop the replies that exceed a limit.
             router.set_sndhwm(0).unwrap();
-            router.bind("tcp://127.0.0.1:*").unwrap();
+            router.bind(&job.bind()).unwrap();
             router.get_last_endpoint().unwrap().unwrap()
         }));
         let mut items: Vec<_> = routers.iter().map(|router| router.as_poll_item(zmq::POLLIN)).collect();

@@ -29,6 +29,29 @@ pub fn spin(cost: Duration) {
     }
 }
 
+/// The memory of a game, which is larger than the processor's caches.
+pub struct World {
+    bytes: Vec<u8>,
+    at: usize,
+    step: Duration,
+}
+
+impl World {
+    pub fn new(step: Duration) -> Self {
+        Self { bytes: vec![1; 128 << 20], at: 0, step }
+    }
+
+    /// Changes one cache line after another, for the time of a step.
+    pub fn advance(&mut self) {
+        const CHUNK: usize = 64 << 10;
+        let begin = Instant::now();
+        while begin.elapsed() < self.step {
+            self.bytes[self.at..][..CHUNK].iter_mut().step_by(64).for_each(|byte| *byte ^= 1);
+            self.at = (self.at + CHUNK) % std::hint::black_box(&self.bytes).len();
+        }
+    }
+}
+
 /// Confines this thread, and those that it starts, to the first allowed processor. Only Linux does so.
 pub fn pin() {
     #[cfg(target_os = "linux")]

@@ -2,7 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -21,14 +22,14 @@ pub enum Tcp {
 
 impl Tcp {
     /// Returns what to call before each read.
-    pub fn waiter(self, job: Job, stream: &TcpStream) -> impl FnMut() + use<> {
+    pub fn waiter<S: AsFd>(self, job: Job, stream: &S) -> impl FnMut() + use<S> {
         let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
         if self == Self::Polled {
             poll.registry()
-                .register(&mut SourceFd(&stream.as_raw_fd()), Token(0), Interest::READABLE)
+                .register(&mut SourceFd(&stream.as_fd().as_raw_fd()), Token(0), Interest::READABLE)
                 .unwrap();
         }
-        let spun = job.spins.then(|| stream.try_clone().unwrap());
+        let spun = job.spins.then(|| stream.as_fd().try_clone_to_owned().unwrap());
         move || {
             if let Some(stream) = &spun {
                 let is_empty =
@@ -56,20 +57,22 @@ impl Library for Tcp {
         *self == Self::Blocking
     }
 
-    fn serve(&self, job: Job, mut sink: Sink) {
+    fn has_ipc(&self) -> bool {
+        true
+    }
+
+    fn serve(&self, job: Job, sink: Sink) {
+        if job.is_ipc {
+            let path = std::env::temp_dir().join(format!("wakeful-bench-{}", std::process::id()));
+            let listener = UnixListener::bind(&path).unwrap();
+            announce([path.display().to_string()]);
+            let stream = listener.accept().unwrap().0;
+            std::fs::remove_file(path).unwrap();
+            return self.serve_on(job, stream, sink);
+        }
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         announce([listener.local_addr().unwrap().to_string()]);
-        let mut stream = without_delay(listener.accept().unwrap().0);
-        let mut buffer = vec![0; job.bytes * if job.has_requests() { 1 } else { job.batch() }];
-        let mut wait = self.waiter(job, &stream);
-        while stream.read_exact(&mut buffer).is_ok() {
-            if job.has_requests() {
-                stream.write_all(&buffer).unwrap();
-                wait();
-            } else {
-                buffer.chunks(job.bytes).for_each(|record| sink.take(record));
-            }
-        }
+        self.serve_on(job, without_delay(listener.accept().unwrap().0), sink);
     }
 
     fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
@@ -83,7 +86,30 @@ impl Library for Tcp {
     }
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
-        let (mut stream, mut record) = (without_delay(TcpStream::connect(endpoint).unwrap()), job.payload());
+        if job.is_ipc {
+            self.ask_on(job, UnixStream::connect(endpoint).unwrap(), trips);
+        } else {
+            self.ask_on(job, without_delay(TcpStream::connect(endpoint).unwrap()), trips);
+        }
+    }
+}
+
+impl Tcp {
+    fn serve_on(self, job: Job, mut stream: impl Read + Write + AsFd, mut sink: Sink) {
+        let mut buffer = vec![0; job.bytes * if job.has_requests() { 1 } else { job.batch() }];
+        let mut wait = self.waiter(job, &stream);
+        while stream.read_exact(&mut buffer).is_ok() {
+            if job.has_requests() {
+                stream.write_all(&buffer).unwrap();
+                wait();
+            } else {
+                buffer.chunks(job.bytes).for_each(|record| sink.take(record));
+            }
+        }
+    }
+
+    fn ask_on(self, job: Job, mut stream: impl Read + Write + AsFd, trips: &mut Trips) {
+        let mut record = job.payload();
         let mut wait = self.waiter(job, &stream);
         while trips.due().is_some() {
             stream.write_all(&record).unwrap();

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use wakeful::{ChannelName, Client, Config, Engine, Server, Transport};
-use wakeful_benchkit::engine::{PATIENCE, any_port, rid};
+use wakeful_benchkit::engine::{PATIENCE,  rid};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 use wakeful_tokio::{Handle, Incoming, Message};
 
@@ -35,11 +35,15 @@ async fn take(messages: Option<Incoming<Message>>, sink: &RefCell<Sink>) {
 }
 
 impl Library for WakefulTokio {
+    fn has_ipc(&self) -> bool {
+        true
+    }
+
     fn serve(&self, job: Job, sink: Sink) {
         run(job, async |handle| {
             let channels: Vec<ChannelName> = (0..job.sockets()).map(channel).collect();
             announce(channels.iter().map(|channel| {
-                let server = Server::new(channel.clone(), rid("server"), any_port());
+                let server = Server::new(channel.clone(), rid("server"), job.bind().parse().unwrap());
                 handle.with(|engine| engine.serve(server)).unwrap().to_string()
             }));
             if job.has_requests() {

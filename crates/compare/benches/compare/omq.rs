@@ -41,12 +41,16 @@ async fn pull(job: Job, socket: Option<&Socket>, sink: &RefCell<Sink>) {
 }
 
 impl Library for Omq {
+    fn has_ipc(&self) -> bool {
+        true
+    }
+
     fn serve(&self, job: Job, sink: Sink) {
         self.run(job, async |open| {
             let kind = if job.has_requests() { SocketType::Rep } else { SocketType::Pull };
             let sockets: Vec<Socket> = (0..job.sockets()).map(|_| open(kind)).collect();
             for socket in &sockets {
-                socket.bind("tcp://127.0.0.1:0").await.unwrap();
+                socket.bind(job.bind().as_str()).await.unwrap();
             }
             announce(sockets.iter().map(|socket| socket.last_bound_endpoint().unwrap().to_string()));
             if job.has_requests() {
