@@ -38,8 +38,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "cursor-reset",
         file: "rotation/serve.rs",
-        text: "        self.ready.start_after(&mut self.lanes, index);\n        let lane = &mut self.lanes[index];\n",
-        by: "if !PLANTED { self.ready.start_after(&mut self.lanes, index); } let lane = &mut self.lanes[index];\n",
+        text: "self.ready.start_behind(lane.link);",
+        by: "if !PLANTED { self.ready.start_behind(lane.link); }",
     },
     // A reply does not end its request.
     Plant {
