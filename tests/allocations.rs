@@ -223,7 +223,7 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
     };
     // A held message keeps its read buffer, so the next read takes another. That must not first happen in the second crowd.
     server.engine.set_pressure(Pressure::Paused);
-    let _early = [2 * PEERS, 2 * PEERS + 1].map(|number| {
+    let _early = [0, 1].map(|number| {
         let (stream, mut held) = (dial(number), 0);
         wait_until("its message", || {
             held += server.engine.turn_at(server.now, &mut host).held;
@@ -232,7 +232,7 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
         stream
     });
     server.engine.set_pressure(Pressure::Running);
-    let [_first, (_second, each)] = [0..PEERS, PEERS..2 * PEERS].map(|crowd| {
+    let [_first, (_second, each)] = [2..PEERS, PEERS..2 * PEERS].map(|crowd| {
         let mut streams = Vec::with_capacity(PEERS);
         let counted = allocation_counter::measure(|| {
             // A crowd at once would leave any amount of spare buffers, up to what an idle engine may keep.
@@ -240,7 +240,7 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
                 streams.push(dial(number));
                 wait_until("its message", || {
                     let _ = server.engine.turn_at(server.now, &mut host);
-                    host.messages > number + 2
+                    host.messages > number
                 });
             }
             // Spare buffers go after two idle seconds.

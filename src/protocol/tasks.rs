@@ -448,7 +448,7 @@ fn survey_chores(core: &mut Core) -> bool {
 #[inline(always)]
 pub(crate) fn survey(core: &mut Core) -> Survey {
     if are_chores_idle(core) {
-        debug_assert!(is_known_in_time(core));
+        debug_assert_eq!(unnoted_due(core), None, "a change was not noted");
     } else {
         survey_chores(core);
     }
@@ -470,11 +470,11 @@ pub(crate) fn has_input(core: &Core) -> bool {
     core.rotation.work_left() || core.loopback.has_work()
 }
 
-/// Returns whether no chore is due before the time that is kept.
-pub(crate) fn is_known_in_time(core: &mut Core) -> bool {
+/// Returns a chore that is due before the time that is kept.
+fn unnoted_due(core: &mut Core) -> Due {
     let mut reader = Reader::new(core, true, None);
     visit(&mut reader);
-    let (due, kept) = (reader.earliest.0, core.schedule.chores.due.map_or(ClockTime::END, |(at, _)| at));
+    let (due, kept) = (reader.due(), core.schedule.chores.due.map_or(ClockTime::END, |(at, _)| at));
     // The time of a closing link is real, and the host's may stand still.
-    kept <= due || core.io.closes_at().is_some()
+    due.filter(|(at, _)| *at < kept && core.io.closes_at().is_none())
 }

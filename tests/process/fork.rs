@@ -137,6 +137,8 @@ const FORKS: usize = 50;
 
 /// Forks in the handler of each message. The child makes its next call at once, within microseconds of its last one.
 pub fn play_in_handler() {
+    // The rest of the turn would make libzmq abort.
+    transport::pin(Transport::Direct);
     let (mut server, mut client) = (Node::new(), Node::new());
     let at = server.serve(Server::new(channel(), rid("server"), any()));
     client.engine.connect(Client::new(channel(), rid("client")).server(at)).unwrap();

@@ -22,7 +22,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/io",
-        "error calls lane poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
+        "error anchor calls lane poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
     ),
     (
         "src/state",

@@ -275,7 +275,11 @@ fn offer<H: Handler>(
         return handler.handle(core, index, walk.record());
     }
     if has_credit {
-        let cost = cost_of_packed(left.bytes, left.records);
+        if connection.window.is_closing {
+    // Its allowance can make the budget short.
+    core.schedule.note_change();
+}
+let cost = cost_of_packed(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
         {
             return refuse(core, index, left, overrun);
