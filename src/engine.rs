@@ -63,6 +63,8 @@ const DROP_STEP: Duration = Duration::from_millis(100);
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
+/// A spin lets other threads run after this time, because its peer may need the same processor.
+const YIELD_AFTER: Duration = Duration::from_micros(50);
 
 impl Engine {
     /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
@@ -364,7 +366,9 @@ impl Engine {
                 self.core.schedule.idle_until = None;
                 return Ok(polled_at);
             }
-            self.core.io.yield_to_threads();
+            if self.core.io.has_threads() || !now.is_within(YIELD_AFTER, begun) {
+                std::thread::yield_now();
+            }
             now = self.core.clock.now();
         }
         if *limit < u64::MAX {
@@ -529,7 +533,8 @@ impl Engine {
     /// Does the same for a call that has just read the clock.
     #[inline]
     fn check_process_at(&mut self, now: RealTime) {
-        if !now.is_within(FORK_TIME_MIN, self.process.1) {
+        // A clock that has not moved may be too coarse to show a fork.
+        if !now.is_within(FORK_TIME_MIN, self.process.1.plus_nanos(1)) {
             let id = process::id();
             if std::mem::replace(&mut self.process, (id, now)).0 != id {
                 self.abandon();

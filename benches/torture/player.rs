@@ -181,8 +181,8 @@ impl Player {
         if let Some((deadline, turns)) = &mut self.deadline {
             assert!(*turns < 2, "two turns have begun after the deadline of the drain");
             // Under a strict budget, the stop may wait until it is overdue.
-let grace = Duration::from_millis(if settings::is_on("--strict-budget") { 500 } else { 0 });
-*turns += u32::from(*deadline + grace < Instant::now());
+            let grace = Duration::from_millis(if settings::is_on("--strict-budget") { 500 } else { 0 });
+            *turns += u32::from(*deadline + grace < Instant::now());
         }
         let report = match self.pace.0.as_str() {
             "step" => self.engine.turn_for(Duration::from_millis(4), &mut self.host),

@@ -229,11 +229,12 @@ impl Pool {
         }
     }
 
-    /// Returns whether records may wait in a read buffer that they hardly fill. One buffer at a time may, which saves a busy
+    /// Returns whether records may wait in a read buffer that they hardly fill. One buffer of the usual size may, which saves a busy
     /// peer's records a copy.
     pub(crate) fn lets_wait(&mut self, buffer: &ReadBuffer) -> bool {
         self.end_waiting();
-        Arc::ptr_eq(self.waiting.get_or_insert_with(|| buffer.clone()), buffer)
+        buffer.len() <= IDLE_BYTES / 2
+            && Arc::ptr_eq(self.waiting.get_or_insert_with(|| buffer.clone()), buffer)
     }
 
     fn end_waiting(&mut self) {
@@ -318,6 +319,16 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::Pool;
+
+    #[test]
+    fn records_may_wait_in_one_read_buffer_at_a_time_and_never_in_a_large_one() {
+        let mut pool = Pool::default();
+        let [large, usual, other] =
+            [9 << 20, 256 << 10, 256 << 10].map(|bytes| pool.take_read(bytes).unwrap());
+        assert_eq!([&large, &usual, &other, &usual].map(|it| pool.lets_wait(it)), [false, true, false, true]);
+        pool.give_back_read(usual);
+        assert!(pool.lets_wait(&other));
+    }
 
     #[test]
     fn buffers_that_were_not_needed_between_two_trims_are_freed() {

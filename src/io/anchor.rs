@@ -1,7 +1,7 @@
 //! Keeps the heap from shrinking between the windows of a stream on libzmq.
 //!
 //! libzmq allocates each frame anew. Flow control lets all frames of a window be free at one moment, and glibc then returns the
-//! end of its heap to the system. Each page of the next window would cost a fault. So the frame that lies furthest up stays
+//! end of its heap to the system. Each page of the next window would cost a fault. So the frame at the highest address stays
 //! allocated for a moment, as the frames in a full queue would.
 
 use std::ops::RangeInclusive;
@@ -23,11 +23,13 @@ impl Anchor {
         FRAME_BYTES.contains(&bytes)
     }
 
-    /// Takes a frame that is no longer needed, if it lies further up. Returns whether it has.
+    /// Takes a frame that is no longer needed, if it has a higher address in the heap. Returns whether it has.
     pub(super) fn offer(&mut self, frame: &mut zmq::Message) -> bool {
-        let lies_below =
-            |kept: &zmq::Message| kept.as_ptr().addr().wrapping_sub(frame.as_ptr().addr()) < HEAP_BYTES;
-        let takes = Self::may_take(frame.len()) && !self.0.as_ref().is_some_and(lies_below);
+        let at = frame.as_ptr().addr();
+        // A frame that is mapped by itself lies far above the heap.
+        let is_better = |kept: usize| if at.abs_diff(kept) < HEAP_BYTES { at > kept } else { at < kept };
+        let takes =
+            Self::may_take(frame.len()) && self.0.as_ref().is_none_or(|kept| is_better(kept.as_ptr().addr()));
         if takes {
             self.0 = Some(std::mem::replace(frame, zmq::Message::new()));
         }

@@ -471,12 +471,10 @@ impl Io {
         }
     }
 
-    /// Lets ZeroMQ's I/O thread run. It may need this processor to bring the input.
+    /// Returns whether ZeroMQ's I/O thread brings the input. It may need this processor for that.
     #[inline]
-    pub(crate) fn yield_to_threads(&self) {
-        if let Lanes::Libzmq(_) = self.lanes {
-            std::thread::yield_now();
-        }
+    pub(crate) fn has_threads(&self) -> bool {
+        matches!(self.lanes, Lanes::Libzmq(_))
     }
 
     /// Returns how many contexts were opened. Each has two threads of ZeroMQ.

@@ -252,6 +252,7 @@ fn sessions(tasks: &mut impl Visit) {
 /// What the turn has queued leaves, and then connections, drains and the engine end.
 #[inline(always)]
 fn ending(tasks: &mut impl Visit) {
+    // As a chore, this also makes a look count as stale if writes were waiting.
     tasks.task(Pace::Writes, flushing::has_waiting, |_| None, flushing::flush_waiting);
     tasks.pass(
         Pace::Usual,
@@ -435,8 +436,11 @@ fn survey_chores(core: &mut Core) -> bool {
     let mut reader = Reader::new(core, true, None);
     visit(&mut reader);
     let (due, is_idle) = (reader.due(), !reader.is_any_ready);
-    // Any record may be the last that an end waits for.
-    let is_ending = core.host.leaving.is_some() || core.ends.has_any() || !core.sessions.drains.is_empty();
+    // Any record may be the last that an end waits for. After a stop, closing lanes have no due time.
+    let is_ending = core.host.leaving.is_some()
+        || !is_running(core)
+        || core.ends.has_any()
+        || !core.sessions.drains.is_empty();
     let until = due.map_or(ClockTime::END, |(at, _)| at).min(now(core).plus(IDLE_TIME_MAX));
     let idle_until = if is_idle && !is_ending { until } else { ClockTime::START };
     core.schedule.chores = Chores { due, idle_until, changes: core.schedule.changes };

@@ -65,7 +65,7 @@ pub(crate) struct FinalAccount {
 #[derive(Clone)]
 pub struct Peer(pub(crate) Arc<PeerFacts>);
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct PeerFacts {
     pub(crate) connection: ConnectionId,
     pub(crate) topology: TopologyName,
@@ -73,7 +73,6 @@ pub(crate) struct PeerFacts {
     pub(crate) generation: Generation,
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) key: Option<PublicKey>,
-    #[cfg_attr(not(feature = "tls"), allow(dead_code))]
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     pub(crate) remote: Option<IpAddr>,
     pub(crate) account: Option<FinalAccount>,
@@ -87,7 +86,19 @@ impl PeerFacts {
 
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        let PeerFacts { connection, topology, rid, generation, endpoint, key, certificate, remote, account } =
+            &*self.0;
+        f.debug_struct("Peer")
+            .field("connection", connection)
+            .field("topology", topology)
+            .field("rid", rid)
+            .field("generation", generation)
+            .field("endpoint", endpoint)
+            .field("key", key)
+            .field("certificate", certificate)
+            .field("remote", remote)
+            .field("account", account)
+            .finish()
     }
 }
 

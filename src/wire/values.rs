@@ -21,7 +21,7 @@ macro_rules! numbered {
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// Returns the variant with this number, if there is one.
-#[inline(always)]
+            #[inline(always)]
             pub(crate) const fn from_number(number: u8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*

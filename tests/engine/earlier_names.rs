@@ -1,4 +1,4 @@
-//! The names of calls that earlier releases had.
+//! The names that earlier releases had.
 
 use wakeful::{
     Client, Endpoint, MeshName, MeshNode, NodeEndpoint, Publisher, PublisherDescriptor, Subscriber,
@@ -6,7 +6,7 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::mesh::{mesh, named, node_descriptor, plain};
-use wakeful_testkit::{Node, any, channel, generation, mute, rid};
+use wakeful_testkit::{Node, any, channel, generation, mute, rid, until_ready};
 
 #[test]
 fn each_earlier_name_still_makes_its_call() {
@@ -28,4 +28,12 @@ fn each_earlier_name_still_makes_its_call() {
     let snapshot = engine.snapshot();
     assert_eq!((snapshot.publishers.len(), snapshot.intents.len()), (1, 4));
     assert!(ports.iter().all(|(_, at)| snapshot.intents.iter().any(|intent| intent.endpoint == *at)));
+}
+
+#[test]
+fn a_peer_prints_under_its_own_name() {
+    let (mut server, at) = Node::server("server");
+    until_ready(&mut [&mut server, &mut Node::new().dialling("client", &at)], 1);
+    let text = format!("{:?}", server.engine.snapshot().connections[0].peer);
+    assert!(text.starts_with("Peer { connection: ") && text.contains(" rid: "), "{text}");
 }

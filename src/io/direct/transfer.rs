@@ -68,6 +68,10 @@ impl Direct {
                     return self.read_on(shared, index, read, into);
                 }
             }
+        } else if link.gap != self.gaps && link.input.bytes().len() >= FULL_BYTES {
+            // The gap may have come just before a spinning wait read these bytes.
+            self.note_filled(shared, index, Filled::Bytes(FULL_BYTES));
+            return self.read_on(shared, index, 0, into);
         }
         let is_plain = link.catch_up_bytes == 0 && !link.is_opening && link.input.unread != Unread::ToTheEnd;
         if is_plain && link.input.hand_over_whole(link.frame_bytes_max, into, &mut shared.pool) {

@@ -276,10 +276,10 @@ fn offer<H: Handler>(
     }
     if has_credit {
         if connection.window.is_closing {
-    // Its allowance can make the budget short.
-    core.schedule.note_change();
-}
-let cost = cost_of_packed(left.bytes, left.records);
+            // Its allowance can make the budget short.
+            core.schedule.note_change();
+        }
+        let cost = cost_of_packed(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
         {
             return refuse(core, index, left, overrun);

@@ -209,7 +209,8 @@ pub(super) fn cut_off(core: &mut Core, key: Key) {
 pub(super) fn end_at_stop(core: &mut Core, key: Key) {
     output::note_step(core, key);
     core.unbudgeted(|core| output::flush(core, key));
-    let written = core.sessions.links.get(key).filter(|link| link.output.is_empty());
+    let written =
+        core.sessions.links.get(key).filter(|link| link.output.is_empty() && core.io.shared.is_strict());
     let until = written.and_then(|link| link.stepped_at).map(|at| at.plus(io::ORDERLY));
     match until.filter(|until| *until > core.watch.moment().now) {
         Some(until) => core.sessions.limits.set(key.index(), (until, key)),

@@ -255,3 +255,14 @@ fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
     let missed = node.engine.snapshot().counters.published_missed;
     assert_eq!(records(&mut [node]) as u64 + missed, 8 * (1 + RECORDS));
 }
+
+#[test]
+fn a_stop_completes_although_pushes_have_just_waited_for_the_budget() {
+    let mut rig = Rig::on(Node::of(hasty(true).build().unwrap()), listener().queue_bytes_max(1 << 20));
+    let clients: Vec<_> = (0..4).map(|_| rig.open()).collect();
+    assert_eq!(rig.node.engine.push_many(clients.iter().map(|it| it.1), Packet::new("m", LARGEST)), Ok(4));
+    settle(&mut [&mut rig.node]);
+    rig.node.engine.stop(&mut rig.node.inbox);
+    assert!(matches!(rig.node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })));
+    assert_eq!(rig.node.engine.next_due(), None);
+}

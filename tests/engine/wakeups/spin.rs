@@ -1,11 +1,12 @@
-//! A wait that polls before it sleeps.
+//! A wait that polls before it sleeps, and one that must not.
 
 use std::thread;
+use std::time::Instant;
 
 use wakeful::{Config, Event, Server, Transport, host_fn};
 use wakeful_testkit::stream::{TCP, ready, run};
 use wakeful_testkit::transport;
-use wakeful_testkit::{Node, any, channel, ms, rid, until, wait_until};
+use wakeful_testkit::{Node, any, channel, ms, rid, until, until_ready, wait_until};
 
 #[test]
 fn a_wait_that_spins_sees_input_and_the_spin_has_a_limit() {
@@ -57,4 +58,23 @@ fn a_spin_that_reads_its_usual_peer_misses_no_record_no_other_peer_and_no_end() 
     });
     clients.join().unwrap();
     assert!(asked.into_iter().eq(sizes().enumerate().map(|(number, bytes)| vec![number as u8; bytes])));
+}
+
+#[test]
+fn after_a_stop_the_turn_that_follows_a_wait_closes_the_overdue_socket() {
+    transport::pin(Transport::Direct);
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::new().dialling("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
+    // The client stands still, so it never closes its end.
+    server.engine.stop(&mut server.inbox);
+    assert!(server.engine.sockets().open > 0);
+    let mut early_wakeups = 0;
+    while server.engine.sockets().open > 0 {
+        let begun = Instant::now();
+        server.engine.wait(Some(ms(3))).unwrap();
+        early_wakeups += usize::from(begun.elapsed() < ms(1));
+        let _ = server.engine.turn(&mut server.inbox);
+    }
+    assert!(early_wakeups < 10, "{early_wakeups}");
 }
