@@ -349,6 +349,7 @@ impl Engine {
     }
 
     /// Polls without sleeping, and takes that time off the `limit` of a wait. Returns when it polled last, if that ends the wait.
+    #[inline(never)]
     fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
         let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
         let (mut now, mut polled_at) = (begun, None);

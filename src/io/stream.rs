@@ -351,7 +351,7 @@ impl Socket {
     }
 
     /// Reads or writes. The system tells of a reset only once, so this notes it.
-    #[inline]
+    #[inline(always)]
     fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
         transfer(|| {
             call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
@@ -433,7 +433,7 @@ fn unix_address(path: &str) -> io::Result<UnixAddr> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn transfer(mut call: impl FnMut() -> io::Result<usize>) -> Option<usize> {
     loop {
         match call().map_err(|error| error.kind()) {

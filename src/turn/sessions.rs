@@ -10,6 +10,7 @@ use crate::protocol::session::frames::Step;
 use crate::protocol::session::scan;
 use crate::protocol::session::{calls, closing, frames, handshake, output, securing};
 use crate::requests::deadlines::Patience;
+use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
@@ -88,15 +89,20 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
         if is_emptied && used == new.len() && !has_rest {
             return emptied(core, key, false);
         }
-        if let Some(link) = (used < new.len()).then(|| core.sessions.links.get_mut(key)).flatten() {
-            link.input.tail(core.io.pool()).extend_from_slice(&new[used..]);
-            has_rest = true;
-        }
-        if used == 0 {
-            core.rotation.note_unknown_sender();
-            step_done(core);
-        }
+        has_rest |= keep_rest(core, key, new, used);
     }
+}
+
+/// Keeps the bytes of a read that are not `used`. Returns whether there are any.
+#[inline(never)]
+fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
+    let link = core.sessions.links.get_mut(key).filter(|_| used < new.len());
+    let has_rest = link.map(|link| link.input.tail(core.io.pool()).extend_from_slice(&new[used..])).is_some();
+    if used == 0 {
+        core.rotation.note_unknown_sender();
+        step_done(core);
+    }
+    has_rest
 }
 
 /// Handles the frames that earlier reads have left. Returns whether bytes are still left.
@@ -170,8 +176,7 @@ fn handle_frames<H: Host + ?Sized>(
         catch_up(core, key);
         let Some(link) = core.sessions.links.get(key) else { return input.len() };
         let Some(session) = session.filter(|_| link.session.is_some()) else {
-            let _ = core.rotation.offer(link.account, (input.len() - used) as u64, true);
-            step_done(core);
+            pass_over(core, link.account, input.len() - used);
             return input.len();
         };
         match session::parse(&input[used..], link.limits.payload_bytes_max) {
@@ -194,6 +199,13 @@ fn handle_frames<H: Host + ?Sized>(
         }
     }
     used
+}
+
+/// Charges bytes that are no longer read as frames.
+#[cold]
+fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
+    let _ = core.rotation.offer(account, bytes as u64, true);
+    step_done(core);
 }
 
 #[inline(always)]

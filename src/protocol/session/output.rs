@@ -2,7 +2,8 @@
 
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::io::{self, Quota};
+use crate::io::{self, Inbound, Quota};
+use crate::rotation::Rotation;
 
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
@@ -304,12 +305,8 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
             }
             break;
         }
-        let written = write(link, None, &mut core.io.shared).unwrap_or_else(|| {
-            // The last input may name the reason, so the reader ends the session.
-            link.input_end = link.input_end.max(InputEnd::Reported);
-            core.rotation.mark(link.lane);
-            link.output.bytes().len()
-        });
+        let written =
+            write(link, None, &mut core.io.shared).unwrap_or_else(|| note_broken(link, &mut core.rotation));
         if written == 0 {
             link.stuck_since.get_or_insert(core.watch.moment().watched);
             if link.stream.has_output() {
@@ -324,6 +321,14 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     {
         note_flushed(core, key);
     }
+}
+
+/// Returns how many bytes a failed write drops. The last input may name the reason, so the reader ends the session.
+#[cold]
+fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>) -> usize {
+    link.input_end = link.input_end.max(InputEnd::Reported);
+    rotation.mark(link.lane);
+    link.output.bytes().len()
 }
 
 /// Follows a flush of a link that is ending, or has been short of room.

@@ -238,12 +238,15 @@ fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
     }
     let mut node = Node::of(hasty(true).build().unwrap());
     node.engine.subscribe(subscriber).unwrap();
-    settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
-    // The numbers of a publisher count from its first record on.
+    // The numbers of a publisher count from the first record that arrives.
     for publisher in &mut publishers {
-        publisher.engine.publish(&ticks(), b"t", &[b"x"]).unwrap();
+        until(&mut [publisher, &mut node], "its first record", |nodes| {
+            nodes[0].engine.publish(&ticks(), b"t", &[b"x"]).unwrap();
+            !published(&nodes[1].events()).is_empty()
+        });
+        settle(&mut [publisher, &mut node]);
+        node.events();
     }
-    settle(&mut publishers.iter_mut().chain([&mut node]).collect::<Vec<_>>());
     for publisher in &mut publishers {
         let mut outbox = publisher.engine.outbox();
         (0..RECORDS).for_each(|_| outbox.publish(&ticks(), b"t", &[b"x"]).unwrap());
@@ -253,7 +256,7 @@ fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
     node.engine.unregister(&Registration::Subscriber(ticks())).unwrap();
     settle(&mut [&mut node]);
     let missed = node.engine.snapshot().counters.published_missed;
-    assert_eq!(records(&mut [node]) as u64 + missed, 8 * (1 + RECORDS));
+    assert_eq!(records(&mut [node]) as u64 + missed, 8 * RECORDS);
 }
 
 #[test]
