@@ -68,8 +68,11 @@ impl Direct {
                     return self.read_on(shared, index, read, into);
                 }
             }
-        } else if link.gap != self.gaps && link.input.bytes().len() >= FULL_BYTES {
-            // The gap may have come just before a spinning wait read these bytes.
+        } else if link.gap != self.gaps
+            && !link.input.is_empty()
+            && (link.input.unread != Unread::Nothing || link.input.bytes().len() >= FULL_BYTES)
+        {
+            // A spinning wait may have read these bytes just before the gap, or just after it.
             self.note_filled(shared, index, Filled::Bytes(FULL_BYTES));
             return self.read_on(shared, index, 0, into);
         }
