@@ -249,8 +249,8 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
                 let _ = server.engine.turn_at(server.now, &mut host);
             }
         });
-        (streams, usize::try_from(counted.bytes_current).unwrap() / PEERS)
+        (streams, counted.bytes_current / i64::try_from(PEERS).unwrap())
     });
     println!("an idle peer takes {each} bytes");
-    assert!(each < 4096, "{each} bytes");
+    assert!((1..4096).contains(&each), "{each} bytes");
 }
