@@ -70,11 +70,12 @@ fn after_a_stop_the_turn_that_follows_a_wait_closes_the_overdue_socket() {
     server.engine.stop(&mut server.inbox);
     assert!(server.engine.sockets().open > 0);
     let mut early_wakeups = 0;
-    while server.engine.sockets().open > 0 {
+    wait_until("the last close", || {
         let begun = Instant::now();
         server.engine.wait(Some(ms(3))).unwrap();
         early_wakeups += usize::from(begun.elapsed() < ms(1));
         let _ = server.engine.turn(&mut server.inbox);
-    }
+        server.engine.sockets().open == 0
+    });
     assert!(early_wakeups < 10, "{early_wakeups}");
 }
