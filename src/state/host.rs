@@ -14,6 +14,8 @@ pub(crate) struct HostStatus {
     pub(crate) pressure: Pressure,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.
     pub(crate) undone: Option<Unfinished>,
+    /// The deadline of the drain that has ended in the stop. The last events may still wait for the host.
+    pub(crate) left_by: Option<ClockTime>,
 }
 
 impl HostStatus {
@@ -23,6 +25,7 @@ impl HostStatus {
         leaving: None,
         pressure: Pressure::Running,
         undone: None,
+        left_by: None,
     };
 
     /// Refuses a change of registrations after the stop.

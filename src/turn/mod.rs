@@ -43,7 +43,7 @@ pub struct Report {
     /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable.
     pub work_left: bool,
     /// Whether the turn went beyond its budget, because a probe, a ping, a verdict, a peer's input or the stop at a drain's
-    /// deadline would otherwise have waited for over 500 ms.
+    /// deadline would otherwise have waited too long: for over 500 ms, or for the stop without a strict budget, at all.
     pub was_overdue: bool,
     /// Set if the system refused to poll. The turn then found new input only on sockets on which the engine
     /// had sent.

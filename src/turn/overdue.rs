@@ -34,13 +34,18 @@ pub(super) fn run<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> bool {
     has_run
 }
 
-/// Completes the stop of a host whose deadline has long passed: its process may be ended soon. Returns whether it has.
+/// Completes the stop of a host whose deadline has passed, up to its last event: its process may be ended soon. Only a strict
+/// budget may put that off. Returns whether it has done so.
 fn stop<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> bool {
-    let Some(leaving) = core.host.leaving.filter(|leaving| is_overdue(core, leaving.until)) else {
+    let left_by = core.host.left_by.filter(|_| !core.events.is_empty());
+    let is_late = |until: &ClockTime| {
+        if core.tuning.strict_budget { is_overdue(core, *until) } else { *until <= core.watch.moment().now }
+    };
+    let Some(until) = core.host.leaving.map(|leaving| leaving.until).or(left_by).filter(is_late) else {
         return false;
     };
     core.unbudgeted(|core| {
-        host_state::stop(core, leaving.until);
+        host_state::stop(core, until);
         host_state::finish_stops(core, core.watch.moment().now);
     });
     intake::take_input(core);

@@ -241,7 +241,7 @@ fn finish(core: &mut Core) {
     core.io.shared.free_spares();
     core.ends.forget_all();
     core.file_descriptors.stop();
-    core.host.leaving = None;
+    core.host.left_by = core.host.leaving.take().map(|leaving| leaving.until);
     if let Some(unfinished) = core.host.undone.take() {
         core.emit(HostEvent::Stopped(unfinished));
     }

@@ -3,13 +3,13 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use wakeful::{OwnedEvent, Report, Transport};
+use wakeful::{OwnedEvent, Report, SessionDialler, Transport};
 use wakeful_testkit::raw::{ACK, Raw, channel_request, probe};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{CHANNEL, Node, arrive, ms, s, settle, transport, wait_until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, s, settle, transport, wait_until};
 
 use super::{crowded, hasty};
-use crate::sessions::kit::{PING, Rig, listener, unless_blocked};
+use crate::sessions::kit::{HI, PING, Rig, endpoint, listener, unless_blocked};
 
 const MANY: usize = 100;
 
@@ -121,4 +121,31 @@ fn no_stop_comes_500_ms_after_the_deadline_of_its_drain() {
     let events = node.events();
     assert_eq!(lost(&events).len(), MANY);
     assert!(matches!(events.last(), Some(OwnedEvent::Stopped { .. })));
+}
+
+#[test]
+fn the_last_events_of_a_drain_come_with_its_deadline_or_under_a_strict_budget_within_500_ms() {
+    for (is_strict, time) in [(false, ms(0)), (true, ms(450))] {
+        let (mut node, mut server) = (Node::of(hasty(is_strict).build().unwrap()), Rig::new());
+        node.engine.dial_session(SessionDialler::new(channel(), endpoint(server.address))).unwrap();
+        let mut rig = Rig { node, address: server.address };
+        let (id, _) = (rig.opened(), server.opened());
+        for _ in 0..10 * MANY {
+            rig.outbox().session_request(id, HI, s(60)).unwrap();
+        }
+        rig.node.engine.drain(rig.node.now + ms(50)).unwrap();
+        drop(server);
+        rig.node.now += ms(50);
+        for _ in 0..if is_strict { 20 } else { 0 } {
+            let _ = rig.node.turn();
+        }
+        let _ = rig.node.pass(time);
+        let events = rig.node.events();
+        assert!(events.len() > 10 * MANY, "{is_strict}: {}", events.len());
+        assert!(
+            matches!(events.last(), Some(OwnedEvent::Stopped { .. })),
+            "{is_strict}: {:?}",
+            events.last()
+        );
+    }
 }
