@@ -27,6 +27,10 @@ impl<T: Copy + Ord> TimerHeap<T> {
         self.heap.first().copied()
     }
 
+    pub(crate) fn get(&self, index: u32) -> Option<T> {
+        self.heap.get(*self.places.get(index as usize)? as usize).map(|(at, _)| *at)
+    }
+
     /// Removes the first entry if its time has come, and returns its index.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<u32> {
         let (_, index) = self.first().filter(|(at, _)| *at <= now)?;

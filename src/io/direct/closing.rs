@@ -168,7 +168,18 @@ impl Direct {
         match port {
             Port::Closed(Some(until)) => self.close_link(shared, index, Linger::Orderly, until, false),
             Port::Closed(None) => self.remove(shared, index),
+            Port::GivenUp if shared.is_strict() => self.end_soon(shared, index),
             Port::Open(_) | Port::GivenUp => self.cut_off(shared, index),
+        }
+    }
+
+    /// Leaves a link to [`Direct::end_overdue`]: at once, or after the time to read if its last bytes have left.
+    fn end_soon(&mut self, shared: &mut Shared, index: u32) {
+        let now = self.clock.now();
+        self.close_link(shared, index, Linger::Orderly, now.plus(ORDERLY), false);
+        if let Some(until) = self.closing.get(index) {
+            let time = if is_finishing(&self.links.all[index]) { Duration::ZERO } else { ORDERLY };
+            self.closing.set(index, until.min(now.plus(time)));
         }
     }
 
@@ -208,6 +219,10 @@ impl Direct {
         {
             *writing = Writing::Shut;
             link.stream_mut().map(Stream::end_writing);
+            // The last bytes may have waited only for the budget, and any input after the close would reset the connection.
+            if let Some(until) = self.closing.get(index).filter(|_| shared.is_strict()) {
+                self.closing.set(index, until.max(self.clock.now().plus(ORDERLY)));
+            }
         }
         match self.discard_input(shared, index) {
             Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.attend(index),
@@ -238,18 +253,14 @@ impl Direct {
         }
     }
 
-    /// Ends the first closing link. If its last bytes have waited only for the budget, its peer gets the time to read them:
-    /// any input after the close would reset the connection.
+    /// Ends the first closing link. If its last bytes have waited only for the budget, its peer gets the time to read them.
     pub(in crate::io) fn end_overdue(&mut self, shared: &mut Shared) {
         let Some((_, index)) = self.closing.first() else { return };
-        let is_finishing =
-            |link: &Link| matches!(link.stage, Stage::Closing { writing: Writing::Finishing, .. });
+
         if shared.is_strict() && is_finishing(&self.links.all[index]) {
             shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
-            match self.links.all.at(index) {
-                Some(link) if is_finishing(link) => self.remove(shared, index),
-                Some(_) => self.closing.set(index, self.clock.now().plus(ORDERLY)),
-                None => {}
+            if self.links.all.at(index).is_some_and(is_finishing) {
+                self.remove(shared, index);
             }
         } else {
             self.cut_off(shared, index);
@@ -280,4 +291,8 @@ impl Direct {
         }
         self.closes_at().map_or(Duration::ZERO, |at| at.since(self.clock.now()))
     }
+}
+
+fn is_finishing(link: &Link) -> bool {
+    matches!(link.stage, Stage::Closing { writing: Writing::Finishing, .. })
 }

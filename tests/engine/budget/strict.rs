@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Subscriber, Transport, Weight};
 use wakeful_testkit::fanout::{RawSubscriber, published, ticks};
@@ -178,9 +179,12 @@ fn the_deadline_of_a_drain_drops_nothing_that_has_waited_only_for_the_budget() {
     let (mut node, mut subscribers) = in_a_large_record();
     node.engine.drain(node.now + ms(1)).unwrap();
     node.now += ms(1);
+    let begun = Instant::now();
     until(&mut [&mut node], "the stop", |nodes| {
         matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
     });
+    // A filter that met a closed socket would reset it, so the subscribers get time to read.
+    assert!(begun.elapsed() >= ms(200));
     assert_eq!((records(&mut subscribers), node.engine.snapshot().counters.published_dropped), (4, 0));
 }
 
