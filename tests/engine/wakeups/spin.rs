@@ -6,7 +6,7 @@ use std::time::Instant;
 use wakeful::{Config, Event, Server, Transport, host_fn};
 use wakeful_testkit::stream::{TCP, ready, run};
 use wakeful_testkit::transport;
-use wakeful_testkit::{Node, any, channel, ms, rid, until, until_ready, wait_until};
+use wakeful_testkit::{Node, any, arrive, channel, ms, rid, until, until_ready, wait_until};
 
 #[test]
 fn a_wait_that_spins_sees_input_and_the_spin_has_a_limit() {
@@ -58,6 +58,47 @@ fn a_spin_that_reads_its_usual_peer_misses_no_record_no_other_peer_and_no_end() 
     });
     clients.join().unwrap();
     assert!(asked.into_iter().eq(sizes().enumerate().map(|(number, bytes)| vec![number as u8; bytes])));
+}
+
+#[test]
+fn a_gap_after_a_spin_loses_no_record_of_a_sender_without_credit_that_has_closed() {
+    transport::pin(Transport::Direct);
+    // The spin finds the first record by its poll or by its own read, as chance has it.
+    for _ in 0..4 {
+        let mut server =
+            Node::of(transport::builder(Config::default()).spin_time_max(ms(100)).build().unwrap());
+        let at = server.serve(Server::new(channel(), rid("server"), any()));
+        let without_credit = transport::builder(Config::default()).flow_control(false);
+        let mut client = Node::of(without_credit.build().unwrap()).dialling("client", &at);
+        until_ready(&mut [&mut server, &mut client], 1);
+        let ask = |client: &mut Node, bytes: usize| {
+            client.engine.request(&channel(), &[&vec![0; bytes]], ms(60_000)).unwrap();
+        };
+        let (mut asked, mut ended) = (0, None);
+        let mut turn = |server: &mut Node| {
+            let mut host = host_fn(|event, outbox| match event {
+                Event::Request { token, .. } => (asked, _) = (asked + 1, outbox.reply(token, &[])),
+                Event::Lost { .. } => ended = Some(asked),
+                _ => {}
+            });
+            let _ = server.engine.turn_at(server.now, &mut host);
+            ended
+        };
+        for _ in 0..3 {
+            ask(&mut client, 1);
+            arrive();
+            turn(&mut server);
+        }
+        thread::scope(|scope| {
+            scope.spawn(|| (thread::sleep(ms(2)), ask(&mut client, 1)));
+            server.engine.wait(Some(ms(100))).unwrap();
+        });
+        (0..90).for_each(|_| ask(&mut client, 10_000));
+        drop(client);
+        server.now += ms(300);
+        wait_until("the end", || turn(&mut server).is_some());
+        assert_eq!(ended, Some(94));
+    }
 }
 
 #[test]
