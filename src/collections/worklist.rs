@@ -12,6 +12,12 @@ pub(crate) struct Worklist<T> {
 
 impl<T> Default for Worklist<T> {
     fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T> Worklist<T> {
+    pub(crate) const fn new() -> Self {
         Self { entries: Vec::new(), first: 0, pass_end: 0 }
     }
 }
@@ -24,6 +30,12 @@ impl<T: Copy> Worklist<T> {
     #[inline]
     pub(crate) fn push(&mut self, entry: T) {
         self.entries.push(entry);
+    }
+
+    /// Adds an entry to the pass that is under way, as its last.
+    pub(crate) fn push_into_pass(&mut self, entry: T) {
+        self.entries.insert(self.pass_end, entry);
+        self.pass_end += 1;
     }
 
     /// Adds all new entries to the pass.

@@ -176,6 +176,9 @@ fn request(
     let picked = core.table.get(connection).ok_or(LOST)?;
     // A request at the peer's limit has no room for its time.
     let is_timed = picked.calls.is_extended && check_size(picked, bytes + TIME_BYTES).is_ok();
+    if picked.partner.is_none() {
+        core.rotation.await_answer(picked.account);
+    }
     let serial = picked.ledger.accepted + 1;
     let place =
         Place { serial, number: serial - picked.ledger.withdrawn.applied, is_keyed: to.keyed().is_some() };

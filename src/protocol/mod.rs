@@ -14,5 +14,6 @@ pub(crate) mod notices;
 pub(crate) mod receiving;
 pub(crate) mod session;
 pub(crate) mod tasks;
+mod time_outs;
 pub(crate) mod timers;
 pub(crate) mod transfer;

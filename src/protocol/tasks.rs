@@ -11,6 +11,7 @@ use super::closing::{confirmed_close, drain, half_close, host_state, scan, teard
 use super::fanout::publishing;
 use super::handshake::authentication;
 use super::receiving::intake;
+use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{deadlines, flushing, session, timers};
 use crate::clock::ClockTime;
@@ -198,12 +199,7 @@ fn timed(tasks: &mut impl Visit) {
         |core| at_once(core, is_looking(core)),
         timers::judge,
     );
-    let is_expired = |core: &Core| core.requests.expired(core.schedule.read_at).is_some();
-    let expires_at = |core: &mut Core| because(DueReason::TimeOut, core.requests.earliest());
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, timers::time_out),
-    );
+    time_outs(tasks, Asked::Peers, DueReason::TimeOut);
     tasks.work(Pace::Writes, |core| !core.sending.cancelling.is_empty(), deadlines::send_cancels);
     tasks.timer(DueReason::Probe, publishing::settles_at, publishing::settle);
     let is_late = |core: &Core| core.timers.has_late_handshake(core.watch.moment().watched);
@@ -229,6 +225,25 @@ fn timed(tasks: &mut impl Visit) {
 }
 
 #[inline(always)]
+fn time_outs(tasks: &mut impl Visit, asked: Asked, reason: DueReason) {
+    let is_expired =
+        |core: &Core| asked.requests(core).earliest().is_some_and(|at| at <= core.schedule.read_at);
+    let expires_at = |core: &mut Core| because(reason, asked.requests(core).earliest());
+    tasks.of_records(
+        #[inline(always)]
+        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, |core| asked.expire(core)),
+    );
+    let has_overdue = |core: &Core| !asked.requests(core).overdue.owners.is_empty();
+    tasks.pass(
+        Pace::Usual,
+        (has_overdue, |core: &mut Core| asked.requests_mut(core).overdue.owners.begin_pass()),
+        |core| asked.requests(core).overdue.owners.is_in_pass(),
+        |core| at_once(core, has_overdue(core)),
+        |core| asked.look(core),
+    );
+}
+
+#[inline(always)]
 fn sessions(tasks: &mut impl Visit) {
     use session::{draining, timers};
     tasks.timer(DueReason::Session, timers::pings_at, timers::beat);
@@ -237,12 +252,7 @@ fn sessions(tasks: &mut impl Visit) {
         |core| core.sessions.limits.first().map(|((at, _), _)| at),
         timers::check_limit,
     );
-    let is_expired = |core: &Core| core.sessions.requests.expired(core.schedule.read_at).is_some();
-    let expires_at = |core: &mut Core| because(DueReason::Session, core.sessions.requests.earliest());
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, timers::time_out),
-    );
+    time_outs(tasks, Asked::Sessions, DueReason::Session);
     tasks.work(Pace::Writes, |core| core.sessions.scan.is_under_way(), session::scan::step);
     tasks.work(Pace::Writes, |core| !core.sessions.draining.is_empty(), draining::end_listed);
     tasks.timer(DueReason::Session, draining::due_at, draining::report);

@@ -1,19 +1,16 @@
-//! Single steps of timed work: probes, verdicts, time-outs and dials.
+//! Single steps of timed work: probes, verdicts and dials.
 
 use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::dialling;
-use super::{deadlines, lifecycle};
+use super::lifecycle;
 use crate::liveness::{Due, Look};
 use crate::rotation::Looked;
 use crate::state::Core;
-use crate::state::events::{HostEvent, Unanswered};
+use crate::state::events::HostEvent;
 use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::schedule::ITEMS_PER_STEP;
-
-/// A request that times out may have to be cut out of a full pack.
-const TIME_OUTS_PER_STEP: usize = ITEMS_PER_STEP / 2;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
 pub(super) fn check_file_descriptors(core: &mut Core) {
@@ -75,14 +72,6 @@ pub(crate) fn judge(core: &mut Core) {
     };
     if let Some(verdict) = (0..ITEMS_PER_STEP).find_map(|_| liveness.judge(&watch.moment(), look)) {
         lifecycle::deadline_passed(core, ConnectionIx::of_number(verdict.owner), verdict.silence);
-    }
-}
-
-/// Lets some requests time out.
-pub(super) fn time_out(core: &mut Core) {
-    for _ in 0..TIME_OUTS_PER_STEP {
-        let Some(request) = core.requests.expired(core.schedule.read_at) else { return };
-        deadlines::give_up(core, request, Unanswered::TimedOut);
     }
 }
 

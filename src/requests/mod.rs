@@ -4,6 +4,7 @@
 pub(crate) mod deadlines;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
+pub(crate) mod overdue;
 mod pending;
 
 pub use incoming::{ReplyError, ReplyToken};

@@ -5,6 +5,7 @@
 //! sends nothing. No request is ever sent again.
 
 use super::Full;
+use super::overdue::{Backlog, Overdue};
 use super::pending::{Pending, Quota};
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key};
@@ -45,15 +46,21 @@ pub(crate) struct Place {
 pub(crate) struct Requests {
     /// The value is the place of the request, and its deadline.
     pending: Pending<(Place, ClockTime)>,
-    /// The deadline of each pending request. Of equal ones, the older request comes first.
+    /// The deadline of each pending request, or none that can come if it is overdue. Of equal ones, the older request comes first.
     deadlines: TimerHeap<(ClockTime, Key)>,
+    pub(crate) overdue: Overdue,
     engine: EngineNumber,
 }
 
 impl Requests {
     /// Allows `most` pending requests at a time.
     pub(crate) const fn new(most: u32, engine: EngineNumber) -> Self {
-        Self { pending: Pending::new(most, Quota::All), deadlines: TimerHeap::new(), engine }
+        Self {
+            pending: Pending::new(most, Quota::All),
+            deadlines: TimerHeap::new(),
+            overdue: Overdue::new(),
+            engine,
+        }
     }
 
     pub(crate) fn reserve(&mut self, requests: usize, owners: usize) {
@@ -101,12 +108,6 @@ impl Requests {
     pub(crate) fn abandon(&mut self, id: RequestId) {
         let ended = self.end(id.key);
         debug_assert!(ended.is_some(), "only a request that just began is abandoned");
-    }
-
-    /// Ends the request with the earliest deadline, if that deadline has passed. Returns the request and its
-    /// connection.
-    pub(crate) fn next_expired(&mut self, now: ClockTime) -> Option<(RequestId, u32)> {
-        if self.earliest()? <= now { self.next() } else { None }
     }
 
     /// Ends the request with the earliest deadline, even if that deadline has not passed. Shutdown uses this.
@@ -173,10 +174,30 @@ impl Requests {
         self.pending.get(Key::from_u64(correlation)?).map(|(_, (_, deadline))| *deadline)
     }
 
-    /// Returns the request with the earliest deadline, if that has passed. The request stays pending.
+    /// Returns the request with the earliest deadline and its connection, if that has passed. The request stays pending.
     #[inline]
-    pub(crate) fn expired(&self, now: ClockTime) -> Option<RequestId> {
-        self.deadlines.first().filter(|first| first.0.0 <= now).map(|first| self.id(first.0.1))
+    pub(crate) fn expired(&self, now: ClockTime) -> Option<(RequestId, u32)> {
+        let ((_, key), _) = self.deadlines.first().filter(|first| first.0.0 <= now)?;
+        Some((self.id(key), self.pending.get(key)?.0))
+    }
+
+    /// Lets an expired request wait for a [look](super::overdue) at its connection.
+    pub(crate) fn await_look(&mut self, RequestId { key, .. }: RequestId, now: ClockTime) {
+        if let Some((owner, _)) = self.pending.get(key) {
+            self.deadlines.set(key.index(), (ClockTime::END, key));
+            self.overdue.add(owner, key, now);
+        }
+    }
+
+    /// Returns the next overdue request of a connection that has had its look. It may have ended meanwhile.
+    pub(crate) fn next_looked(
+        &mut self,
+        owner: u32,
+        backlog: Option<Backlog>,
+        now: ClockTime,
+    ) -> Option<RequestId> {
+        let has_ended = |key| self.pending.get(key).is_none();
+        self.overdue.next((owner, self.pending.count(owner)), backlog, now, has_ended).map(|key| self.id(key))
     }
 
     /// Returns whether no further request can begin.

@@ -107,7 +107,7 @@ impl<R> Rotation<R> {
     /// Returns whether a record has not been measured, or another lane waits to be served or read.
     #[inline]
     fn has_unmeasured(&self) -> bool {
-        self.meter.payer().1 > 0 || self.ready.head().is_some()
+        self.meter.payer().1 > 0 || !self.ready.is_empty()
     }
 
     /// Counts records that came through no lane, and charges the time until `now` to no peer. The rotation still serves at

@@ -43,6 +43,15 @@ pub(crate) enum Looked {
     Unread,
 }
 
+/// What waits of one peer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Input {
+    pub(crate) held: u32,
+    /// Whether its lane may have more, and whether the last rotation has served that lane.
+    pub(crate) is_readable: bool,
+    pub(crate) was_served: bool,
+}
+
 /// Identifies a look that has begun: the lane's read count at that time, modulo 2^31. The count is shifted
 /// left by one, and the lowest bit is always set.
 pub(crate) type LookMark = NonZeroU32;
@@ -79,8 +88,9 @@ pub(super) struct LaneAccount {
     pub(super) kind: Kind,
     /// The socket may have unread input.
     pub(super) readable: bool,
-    /// Links the lanes that have work.
+    /// Links the lanes that have work, in the ring of answers if this one `is_awaited`.
     pub(super) link: Link,
+    pub(super) is_awaited: bool,
     /// Links the lanes that are read ahead, since when this one has waited for that, and the last pass that took it.
     pub(super) unread: Link,
     pub(super) unread_since: ClockTime,
@@ -123,6 +133,7 @@ impl LaneAccount {
             kind,
             readable: false,
             link: Link::OUT,
+            is_awaited: false,
             unread: Link::OUT,
             unread_since: ClockTime::START,
             ahead: 0,

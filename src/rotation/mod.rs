@@ -3,8 +3,8 @@
 //! must wait. This module knows no socket, no record and no clock. Its caller reads and handles the records,
 //! and passes the time as an argument.
 //!
-//! The ready set is a ring of the lanes that have unread input or held records. Each turn goes round the ring
-//! once. This round is called a rotation. The ring starts right after the lane where the last rotation
+//! The [ready set](ready) has two rings of the lanes with unread input or held records. Each turn goes round them
+//! once. This round is called a rotation. Each ring starts right after the lane where the last rotation
 //! stopped. A rotation serves each lane at most once:
 //!
 //! * A dedicated lane has one peer. It is served until that peer has had its share: 64 records, a byte cap
@@ -55,6 +55,7 @@ mod charges;
 mod lane;
 mod meter;
 mod peer;
+mod ready;
 mod report;
 mod ring;
 mod serve;
@@ -66,10 +67,10 @@ pub(crate) use self::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
     },
-    lane::{LookMark, Looked},
+    lane::{Input, LookMark, Looked},
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer},
+    serve::{Held, Offer, ServedLane},
 };
 #[cfg(test)]
 pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
@@ -77,6 +78,7 @@ pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
 use self::lane::{Holding, Kind, LaneAccount};
 use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
+use self::ready::Ready;
 use self::report::RotationReport;
 use self::ring::Ring;
 use self::serve::{InHand, Serving};
@@ -121,7 +123,7 @@ pub(crate) struct Rotation<R> {
     hold_limits: HoldLimits,
     lanes: Slots<LaneAccount>,
     peers: Slots<PeerAccount<R>>,
-    ready: Ring,
+    ready: Ready,
     /// The number of the running rotation. An account with an older number counts as empty, so none needs
     /// clearing.
     number: u64,
@@ -155,7 +157,7 @@ impl<R> Rotation<R> {
             hold_limits: HoldLimits::of_share(&caps),
             lanes: Slots::new(),
             peers: Slots::new(),
-            ready: Ring::EMPTY,
+            ready: Ready::EMPTY,
             number: 0,
             turn_end: RealTime::START,
             meter: Meter::new(&caps),
@@ -210,7 +212,7 @@ impl<R> Rotation<R> {
             self.serving = None;
         }
         if self.lanes[key.index()].link.is_in() {
-            self.ready.remove(&mut self.lanes, key.index());
+            self.ready.ring(self.lanes[key.index()].is_awaited).remove(&mut self.lanes, key.index());
         }
         if self.lanes[key.index()].unread.is_in() {
             self.unread.remove(&mut self.lanes, key.index());
@@ -307,8 +309,9 @@ impl<R> Rotation<R> {
     /// Without this method, these records would always come from the same lane.
     pub(crate) fn begin_with_longest_wait(&mut self) {
         let ready = self.lanes.iter().filter(|(_, lane)| lane.link.is_in());
-        if let Some((index, _)) = ready.min_by_key(|(_, lane)| (lane.served == self.number, lane.unpaused)) {
-            self.ready.start_with(index.index());
+        if let Some((index, lane)) = ready.min_by_key(|(_, lane)| (lane.served == self.number, lane.unpaused))
+        {
+            self.ready.start_with(index.index(), lane.is_awaited);
         }
     }
 
@@ -327,7 +330,7 @@ impl<R> Rotation<R> {
     /// Returns whether another rotation would have work.
     #[inline]
     pub(crate) fn work_left(&self) -> bool {
-        self.ready.head().is_some()
+        !self.ready.is_empty()
     }
 
     /// Continues a look at this peer's lane. Without `begun`, a look begins now. Returns `None` if the peer
@@ -349,6 +352,15 @@ impl<R> Rotation<R> {
             Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
             Some(_) => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
         })
+    }
+
+    /// Returns what waits of this peer, unless that is nothing, or a pause keeps it from the host.
+    pub(crate) fn input_of(&self, peer: AccountKey) -> Option<Input> {
+        let peer = self.peer(peer)?;
+        let (lane, held) = (&self.lanes[peer.lane], peer.load().records);
+        let is_readable = lane.readable || self.is_blind;
+        let waits = (is_readable || held > 0) && !lane.is_paused() && !peer.is_stalled;
+        waits.then_some(Input { held, is_readable, was_served: lane.served == self.number })
     }
 
     /// Returns whether records of this peer are held.
@@ -444,12 +456,13 @@ impl<R> Rotation<R> {
         if is_unread && !lane.unread.is_in() {
             lane.unread_since = self.polled_at;
         }
-        let is_done = self.ready.settle_only(&mut lane.link, index, is_ready);
+        let ring = self.ready.ring(lane.is_awaited);
+        let is_done = ring.settle_only(&mut lane.link, index, is_ready);
         if !self.unread.settle_only(&mut lane.unread, index, is_unread) {
             self.unread.toggle(&mut self.lanes, index, is_unread);
         }
         if !is_done {
-            self.ready.toggle(&mut self.lanes, index, is_ready);
+            ring.toggle(&mut self.lanes, index, is_ready);
         }
     }
 

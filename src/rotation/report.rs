@@ -32,7 +32,7 @@ impl<R> Rotation<R> {
     /// Returns why the rotation ended.
     #[inline]
     pub(crate) fn end(&self) -> RotationEnd {
-        if self.ready.head().is_none() {
+        if self.ready.is_empty() {
             RotationEnd::Empty
         } else if self.meter.now() >= self.turn_end {
             RotationEnd::TurnTime

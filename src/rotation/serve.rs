@@ -173,12 +173,12 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn next_lane(&mut self) -> Option<ServedLane> {
         self.serving = None;
-        let (index, now) = (self.ready.head()?, self.meter.now());
+        let (index, now) = (self.next_ready()?, self.meter.now());
         let (key, lane) = self.lanes.entry_at(index)?;
         if lane.served == self.number || now >= self.turn_end {
             return None;
         }
-        self.ready.start_behind(lane.link);
+        self.ready.begin(lane);
         let leaves_out_holds = lane.was_too_late && lane.must_not_read().is_none();
         lane.served = self.number;
         if !lane.is_paused() {

@@ -273,6 +273,7 @@ impl Core {
         if is_paused && entry.traffic == Traffic::Application {
             self.rotation.pause(entry.key, self.config.pause_limits());
         }
+        self.rotation.set_awaited(entry.key, entry.traffic == Traffic::Completion);
         self.table.insert_lane(entry)
     }
 

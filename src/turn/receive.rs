@@ -13,7 +13,7 @@ use crate::protocol::receiving::records::Step;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, ServedLane};
 use crate::state::Core;
 use crate::state::connection::is_same_head;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -66,6 +66,9 @@ pub(super) fn run<H: Host + ?Sized>(
             Some(session) => super::sessions::serve(core, session, host),
             None => serve(core, LaneIx::of_number(service.owner), host),
         }
+        if core.rotation.work_left() {
+            note_answered(core, service);
+        }
         let clock = &core.clock;
         core.rotation.leave(|| clock.now());
         intake::flush(core);
@@ -73,6 +76,24 @@ pub(super) fn run<H: Host + ?Sized>(
     match core.rotation.end() {
         RotationEnd::Empty if has_own_left => RotationEnd::Round,
         ended => ended,
+    }
+}
+
+/// Takes a lane without pending requests out of the ring of answers. A lane that is alone may stay.
+#[inline(never)]
+fn note_answered(core: &mut Core, ServedLane { lane, owner }: ServedLane) {
+    let is_awaited = match owner.checked_sub(FIRST_OWNER) {
+        Some(session) => core.sessions.requests.has_any(session),
+        None => match core.table.lane(LaneIx::of_number(owner)) {
+            Some(LaneEntry { traffic: Traffic::Completion, .. }) => true,
+            Some(LaneEntry { attached: Attached::Dialled { connection }, .. }) => {
+                core.requests.has_any(connection.number())
+            }
+            _ => false,
+        },
+    };
+    if !is_awaited {
+        core.rotation.set_awaited(lane, false);
     }
 }
 

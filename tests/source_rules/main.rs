@@ -30,7 +30,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/protocol",
-        "transfer lifecycle last_call notices calls deadlines session fanout flushing handshake closing receiving timers tasks",
+        "transfer lifecycle last_call notices calls deadlines time_outs session fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing subscribing"),

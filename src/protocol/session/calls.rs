@@ -86,9 +86,11 @@ pub(crate) fn request(
         return Err(SendError::ShuttingDown);
     }
     let (key, deadline) = (core.sessions.key(id), core.call_time(called_at).plus(timeout));
-    if core.sessions.open(key).ok_or(LOST)?.1.is_listener() {
+    let (link, origin) = core.sessions.open(key).ok_or(LOST)?;
+    if origin.is_listener() {
         return Err(SendError::Unsupported);
     }
+    core.rotation.await_answer(link.account);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
     let sent = NonZeroU64::new(request.correlation())

@@ -8,8 +8,7 @@ use crate::clock::{ClockTime, WATCH_AGAIN, WatchTime};
 use crate::io::tcp::Wakeup;
 use crate::rotation::Looked;
 use crate::state::Core;
-use crate::state::events::{HostEvent, SessionNews, Unanswered};
-use crate::state::schedule::ITEMS_PER_STEP;
+
 use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{InputEnd, Stage};
 
@@ -63,14 +62,6 @@ pub(crate) fn check_limit(core: &mut Core) {
         Stage::Connecting => dialling::check(core, key, true),
         Stage::Opening(_) => handshake::check_time(core, key),
         Stage::Open | Stage::Closing => closing::check_linger(core, key),
-    }
-}
-
-/// Lets some requests time out.
-pub(crate) fn time_out(core: &mut Core) {
-    for _ in 0..ITEMS_PER_STEP {
-        let Some((request, _)) = core.sessions.requests.next_expired(core.schedule.read_at) else { return };
-        core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
     }
 }
 

@@ -12,7 +12,7 @@ const fn at(millis: u64) -> ClockTime {
 
 /// Ends the next request that has run out of time.
 fn expired(requests: &mut Requests, millis: u64) -> Option<RequestId> {
-    requests.next_expired(at(millis)).map(|(id, _)| id)
+    requests.expired(at(millis)).map(|(id, _)| id).inspect(|id| assert!(requests.cancel(*id).is_some()))
 }
 
 /// Ends every request, as shutdown does.

@@ -221,7 +221,7 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
 impl World {
     pub(super) fn ready_order(&self) -> VecDeque<usize> {
         let mut order = VecDeque::new();
-        let Some(head) = self.rotation.ready.head() else { return order };
+        let Some(head) = self.rotation.ready.work.head() else { return order };
         let mut at = head;
         loop {
             let lane = &self.rotation.lanes[at];

@@ -463,7 +463,8 @@ impl<R> Rotation<R> {
             assert_eq!((lane.load, lane.full), (load, full));
             assert_eq!(walk(&lane.held, |at| self.peers[at].link), held);
         }
-        assert_eq!(walk(&self.ready, |at| self.lanes[at].link), ready);
+        let rings = [&self.ready.work, &self.ready.answers];
+        assert_eq!(rings.map(|ring| walk(ring, |at| self.lanes[at].link)).iter().sum::<usize>(), ready);
         for (_, peer) in self.peers.iter() {
             assert!(self.lanes.at(peer.lane).is_some());
         }

@@ -17,6 +17,7 @@ pub(crate) struct Loopback {
     /// The first node is served next.
     nodes: VecDeque<Calls>,
     replies: VecDeque<(ConnectionIx, Inbound)>,
+    replied: u64,
     spares: Vec<Inbound>,
     /// While a node's own records were handled in the last turn, the host paused or resumed. So the next
     /// turn begins with the records of peers.
@@ -61,6 +62,11 @@ impl Loopback {
         self.nodes.iter().find(|node| node.owner == owner).map_or(0, |node| node.waiting.len())
     }
 
+    /// Returns how many replies were handled, and how many wait.
+    pub(crate) fn replies(&self) -> (u64, u64) {
+        (self.replied, self.replies.len() as u64)
+    }
+
     /// Queues a record from a node to itself.
     pub(crate) fn push(&mut self, owner: ConnectionIx, head: &[u8], parts: &[&[u8]], is_reply: bool) {
         let Some(node) = self.nodes.iter_mut().find(|node| node.owner == owner) else { return };
@@ -75,7 +81,7 @@ impl Loopback {
 
     /// Removes the next record to handle, and returns it with its connection. The nodes take turns.
     pub(crate) fn next(&mut self, takes_calls: bool) -> Option<(ConnectionIx, Inbound)> {
-        self.replies.pop_front().or_else(|| {
+        self.replies.pop_front().inspect(|_| self.replied += 1).or_else(|| {
             let at = self.nodes.iter().position(Calls::has_work).filter(|_| takes_calls)?;
             self.nodes.rotate_left(at + 1);
             let node = self.nodes.back_mut()?;

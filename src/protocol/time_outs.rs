@@ -1,0 +1,101 @@
+//! The time-outs of this host's requests, to peers and on sessions. A request whose connection has input first waits for a look
+//! at that input, as a verdict does.
+
+use super::deadlines;
+use crate::requests::RequestId;
+use crate::requests::outgoing::Requests;
+use crate::requests::overdue::Backlog;
+use crate::state::Core;
+use crate::state::connection::Side;
+use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::ids::ConnectionIx;
+use crate::state::schedule::ITEMS_PER_STEP;
+
+/// A request that times out may have to be cut out of a full pack.
+const TIME_OUTS_PER_STEP: usize = ITEMS_PER_STEP / 2;
+
+/// Who was asked.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Asked {
+    Peers,
+    Sessions,
+}
+
+impl Asked {
+    #[inline(always)]
+    pub(super) fn requests(self, core: &Core) -> &Requests {
+        match self {
+            Self::Peers => &core.requests,
+            Self::Sessions => &core.sessions.requests,
+        }
+    }
+
+    pub(super) fn requests_mut(self, core: &mut Core) -> &mut Requests {
+        match self {
+            Self::Peers => &mut core.requests,
+            Self::Sessions => &mut core.sessions.requests,
+        }
+    }
+
+    /// Lets some requests time out, or wait for a look.
+    pub(super) fn expire(self, core: &mut Core) {
+        let now = core.watch.moment().now;
+        for _ in 0..TIME_OUTS_PER_STEP {
+            let Some((request, owner)) = self.requests(core).expired(core.schedule.read_at) else { return };
+            match self.backlog(core, owner) {
+                Some(_) => self.requests_mut(core).await_look(request, now),
+                None => self.time_out(core, request),
+            }
+        }
+    }
+
+    /// Goes on with the next look of the pass.
+    pub(super) fn look(self, core: &mut Core) {
+        let Some(owner) = self.requests_mut(core).overdue.owners.pop() else { return };
+        let (now, mut backlog) = (core.watch.moment().now, self.backlog(core, owner));
+        let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
+            let request = self.requests_mut(core).next_looked(owner, backlog, now);
+            backlog = backlog.map(|it| Backlog { had_chance: false, ..it });
+            request.map(|request| self.time_out(core, request)).is_none()
+        });
+        self.requests_mut(core).overdue.put_back(owner, is_done);
+    }
+
+    fn time_out(self, core: &mut Core, request: RequestId) {
+        match self {
+            Self::Peers => _ = deadlines::give_up(core, request, Unanswered::TimedOut),
+            Self::Sessions => {
+                if core.sessions.requests.cancel(request).is_some() {
+                    core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
+                }
+            }
+        }
+    }
+
+    /// Returns the input among which the replies of a connection come, unless there is none that the host may get now.
+    fn backlog(self, core: &Core, owner: u32) -> Option<Backlog> {
+        let account = match self {
+            Self::Sessions => core.sessions.links.at(owner)?.account,
+            Self::Peers => {
+                let connection = core.table.get(ConnectionIx::of_number(owner))?;
+                if let Side::Loopback = connection.side {
+                    let (handled, waiting) = core.loopback.replies();
+                    return (waiting > 0).then_some(Backlog {
+                        handled,
+                        waiting,
+                        has_more: false,
+                        had_chance: false,
+                    });
+                }
+                connection.partner.and_then(|partner| core.table.get(partner)).unwrap_or(connection).account
+            }
+        };
+        let (handled, input) = (core.rotation.counters(account)?.served, core.rotation.input_of(account)?);
+        Some(Backlog {
+            handled,
+            waiting: input.held.into(),
+            has_more: input.is_readable,
+            had_chance: input.was_served,
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! The ready set: the lanes that have work, in two rings. Lanes on which the host awaits an answer have a ring of their own.
+//! Otherwise a gateway's back end would have one share among those of all its clients.
+//!
+//! While both rings have a lane that the rotation has not served, each gets half of the time. A handler can outlast a turn, so
+//! what one ring has had too much is carried into the next rotations.
+
+use super::lane::LaneAccount;
+use super::ring::Ring;
+use super::{AccountKey, LaneKey, Rotation, TURN_TIME_MAX};
+use crate::clock::RealTime;
+
+/// No ring is ahead by more nanoseconds, even after a handler that has hung.
+const LEAD_MAX: i64 = TURN_TIME_MAX.as_nanos() as i64;
+
+#[derive(Debug)]
+pub(super) struct Ready {
+    pub(super) work: Ring,
+    pub(super) answers: Ring,
+    /// How many nanoseconds the answers have had more than the work.
+    lead: i64,
+    /// Since when a lane is served although one of the other ring waits, and whether it is awaited.
+    contest: Option<(RealTime, bool)>,
+}
+
+impl Ready {
+    pub(super) const EMPTY: Self = Self { work: Ring::EMPTY, answers: Ring::EMPTY, lead: 0, contest: None };
+
+    #[inline(always)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.work.head().is_none() & self.answers.head().is_none()
+    }
+
+    #[inline(always)]
+    pub(super) fn ring(&mut self, is_awaited: bool) -> &mut Ring {
+        if is_awaited { &mut self.answers } else { &mut self.work }
+    }
+
+    /// Moves a lane whose service begins to the tail of its ring.
+    #[inline(always)]
+    pub(super) fn begin(&mut self, lane: &LaneAccount) {
+        self.ring(lane.is_awaited).start_behind(lane.link);
+        if self.contest.is_none() {
+            self.lead = 0;
+        }
+    }
+
+    /// Makes this lane the next one.
+    pub(super) fn start_with(&mut self, index: u32, is_awaited: bool) {
+        self.ring(is_awaited).start_with(index);
+        (self.lead, self.contest) = (i64::from(!is_awaited), None);
+    }
+
+    #[cold]
+    fn end_contest(&mut self, now: RealTime) {
+        if let Some((since, is_awaited)) = self.contest.take() {
+            let time = i64::try_from(now.nanos_since(since)).unwrap_or(LEAD_MAX).clamp(1, LEAD_MAX);
+            self.lead = (self.lead + if is_awaited { time } else { -time }).clamp(-LEAD_MAX, LEAD_MAX);
+        }
+    }
+}
+
+impl<R> Rotation<R> {
+    /// Returns the lane that is next, unless it was served already or the time is over.
+    #[inline(always)]
+    pub(super) fn next_ready(&mut self) -> Option<u32> {
+        if self.ready.contest.is_some() {
+            self.ready.end_contest(self.meter.now());
+        }
+        match (self.ready.work.head(), self.ready.answers.head()) {
+            (Some(work), Some(answer)) => Some(self.choose(work, answer)),
+            (work, answer) => work.or(answer),
+        }
+    }
+
+    #[inline(never)]
+    fn choose(&mut self, work: u32, answer: u32) -> u32 {
+        let ([has_work, has_answer], now) =
+            ([work, answer].map(|index| self.lanes[index].served != self.number), self.meter.now());
+        let is_awaited = has_answer && (!has_work || self.ready.lead <= 0);
+        self.ready.contest = (has_work && has_answer && now < self.turn_end).then_some((now, is_awaited));
+        if is_awaited { answer } else { work }
+    }
+
+    /// Notes that the host awaits an answer of this peer, which has a lane of its own.
+    #[inline(always)]
+    pub(crate) fn await_answer(&mut self, peer: AccountKey) {
+        if let Some(index) = self.peer(peer).map(|peer| peer.lane).filter(|it| !self.lanes[*it].is_awaited) {
+            self.change_ring(index, true);
+        }
+    }
+
+    /// Sets whether the host awaits answers on this lane.
+    pub(crate) fn set_awaited(&mut self, lane: LaneKey, is_awaited: bool) {
+        if self.lane(lane).is_some_and(|lane| lane.is_awaited != is_awaited) {
+            self.change_ring(lane.index(), is_awaited);
+        }
+    }
+
+    #[inline(never)]
+    fn change_ring(&mut self, index: u32, is_awaited: bool) {
+        if self.lanes[index].link.is_in() {
+            self.ready.ring(!is_awaited).remove(&mut self.lanes, index);
+        }
+        self.change(index, |lane| lane.is_awaited = is_awaited);
+    }
+}
