@@ -79,7 +79,9 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
         |owner| core.table.get(ConnectionIx::of_number(owner)).is_some_and(|it| it.topology == index);
-    !confirmation::is_deferred_in(core, index)
+    // The clean-up of an ended connection shows whether it has lost calls.
+    !core.ends.closing.iter().any(|ended| is_here(ended.number()))
+        && !confirmation::is_deferred_in(core, index)
         && !last_call::awaits_any(core, index)
         && !core.replies.owners().any(is_here)
 }
