@@ -115,6 +115,15 @@ impl Scheme {
         }
     }
 
+    /// Returns the port of a URL that names none.
+    pub(crate) fn default_port(self) -> Option<u16> {
+        match self {
+            Self::Ws => Some(80),
+            Self::Wss => Some(443),
+            Self::Tcp | Self::Tls => None,
+        }
+    }
+
     pub(crate) fn is_websocket(self) -> bool {
         matches!(self, Self::Ws | Self::Wss)
     }
@@ -137,7 +146,8 @@ impl Scheme {
 /// [`resolve`](crate::resolve), outside the loop. A link-local address includes the number of its interface:
 /// `tcp://[fe80::1%2]:5555`.
 ///
-/// Parsing ignores white space around the text, the case of the scheme, and a `/` after the port.
+/// Parsing ignores white space around the text, the case of the scheme, and a `/` after the port. Without a port, `ws://`
+/// means 80 and `wss://` 443.
 ///
 /// ```
 /// use wakeful::Endpoint;
@@ -355,14 +365,19 @@ impl FromStr for BindEndpoint {
 }
 
 /// Removes what people and their editors add: white space or a byte order mark around the text, capitals in the
-/// scheme, and a slash after a port.
+/// scheme, and a slash after a port. Adds the port that a URL of WebSocket may leave out.
 pub(crate) fn tidy(text: &str) -> Result<String, EndpointError> {
     refuse_nul(text)?;
     let text = text.trim_matches(|each: char| each.is_whitespace() || each == '\u{feff}');
     let (scheme, rest) = text.split_once("://").ok_or(EndpointError::Scheme)?;
     let scheme = scheme.to_ascii_lowercase();
     let rest = rest.strip_suffix('/').filter(|_| scheme != "ipc").unwrap_or(rest);
-    Ok(format!("{scheme}://{rest}"))
+    let text = format!("{scheme}://{rest}");
+    let has_no_port = (!rest.contains(':') || rest.ends_with(']')) && !rest.is_empty();
+    Ok(match Scheme::split(&text).and_then(|(scheme, _)| scheme.default_port()).filter(|_| has_no_port) {
+        Some(port) => format!("{text}:{port}"),
+        None => text,
+    })
 }
 
 fn refuse_nul(text: &str) -> Result<(), EndpointError> {

@@ -167,7 +167,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// `SecondServer`, `Setting`, `NotPlainTcp`, `FeatureMissing`, `Io` and `ShuttingDown` of [`RegisterError`].
+    /// `SecondServer`, `Setting`, `NotPlainTcp`, `Subprotocol`, `FeatureMissing`, `Io` and `ShuttingDown` of [`RegisterError`].
     pub fn listen_sessions(&mut self, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
         self.register(|core| session::listen(core, listener))
     }

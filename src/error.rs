@@ -240,6 +240,9 @@ pub enum RegisterError {
         "a path needs a WebSocket endpoint, begins with /, and has at most 8 KiB of ASCII without spaces or #"
     )]
     UrlPath,
+    /// A subprotocol of a session listener is no valid name.
+    #[error("a subprotocol has 1 to 128 letters, digits and signs such as . and -, without spaces or commas")]
+    Subprotocol,
     /// The library was built without the Cargo feature that the registration needs.
     #[error("this build of wakeful lacks the Cargo feature `{feature}`")]
     #[non_exhaustive]

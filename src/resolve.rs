@@ -194,6 +194,9 @@ mod tests {
             let expected = format!("{scheme}://127.0.0.1:7").parse().unwrap();
             assert!(resolve(&format!("{scheme}://localhost:7/")).unwrap().contains(&expected));
         }
+        assert!(resolve("wss://localhost").unwrap().iter().all(|it| it.as_str().ends_with(":443")));
+        assert_eq!(check_name("tls://localhost"), Err(ResolveError::Port));
+        assert_eq!(check_name("ws://localhost/game"), Err(EndpointError::UrlPath.into()));
         assert_eq!(check_name("ws://localhost:7/game"), Err(EndpointError::UrlPath.into()));
     }
 

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 /// glibc maps a block of this size by itself.
-const MAPPED_BYTES: usize = 128 << 10;
+pub(crate) const MAPPED_BYTES: usize = 128 << 10;
 /// Buffers are kept by the power of two of their size, up to 128 MiB.
 const CLASSES: usize = 28;
 /// The class of the largest pack. Larger buffers are kept apart, so that a pack occupies none of them.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::tls::Duties;
 use crate::clock::ClockTime;
+use crate::collections::timer_heap::TimerHeap;
 use crate::config::{ConfigError, bound};
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
@@ -24,6 +25,7 @@ const DEFAULTS: Limits = Limits {
     payload_bytes_max: 64 << 10,
     queue_bytes_max: 256 << 10,
     queue_budget_bytes: None,
+    input_budget_bytes: None,
     unsent_bytes_max: None,
     bytes_per_second_min: 32 << 10,
     sessions_max: 16_384,
@@ -59,6 +61,7 @@ const DEFAULTS: Limits = Limits {
 pub struct SessionListener {
     channel: ChannelName,
     bind: BindEndpoint,
+    subprotocols: Vec<Box<str>>,
     limits: Limits,
     tls: Option<Tls>,
 }
@@ -77,7 +80,7 @@ pub struct SessionDialler {
 impl SessionListener {
     /// Describes a listener. The name appears in events and metrics, and not on the wire.
     pub fn new(channel: ChannelName, bind: BindEndpoint) -> Self {
-        Self { channel, bind, limits: DEFAULTS, tls: None }
+        Self { channel, bind, subprotocols: Vec::new(), limits: DEFAULTS, tls: None }
     }
 
     /// Sets the most open sessions. A further client is refused. Default 16,384, 1 to 1,000,000.
@@ -94,11 +97,25 @@ impl SessionListener {
         self
     }
 
-    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet only if its queue
-    /// is empty, so clients that read lose nothing. Default 256 MiB, or four times `queue_bytes_max` if that is more;
+    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet if its queue is empty,
+    /// or in place of a session whose socket has taken nothing for a second. That one is reset. Default 256 MiB, or four times `queue_bytes_max` if that is more;
     /// 64 KiB to 1 TiB.
     pub fn queue_budget_bytes(mut self, bytes: u64) -> Self {
         self.limits.queue_budget_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets the memory for the input of all sessions together, besides 1 KiB for each. A frame that finds no room waits in
+    /// the kernel, and that time does not count against it. Default none; four times `payload_bytes_max` and at least 256 KiB, to 1 TiB.
+    pub fn input_budget_bytes(mut self, bytes: u64) -> Self {
+        self.limits.input_budget_bytes = Some(bytes);
+        self
+    }
+
+    /// Adds a subprotocol of WebSocket that this listener accepts, such as Emscripten's `binary`. A client gets the first of its
+    /// offers that is accepted, and otherwise none. A name has 1 to 128 letters, digits and signs such as `.` and `-`.
+    pub fn subprotocol(mut self, name: &str) -> Self {
+        self.subprotocols.push(name.into());
         self
     }
 
@@ -158,7 +175,7 @@ macro_rules! limits {
             }
 
             /// Sets the largest payload in each direction. Default 64 KiB, 1 KiB to 16 MiB. A session holds at
-            /// most one unfinished frame and 16 KiB of input.
+            /// most one unfinished frame and 16 KiB of input, or 64 KiB while its requests wait.
             pub fn payload_bytes_max(mut self, bytes: u32) -> Self {
                 self.limits.payload_bytes_max = bytes;
                 self
@@ -179,8 +196,8 @@ macro_rules! limits {
                 self
             }
 
-            /// Sets the slowest link that is waited for. A ping counts against the other end only once the bytes
-            /// ahead of it could have arrived at this rate, and a closed session keeps its socket that much longer.
+            /// Sets the slowest link that is waited for. The other end gets the time that the bytes before its next ping take at this
+            /// rate: at most 256 KiB and one frame.
             /// Default 32 KiB a second, from 1 KiB.
             pub fn bytes_per_second_min(mut self, bytes: u32) -> Self {
                 self.limits.bytes_per_second_min = bytes;
@@ -208,8 +225,8 @@ macro_rules! limits {
                 self
             }
 
-            /// Sets the watched time for which a socket may take none of its queued bytes. Default 10 s, 10 ms to
-            /// a day.
+            /// Sets the watched time for which a socket may take none of its queued bytes, unless pongs show that the other end
+            /// reads. Default 10 s, 10 ms to a day.
             pub fn write_time_max(mut self, time: Duration) -> Self {
                 self.limits.write_time_max = time;
                 self
@@ -221,10 +238,13 @@ macro_rules! limits {
 limits!(SessionListener SessionDialler);
 
 pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
-    let SessionListener { channel, bind, limits, tls } = listener;
+    let SessionListener { channel, bind, subprotocols, limits, tls } = listener;
     check(&core.host, &core.sessions, &channel, &limits, true)?;
     let (scheme, address) = bind.port().ok_or(RegisterError::NotPlainTcp)?;
     check_scheme(scheme, tls.as_ref(), Duties::LISTENS)?;
+    if !subprotocols.iter().all(|name| http::is_subprotocol(name)) {
+        return Err(RegisterError::Subprotocol);
+    }
     let (socket, bound) = core
         .io
         .tcp()
@@ -233,7 +253,14 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
     if tls.is_some() {
         core.io.shared.acceptors.secure(socket);
     }
-    add(core, channel, (scheme, bound), Role::Listener(Port::new(socket)), &limits, tls);
+    add(
+        core,
+        channel,
+        (scheme, bound),
+        Role::Listener(Box::new(Port::new(socket, subprotocols))),
+        &limits,
+        tls,
+    );
     Ok(BindEndpoint::at(scheme, bound))
 }
 
@@ -302,6 +329,7 @@ fn add(
         limits: Arc::new(*limits),
         open: 0,
         queue_memory: 0,
+        stuck: TimerHeap::new(),
         is_removed: false,
         is_due: false,
         totals,
@@ -377,6 +405,11 @@ fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
     bound("bytes_per_second_min", limits.bytes_per_second_min.into(), 1 << 10..=u32::MAX.into())?;
     [
         ("queue_budget_bytes", limits.queue_budget_bytes, 64 << 10..=1 << 40),
+        (
+            "input_budget_bytes",
+            limits.input_budget_bytes,
+            4 * u64::from(limits.payload_bytes_max.max(64 << 10))..=1 << 40,
+        ),
         ("unsent_bytes_max", limits.unsent_bytes_max.map(u64::from), 1 << 10..=1 << 30),
         ("sessions_per_address_max", limits.sessions_per_address_max.map(u64::from), 1..=1_000_000),
         ("login_time_max", limits.login_time_max.map(nanos), least..=day),

@@ -35,8 +35,8 @@ pub struct ReplyToken {
 /// | `RequestGone` | if another engine made the token, use it there; otherwise drop it: the caller no longer waits |
 /// | `TooLarge`, `TooManyParts` | send another answer, decline, or give it to [`Outbox::forget`](crate::Outbox::forget) |
 ///
-/// An answer from within the request's own handler meets `WouldBlock` only if the caller has no flow control, or is
-/// a session. If an [`Unclaimed`](crate::Unclaimed) is dropped, the engine tries once to decline its request. If a
+/// An answer from within the request's own handler meets `WouldBlock` only if the caller is a peer without flow
+/// control. If an [`Unclaimed`](crate::Unclaimed) is dropped, the engine tries once to decline its request. If a
 /// [`ReplyToken`] is dropped, its request keeps its place.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]

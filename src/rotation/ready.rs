@@ -104,3 +104,60 @@ impl<R> Rotation<R> {
         self.change(index, |lane| lane.is_awaited = is_awaited);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::rotation::{Caps, Offer};
+
+    /// Returns how many records the answers and the work get in 1,000 turns. Each ring has so many flooded lanes, whose records take
+    /// so many microseconds.
+    fn served(rings: [(u32, u64); 2]) -> [u64; 2] {
+        let (mut rotation, mut accounts) = (Rotation::<()>::new(Caps::default()), Vec::new());
+        for (ring, (lanes, _)) in rings.into_iter().enumerate() {
+            for _ in 0..lanes {
+                let (lane, account) = rotation.add_dedicated(accounts.len() as u32, 0);
+                rotation.mark(lane);
+                rotation.set_awaited(lane, ring == 0);
+                accounts.push((ring, account));
+            }
+        }
+        let (mut now, mut served) = (RealTime::START, [0; 2]);
+        for _ in 0..1_000 {
+            rotation.begin(now);
+            let mut lanes = Vec::new();
+            while let Some(lane) = rotation.next_lane() {
+                assert!(!lanes.contains(&lane.owner), "one share a turn");
+                lanes.push(lane.owner);
+                let (ring, account) = accounts[lane.owner as usize];
+                while rotation.may_read() {
+                    assert_eq!(rotation.offer(account, 1, true), Offer::Deliver);
+                    (now, served[ring]) = (now.plus(Duration::from_micros(rings[ring].1)), served[ring] + 1);
+                    rotation.done(|| now);
+                }
+            }
+        }
+        served
+    }
+
+    #[test]
+    fn two_busy_rings_get_half_of_the_time_each_however_slow_their_handlers_are() {
+        for rings in [
+            [(20, 10), (500, 1_000)],
+            [(500, 20_000), (20, 10)],
+            [(1, 5_000), (1, 3_000)],
+            [(50, 1), (50, 1)],
+        ] {
+            let [answers, work] = served(rings);
+            let percent = 100 * answers * rings[0].1 / (answers * rings[0].1 + work * rings[1].1);
+            assert!((49..=50).contains(&percent), "{rings:?}: {percent}");
+        }
+    }
+
+    #[test]
+    fn one_awaited_lane_gets_its_share_in_each_turn_and_the_work_gets_the_rest() {
+        assert_eq!(served([(1, 1), (100, 1_000)]), [64_000, 2_000]);
+    }
+}

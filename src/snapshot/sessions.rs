@@ -9,7 +9,7 @@ use super::{Snapshot, Volume};
 use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::session_view::{Session, SessionEnd};
-use crate::state::sessions::Stage;
+use crate::state::sessions::{Role, Stage};
 use crate::state::stats::totals::{Tally, TlsTally};
 
 /// A listener or a dialler of sessions, with its counts since it was registered.
@@ -38,6 +38,8 @@ pub struct SessionGroupStatus {
     pub replaced: u64,
     /// The memory of the queues that wait for a full socket, in bytes. `queue_budget_bytes` bounds it.
     pub queue_memory: u64,
+    /// What sessions have reserved of `input_budget_bytes`. Without that setting it is 0.
+    pub input_memory: u64,
     pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
     pub(crate) tls_failed: TlsTally,
 }
@@ -78,6 +80,7 @@ impl Snapshot {
                 queue_full: totals.sent.queue_full,
                 replaced: totals.replaced,
                 queue_memory: origin.queue_memory,
+                input_memory: if let Role::Listener(port) = &origin.role { port.input_memory } else { 0 },
                 closed: totals.closed.clone(),
                 tls_failed: totals.tls_failed.clone(),
             }
@@ -90,7 +93,7 @@ impl Snapshot {
                 session: link.session.clone()?,
                 open_for: moment.now.since(link.opened_at),
                 silent_for: moment.watched.since(link.heard_at),
-                queued_bytes: link.output.bytes().len(),
+                queued_bytes: link.output.len(),
                 received: Volume { records: counted.served, bytes: counted.bytes },
             })
         }));

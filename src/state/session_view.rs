@@ -33,6 +33,7 @@ pub(crate) struct HttpRequest {
     /// The path and the query.
     pub(crate) target: Box<str>,
     pub(crate) origin: Option<Box<str>>,
+    pub(crate) subprotocol: Option<Box<str>>,
 }
 
 impl HttpRequest {
@@ -92,6 +93,11 @@ impl Session {
     pub fn origin(&self) -> Option<&str> {
         self.request.as_ref()?.origin.as_deref()
     }
+
+    /// Returns the one of the listener's [subprotocols](crate::SessionListener::subprotocol) that a WebSocket client has got.
+    pub fn subprotocol(&self) -> Option<&str> {
+        self.request.as_ref()?.subprotocol.as_deref()
+    }
 }
 
 impl fmt::Display for Session {
@@ -116,7 +122,7 @@ pub enum SessionEnd {
     Protocol,
     /// A frame stayed unfinished for too long.
     UnfinishedFrame,
-    /// The other end took none of its queued bytes for too long.
+    /// The other end took none of its queued bytes for too long, or while others needed their memory.
     NotReading,
     /// This host drains or relocates, and the session has no open request.
     Drained,

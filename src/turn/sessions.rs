@@ -8,15 +8,15 @@ use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Uncla
 use crate::protocol::receiving::intake::{flush_first, step_done};
 use crate::protocol::session::frames::Step;
 use crate::protocol::session::scan;
-use crate::protocol::session::{calls, closing, frames, handshake, output, securing};
+use crate::protocol::session::{calls, closing, frames, handshake, input, output, securing};
 use crate::requests::deadlines::Patience;
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
-use crate::state::sessions::{InputEnd, READ_BYTES, Stage};
+use crate::state::sessions::{Backlog, InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
-use crate::wire::session::{self, Frame};
+use crate::wire::session::{self, Frame, Kind};
 
 /// Serves the connection with this index.
 #[inline(never)]
@@ -97,7 +97,8 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
 #[inline(never)]
 fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     let link = core.sessions.links.get_mut(key).filter(|_| used < new.len());
-    let has_rest = link.map(|link| link.input.tail(core.io.pool()).extend_from_slice(&new[used..])).is_some();
+    let has_rest = link.map(|link| link.input.append(&new[used..], core.io.pool())).is_some();
+    input::reserve(core, key);
     if used == 0 {
         core.rotation.note_unknown_sender();
         step_done(core);
@@ -109,18 +110,45 @@ fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
 #[inline(never)]
 fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Session>, host: &mut H) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
-    let mut input = std::mem::take(&mut link.input);
-    let used = handle_frames(core, key, session, (input.bytes(), false), host);
-    input.consume(used, core.io.pool());
+    let mut rest = std::mem::take(&mut link.input);
+    link.is_holding = false;
+    let used = handle_frames(core, key, session, (rest.bytes(), false), host);
+    rest.consume(used, core.io.pool());
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
-    link.input = input;
-    !link.input.is_empty()
+    link.scanned = link.scanned.saturating_sub(used);
+    if link.is_holding {
+        take_heartbeats(core, key, &mut rest);
+    }
+    let has_rest = !rest.is_empty();
+    core.sessions.links[key.index()].input = rest;
+    input::reserve(core, key);
+    has_rest
+}
+
+/// Acts on the pings and pongs behind a held request while the share lasts, and takes them out of the input.
+#[cold]
+fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
+    while core.rotation.may_read() {
+        let link = &mut core.sessions.links[key.index()];
+        let at = link.scanned;
+        let Ok(Some(frame)) = session::parse(&rest.bytes()[at..], link.limits.payload_bytes_max) else {
+            return;
+        };
+        if at == 0 || !frames::is_heartbeat(&frame) {
+            link.scanned += frame.bytes;
+            continue;
+        }
+        let _ = core.rotation.offer(link.account, frame.bytes as u64, true);
+        frames::take(core, key, &frame);
+        rest.cut_out(at..at + frame.bytes);
+        step_done(core);
+    }
 }
 
 #[inline(always)]
 fn emptied(core: &mut Core, key: Key, has_rest: bool) {
-    if let Some(link) = has_rest.then(|| core.sessions.links.get_mut(key)).flatten() {
-        link.unfinished_since.get_or_insert(core.watch.moment().watched);
+    if has_rest {
+        note_rest(core, key);
     }
     if core.sessions.is_leaving(key, core.host.state) {
         core.schedule.note_change();
@@ -129,20 +157,40 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
     core.rotation.emptied();
 }
 
+/// Notes that input waits in a link. A frame's time runs only while the engine would read its rest.
+#[inline(never)]
+fn note_rest(core: &mut Core, key: Key) {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let since = link.unfinished_since.unwrap_or(core.watch.moment().watched);
+    link.unfinished_since = (!link.is_holding && !link.is_unread).then_some(since);
+    link.input.shrink(core.io.pool());
+}
+
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
 /// the socket, unless the end of the input follows.
 #[inline(always)]
-fn read(core: &mut Core, key: Key, into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
-    // All that came before the end of a WebSocket is handled by now.
+fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
     let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
+    if link.is_rationed {
+        into = &mut into[..input::allowed(core, key)];
+        link = &mut core.sessions.links[key.index()];
+        if into.is_empty() {
+            return (0, 0..0);
+        }
+    }
+    // All that came before the end of a WebSocket is handled by now, unless it is held.
     let end = link.websocket.as_ref().and_then(|websocket| websocket.end());
-    if let Some(End::Broken(text)) = end {
+    if let (Some(End::Broken(text)), false) = (end, link.is_holding) {
         frames::broken(core, key, text);
         let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
         link = again;
     }
-    let Some(bytes) = (if end == Some(End::Closed) { None } else { link.stream.read(into) }) else {
-        closing::input_ended(core, key);
+    let has_ended = end.is_some_and(|end| end == End::Closed || link.is_holding);
+    let Some(bytes) = (if has_ended { None } else { link.stream.read(into) }) else {
+        link.is_unread = link.is_holding;
+        if !link.is_holding {
+            closing::input_ended(core, key);
+        }
         return (0, 0..0);
     };
     *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown && !link.stream.holds_input();
@@ -182,7 +230,14 @@ fn handle_frames<H: Host + ?Sized>(
         match session::parse(&input[used..], link.limits.payload_bytes_max) {
             Ok(None) => break,
             Ok(Some(frame)) => {
-                let _ = core.rotation.offer(link.account, frame.bytes as u64, true);
+                let account = link.account;
+                if !link.output.is_empty()
+                    && matches!(frame.kind, Kind::Request(_))
+                    && calls::holds_request(core, key)
+                {
+                    break;
+                }
+                let _ = core.rotation.offer(account, frame.bytes as u64, true);
                 used += frame.bytes;
                 handle(core, session, frame, host);
                 if !is_last || used < input.len() {
@@ -214,11 +269,14 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>
     let event = match frames::take(core, session.id.key, &frame) {
         None => return,
         Some(Step::Message) => SessionEvent::Message { session, packet },
-        Some(Step::Request(token)) => SessionEvent::Request {
-            session,
-            packet,
-            token: Unclaimed::new(slot.insert(Slot::new(Patience::default(), token))),
-        },
+        Some(Step::Request(token)) => {
+            core.sessions.replies.set_in_handler(Some(&token));
+            SessionEvent::Request {
+                session,
+                packet,
+                token: Unclaimed::new(slot.insert(Slot::new(Patience::default(), token))),
+            }
+        }
         Some(Step::Response(request)) => {
             SessionEvent::Completed { request, outcome: SessionOutcome::Response(packet) }
         }
@@ -228,6 +286,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>
         Some(Step::Error(None)) => SessionEvent::Error { session, packet },
     };
     host.on_event(Event::Session(event), &mut Outbox::in_turn(core));
+    core.sessions.replies.set_in_handler(None);
     if let Some((token, reason)) = slot.and_then(Slot::left) {
         calls::decline_unclaimed(core, &token, reason);
     }

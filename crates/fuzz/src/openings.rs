@@ -8,6 +8,7 @@ use tungstenite::handshake::machine::TryParse;
 use tungstenite::handshake::{client, server};
 
 use crate::emitted;
+use crate::endpoint::Scheme;
 use crate::wire::session::http::{self, HEAD_BYTES_MAX, Request, Status};
 use crate::wire::session::proxy;
 
@@ -17,7 +18,9 @@ const SERVER: &str = "127.0.0.1:80";
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let binary = |rest: &[u8]| [b"\r\n\r\n\0\r\nQUIT\n", rest].concat();
-    let request = emitted(|out| http::emit_request(SERVER.parse().unwrap(), None, "/game?room=7", SEED, out));
+    let request = emitted(|out| {
+        http::emit_request((Scheme::Ws, SERVER.parse().unwrap()), None, "/game?room=7", SEED, out)
+    });
     vec![
         b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 80\r\nGET".to_vec(),
         b"PROXY TCP6 2001:db8::7 ::ffff:192.0.2.1 65535 1\r\n".to_vec(),
@@ -31,7 +34,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         b"POST / HTTP/1.1\r\n\r\n".to_vec(),
         b"GET /game?name=%C3%A4 HTTP/1.1\r\nHost: game\r\nconnection: keep-alive, Upgrade\r\nupgrade: WebSocket\r\n\
           Origin: https://game.example\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-          Sec-WebSocket-Extensions: permessage-deflate\r\n\r\n\x82"
+          Sec-WebSocket-Protocol: chat, binary\r\nSec-WebSocket-Extensions: permessage-deflate\r\n\r\n\x82"
             .to_vec(),
         b"/game?room=7".to_vec(),
         acceptance(&request),
@@ -126,18 +129,27 @@ fn reference(bytes: &[u8]) -> Option<proxy::Header> {
     Some(proxy::Header { client, bytes: header.header.len() })
 }
 
+fn parse_request(bytes: &[u8]) -> Result<Option<(Request<'_>, usize)>, (Status, &'static str)> {
+    http::parse_request(bytes, &["binary".into()])
+}
+
 fn request(bytes: &[u8]) {
-    check_cuts(bytes, http::parse_request, |(_, length)| *length);
-    assert!(is_bounded(bytes, HEAD_BYTES_MAX, |bytes| http::parse_request(bytes) == Ok(None)));
+    check_cuts(bytes, parse_request, |(_, length)| *length);
+    assert!(is_bounded(bytes, HEAD_BYTES_MAX, |bytes| parse_request(bytes) == Ok(None)));
     let theirs = server::Request::try_parse(bytes).ok().flatten();
     let theirs = theirs.and_then(|(length, it)| Some((length, server::create_response(&it).ok()?, it)));
-    match http::parse_request(bytes) {
+    match parse_request(bytes) {
         Ok(Some((Request::Upgrade(upgrade), length))) => {
             let texts = [upgrade.target, upgrade.origin.unwrap_or_default()];
             assert!(!texts.iter().any(|text| text.contains(['\r', '\n', '\0'])));
             let answer = acceptance(bytes);
-            let (answer_bytes, answer) = client::Response::try_parse(&answer).unwrap().unwrap();
-            assert_eq!((answer_bytes, answer.status().as_u16()), (http::ACCEPTANCE_BYTES, 101));
+            let (answer_bytes, mut answer) = client::Response::try_parse(&answer).unwrap().unwrap();
+            assert_eq!(
+                (answer_bytes, answer.status().as_u16()),
+                (http::acceptance_bytes(upgrade.subprotocol), 101)
+            );
+            let chosen = answer.headers_mut().remove("sec-websocket-protocol");
+            assert_eq!(chosen.is_some_and(|it| it == "binary"), upgrade.subprotocol.is_some());
             let Some((their_length, their_answer, request)) = theirs else { return };
             assert_eq!((length, answer.headers()), (their_length, their_answer.headers()));
             assert_eq!(
@@ -153,8 +165,8 @@ fn request(bytes: &[u8]) {
 
 /// Returns the answer to a valid upgrade.
 fn acceptance(request: &[u8]) -> Vec<u8> {
-    let Ok(Some((Request::Upgrade(upgrade), _))) = http::parse_request(request) else { panic!("no upgrade") };
-    emitted(|out| http::emit_acceptance(upgrade.key, out))
+    let Ok(Some((Request::Upgrade(upgrade), _))) = parse_request(request) else { panic!("no upgrade") };
+    emitted(|out| http::emit_acceptance(&upgrade, out))
 }
 
 fn response(bytes: &[u8]) {
@@ -184,11 +196,10 @@ fn refusal(status: Status, text: &str) {
 /// Checks the whole handshake between our two ends.
 fn dial(target: &str) {
     let seed = crate::rng::fnv1a(target.as_bytes());
-    let request =
-        emitted(|out| http::emit_request(SERVER.parse().unwrap(), Some("game.example"), target, seed, out));
-    let Ok(Some((Request::Upgrade(upgrade), length))) = http::parse_request(&request) else {
-        panic!("no upgrade")
-    };
+    let request = emitted(|out| {
+        http::emit_request((Scheme::Ws, SERVER.parse().unwrap()), Some("game.example"), target, seed, out)
+    });
+    let Ok(Some((Request::Upgrade(upgrade), length))) = parse_request(&request) else { panic!("no upgrade") };
     assert_eq!((upgrade.target, length), (target, request.len()));
-    assert_eq!(http::parse_response(&acceptance(&request), seed), Ok(Some(http::ACCEPTANCE_BYTES)));
+    assert_eq!(http::parse_response(&acceptance(&request), seed), Ok(Some(http::acceptance_bytes(None))));
 }

@@ -84,7 +84,8 @@ calls!(
         calls::request(outbox.core, session, &packet, timeout, outbox.called_at)
     }
 
-    /// Answers the request of a session. The name of the packet is not sent.
+    /// Answers the request of a session. The name of the packet is not sent. Within the request's own handler, an answer to a
+    /// listener's session always finds room.
     ///
     /// # Errors
     ///
@@ -124,6 +125,13 @@ calls!(
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         let key = self.core.sessions.key(session);
         closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
+    }
+
+    /// Resets the connection of a session at once, also after its close. The other end gets no reason, and what has not arrived is
+    /// lost in both directions. An open session ends as closed with [`CloseReason::TransportError`]. Returns whether there was a connection.
+    pub fn reset_session(&mut self, session: SessionId) -> bool {
+        let key = self.core.sessions.key(session);
+        closing::reset(self.lend().core, key, SessionEnd::Closed(CloseReason::TransportError))
     }
 
     /// Drains one listener of sessions, as [`drain`](Self::drain) would: it refuses new sessions and requests, and closes each

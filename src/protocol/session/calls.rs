@@ -3,6 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use super::closing;
 use super::output::{self, Shared};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
@@ -14,11 +15,16 @@ use crate::state::sessions::Sessions;
 use crate::wire::session::{self, Codec, Kind, Packet};
 use crate::wire::{DeclineReason, Outcome};
 
+/// A session's requests go on beyond a full queue until they and their answers have cost so many bytes. Otherwise a host that
+/// keeps the queue full with pushes would never get them.
+const OVERDRAFT_MAX: u32 = 4 << 10;
+const REQUEST_COST: u32 = 32;
+
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
 pub(crate) fn push(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_name()?;
-    send(core, core.sessions.key(id), Kind::Send, packet)
+    send(core, core.sessions.key(id), Kind::Send, packet, false)
 }
 
 /// What becomes of the last replaceable push of the same name, if it still waits.
@@ -64,8 +70,12 @@ fn push_shared(
 ) -> Result<(), SendError> {
     let is_latest = earlier == Earlier::IsReplaced;
     let has_room = output::has_room(core, key)
-        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet);
-    admit(&mut core.sessions, key, shared.packet.payload().len(), has_room)?;
+        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet)
+        || closing::displace(core, key);
+    if admit(&mut core.sessions, key, shared.packet.payload().len(), has_room)? {
+        output::queue_ping(core, key);
+        shared.flush(core, key);
+    }
     output::write_through(core, key, shared, is_latest);
     Ok(())
 }
@@ -95,7 +105,7 @@ pub(crate) fn request(
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
     let sent = NonZeroU64::new(request.correlation())
         .ok_or(SendError::TooManyRequests)
-        .and_then(|sequence| send(core, key, Kind::Request(sequence), packet));
+        .and_then(|sequence| send(core, key, Kind::Request(sequence), packet, false));
     if sent.is_err() {
         core.sessions.requests.abandon(request);
     }
@@ -104,7 +114,7 @@ pub(crate) fn request(
 
 pub(crate) fn reply(core: &mut Core, token: &ReplyToken, packet: &Packet<'_>) -> Result<(), SendError> {
     let (key, sequence) = asked(&core.sessions, token)?;
-    send(core, key, Kind::Response(sequence), packet)?;
+    send(core, key, Kind::Response(sequence), packet, core.sessions.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
 }
@@ -116,7 +126,7 @@ pub(crate) fn fail(
     message: &str,
 ) -> Result<(), SendError> {
     let (key, sequence) = asked(&core.sessions, token)?;
-    send_error(core, key, sequence, error_code, message)?;
+    send_error(core, key, sequence, (error_code, message), core.sessions.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
 }
@@ -149,10 +159,31 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
     forget(core, token);
 }
 
-/// Fails a request for the host, if the queue has room.
+/// Returns whether the next request of a session must wait, because its answer would find no room. Only a listener's sessions
+/// wait: two ends that both stop reading would never go on.
+#[inline(never)]
+pub(crate) fn holds_request(core: &mut Core, key: Key) -> bool {
+    if !overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) || closing::displace(core, key) {
+        return false;
+    }
+    let link = &mut core.sessions.links[key.index()];
+    link.is_holding = link.overdraft >= OVERDRAFT_MAX;
+    link.is_rationed |= link.is_holding;
+    link.overdraft = link.overdraft.saturating_add(REQUEST_COST);
+    link.is_holding
+}
+
+/// Counts an answer that goes beyond a full queue. Returns whether the session may have one.
+#[cold]
+fn overdraws(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
+    let open = sessions.open(key).filter(|(link, origin)| origin.is_listener() && !link.is_ending());
+    open.map(|(link, _)| link.overdraft = link.overdraft.saturating_add(bytes as u32)).is_some()
+}
+
+/// Fails the request that is being handled, for the host.
 pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: DeclineReason) {
-    if output::has_room(core, key) {
-        let _ = send_error(core, key, sequence, reason.name(), reason.name());
+    if overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) {
+        let _ = send_error(core, key, sequence, (reason.name(), reason.name()), true);
     }
 }
 
@@ -180,29 +211,40 @@ fn send_error(
     core: &mut Core,
     key: Key,
     sequence: NonZeroU64,
-    error_code: &str,
-    message: &str,
+    (error_code, message): (&str, &str),
+    is_owed: bool,
 ) -> Result<(), SendError> {
     let mut payload = core.io.pool().take();
     session::emit_error(error_code, message, &mut payload);
-    let sent =
-        send(core, key, Kind::Error(Some(sequence)), &Packet::new("", &payload).with_codec(Codec::Json));
+    let sent = send(
+        core,
+        key,
+        Kind::Error(Some(sequence)),
+        &Packet::new("", &payload).with_codec(Codec::Json),
+        is_owed,
+    );
     core.io.pool().give_back(payload);
     sent
 }
 
+/// Queues a frame. The answer to the request that is being handled `is_owed` its room.
 #[inline(always)]
-fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) -> Result<(), SendError> {
+fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: bool) -> Result<(), SendError> {
     packet.check_metadata()?;
-    let has_room = output::has_room(core, key);
-    admit(&mut core.sessions, key, packet.payload().len(), has_room)?;
+    let bytes = packet.payload().len();
+    let has_room = output::has_room(core, key)
+        || is_owed && overdraws(&mut core.sessions, key, session::frame_bytes(kind, packet))
+        || closing::displace(core, key);
+    if admit(&mut core.sessions, key, bytes, has_room)? {
+        output::queue_ping(core, key);
+    }
     output::queue(core, key, kind, packet);
     Ok(())
 }
 
-/// Counts a payload of `bytes`, or refuses it.
+/// Counts a payload of `bytes`, or refuses it. Returns whether a ping must come first.
 #[inline(always)]
-fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<(), SendError> {
+fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<bool, SendError> {
     let (link, origin) = sessions.open(key).ok_or(LOST)?;
     let bytes_max = origin.limits.payload_bytes_max;
     if bytes > bytes_max as usize {
@@ -214,5 +256,5 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
         return Err(SendError::WouldBlock);
     }
     origin.totals.sent.count(bytes);
-    Ok(())
+    Ok(link.output.wants_ping())
 }

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::output;
-use crate::clock::WATCH_STEP;
+use super::{input, output};
+use crate::clock::{WATCH_STEP, WatchTime};
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
 use crate::io;
@@ -15,7 +15,7 @@ use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Link, Role};
+use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Link, Role, Stage};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
@@ -25,8 +25,10 @@ use crate::wire::session::{self, CLOSING, CloseReason, Frame, Kind, Packet};
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// How soon a drained session with unread input is looked at again.
 const UNREAD_WAIT: Duration = Duration::from_millis(250);
-/// No kernel holds more of one connection. The bytes for a client that never answers a ping count only up to this.
-const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
+/// A session whose socket has taken nothing for so long gives way to others that need the memory of its queue.
+const STUCK_TIME: Duration = Duration::from_secs(1);
+/// One call tries so many of them.
+const DISPLACED_TRIES: usize = 4;
 /// So few bytes may stay in the kernel after a close.
 const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
 
@@ -35,7 +37,50 @@ const REQUESTS_AT_ONCE_MAX: usize = 64;
 
 /// Ends an open session. Returns whether it was open.
 pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'static, str>) -> bool {
-    let now = core.clock_now();
+    close_as(core, key, (end, text), end == SessionEnd::NotReading)
+}
+
+/// Resets the connection of a session, open or not. Returns whether there was one.
+pub(crate) fn reset(core: &mut Core, key: Key, end: SessionEnd) -> bool {
+    let is_known = |link: &&mut Link| matches!(link.stage, Stage::Open | Stage::Closing);
+    let Some(link) = core.sessions.links.get_mut(key).filter(is_known) else { return false };
+    link.output.clear(core.io.pool());
+    link.leaves_much = true;
+    if !close_as(core, key, (end, "".into()), true) {
+        give_up(core, key);
+    }
+    true
+}
+
+/// Makes room in the queue of a session that reads, if only the budget of all queues keeps it full: resets the session that has
+/// shown no progress for longest. Returns whether it has.
+#[cold]
+pub(super) fn displace(core: &mut Core, key: Key) -> bool {
+    let now = core.watch.moment().watched;
+    let is_stuck =
+        |core: &Core, key| core.sessions.links.get(key).is_some_and(|it| it.is_stuck_for(STUCK_TIME, now));
+    for _ in 0..DISPLACED_TRIES {
+        let Some((link, origin)) = core.sessions.open(key) else { break };
+        let has_room = !link.is_ending() && link.output.len() < link.limits.queue_bytes_max as usize;
+        let first =
+            origin.stuck.first().filter(|_| has_room).and_then(|(_, it)| core.sessions.links.key_at(it));
+        let Some(other) = first.filter(|other| is_stuck(core, *other) && !is_stuck(core, key)) else { break };
+        output::flush(core, other);
+        if is_stuck(core, other) {
+            core.schedule.note_change();
+            return reset(core, other, SessionEnd::NotReading);
+        }
+    }
+    false
+}
+
+fn close_as(
+    core: &mut Core,
+    key: Key,
+    (end, text): (SessionEnd, Cow<'static, str>),
+    is_given_up: bool,
+) -> bool {
+    let (now, watched) = (core.clock_now(), core.watch.moment().watched);
     let Some((link, origin)) = core.sessions.open(key) else { return false };
     let (Some(session), origin_key, has_notice) = (link.session.clone(), link.origin, link.is_ending())
     else {
@@ -46,7 +91,11 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         _ if has_notice => (SessionEnd::Drained, "".into()),
         _ => (end, text),
     };
-    let time = if end == SessionEnd::Silent { LINGER } else { patience(link) };
+    let time = if end == SessionEnd::Silent { LINGER } else { patience(link, watched) };
+    if let (SessionEnd::Protocol | SessionEnd::UnfinishedFrame, Some(websocket)) = (end, &mut link.websocket)
+    {
+        websocket.note_broken(&text);
+    }
     link.wants_room = false;
     origin.open -= 1;
     origin.totals.closed.count(end.name());
@@ -65,13 +114,16 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
         core.emit(ended);
     }
     core.sessions.replies.forget(key.index());
-    if end == SessionEnd::NotReading {
+    if is_given_up {
         give_up(core, key);
     } else {
         if let Some(reason) = reason_of(end, session.is_dialled).filter(|_| !has_notice) {
             send_notice(core, key, reason, &text);
         }
         linger(core, key, time);
+    }
+    if end == SessionEnd::UnfinishedFrame {
+        input::discard(core, key);
     }
     core.emit(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
@@ -101,11 +153,11 @@ fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
     }
 }
 
-/// Returns how long a link waits for the other end's close. That end's pings would reset a closed socket, and
+/// Returns how long a link waits for the other end's close at most. That end's pings would reset a closed socket, and
 /// destroy what it has not read yet.
-pub(super) fn patience(link: &Link) -> Duration {
-    let unread = link.output.unconfirmed().min(link.output.bytes().len() as u64 + IN_FLIGHT_BYTES_MAX);
-    let time = LINGER + link.limits.transit(unread);
+pub(super) fn patience(link: &mut Link, now: WatchTime) -> Duration {
+    link.count_progress(now);
+    let time = LINGER + link.limits.transit(link.unread());
     if link.stuck_since.is_some() { time.max(link.limits.write_time_max) } else { time }
 }
 
@@ -113,9 +165,10 @@ pub(super) fn patience(link: &Link) -> Duration {
 /// HTTP instead: only after a failed dial does it wait before the next one.
 pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: &str) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let is_unanswered = link.output.is_only(http::ACCEPTANCE_BYTES);
+    let subprotocol = link.session.as_ref().and_then(|session| session.subprotocol());
+    let is_unanswered = link.output.is_only(http::acceptance_bytes(subprotocol));
     if link.websocket.take_if(|websocket| is_unanswered && !websocket.is_client()).is_some() {
-        link.output.consume(http::ACCEPTANCE_BYTES, core.io.pool());
+        link.output.clear(core.io.pool());
         link.session = None;
         let status = if reason == CloseReason::Drain { Status::Unavailable } else { Status::Forbidden };
         return output::append(core, key, |_, out| http::emit_response(status, text, true, out));
@@ -134,9 +187,12 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
     };
     // Between turns, the time since the last one will count as watched.
     link.lingers_until = Some(moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP)));
-    if link.output.unconfirmed() > LEFTOVER_BYTES_MAX {
-        // Only the kernel sees whether the bytes that it holds still move, and it holds them beyond the close.
-        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    link.leaves_much = link.unread() > LEFTOVER_BYTES_MAX;
+    if link.output.is_empty() {
+        link.note_last_write(moment.watched);
+    }
+    if link.is_holding {
+        core.rotation.mark(link.lane);
     }
     core.sessions.set_limit(key, now.plus(LINGER));
 }
@@ -151,12 +207,16 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     output::flush(core, key);
     await_close(core, key, time);
     let link = &mut core.sessions.links[key.index()];
+    link.is_rationed = true;
+    if link.is_unread {
+        core.rotation.mark(link.lane);
+    }
     if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
         cut_off(core, key);
     }
 }
 
-/// Gives up a link that has waited long enough for the other end's close. In a drain, the client's backlog comes first:
+/// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads. In a drain, the client's backlog comes first:
 /// it has the time of its bytes at the least rate, and all the time that the host takes to handle them.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
@@ -164,19 +224,22 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     if core.sessions.links.get(key).is_some_and(Link::is_over) {
         return remove(core, key);
     }
-    let Some((link, until)) = core.sessions.links.get(key).and_then(|link| Some((link, link.lingers_until?)))
+    let Some((link, until)) =
+        core.sessions.links.get_mut(key).and_then(|link| link.lingers_until.map(|until| (link, until)))
     else {
         return;
     };
-    let write_time = link.limits.write_time_max.max(LINGER);
-    let is_stuck = link.stuck_since.is_some_and(|since| moment.watched.since(since) >= write_time);
+    link.count_progress(moment.watched);
+    let is_stuck = link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
+    let until = if link.output.is_empty() { until.min(link.reads_until()) } else { until };
     let has_backlog = link.is_ending() && link.late_bytes < IN_FLIGHT_BYTES_MAX;
-    let is_unread = has_backlog && core.rotation.look(link.account, None) != Some(Looked::Empty);
+    let is_unread =
+        has_backlog && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty));
     let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
     if is_unread {
         core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     } else if moment.watched < until && !is_stuck {
-        core.sessions.set_limit(key, moment.watches(until));
+        core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
         give_up(core, key);
@@ -221,8 +284,10 @@ pub(super) fn end_at_stop(core: &mut Core, key: Key) {
 /// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.
 fn give_up(core: &mut Core, key: Key) {
     core.unbudgeted(|core| output::flush(core, key));
-    let holds_much = |link: &&Link| !link.output.is_empty() || link.output.unconfirmed() > LEFTOVER_BYTES_MAX;
-    if let Some(link) = core.sessions.links.get(key).filter(holds_much) {
+    if let Some(link) =
+        core.sessions.links.get_mut(key).filter(|link| link.leaves_much || !link.output.is_empty())
+    {
+        link.leaves_much = false;
         link.stream.limit_leftovers(Duration::ZERO);
     }
     remove(core, key);
@@ -236,7 +301,10 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     let origin = core.sessions.origins.get(link.origin);
     let is_counted =
         link.session.is_some() && !origin.map_or(core.host.state, |it| it.state(core.host.state)).admits();
-    if is_counted && core.rotation.look(link.account, None) != Some(Looked::Empty) {
+    if link.session.is_some() {
+        core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
+    }
+    if is_counted && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty)) {
         let step_bytes = core.io.shared.step_bytes as u64;
         let (packets, has_more) = count_unread(link, step_bytes, core.io.pool());
         core.stats.counters.unhandled += packets;
@@ -244,9 +312,13 @@ pub(super) fn remove(core: &mut Core, key: Key) {
             return core.sessions.set_limit(key, core.watch.moment().now);
         }
     }
+    input::discard(core, key);
     let Some(mut link) = core.sessions.remove(key) else { return };
-    link.input.consume(link.input.bytes().len(), core.io.pool());
-    link.output.consume(link.output.bytes().len(), core.io.pool());
+    link.output.clear(core.io.pool());
+    if link.leaves_much {
+        // Only the kernel sees whether the bytes that it holds still move.
+        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    }
     core.rotation.remove_lane(link.lane);
     core.io.tcp().close(link.stream);
 }
@@ -257,22 +329,32 @@ fn count_unread(link: &mut Link, most: u64, pool: &mut Pool) -> (u64, bool) {
     let (mut scratch, mut packets, before) = ([0; 4 << 10], 0, *link.counted_bytes.get_or_insert(0));
     let mut counted = before;
     loop {
+        let (whole, is_valid) = count_whole(link, pool);
+        packets += whole;
+        if !is_valid || u64::from(counted) >= IN_FLIGHT_BYTES_MAX {
+            return (packets, false);
+        }
+        if u64::from(counted - before) >= most {
+            link.counted_bytes = Some(counted);
+            return (packets, true);
+        }
+        let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { return (packets, false) };
+        counted += scratch.len() as u32;
+        let place = link.decode(&mut scratch[..bytes]);
+        link.input.append(&scratch[place], pool);
+    }
+}
+
+/// Drops the whole frames of a link's input. Returns the number of packets among them, and whether a frame may follow.
+fn count_whole(link: &mut Link, pool: &mut Pool) -> (u64, bool) {
+    let mut packets = 0;
+    loop {
         match session::parse(link.input.bytes(), link.limits.payload_bytes_max) {
             Ok(Some(Frame { kind, bytes, .. })) => {
                 packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
                 link.input.consume(bytes, pool);
             }
-            Ok(None) if u64::from(counted) < IN_FLIGHT_BYTES_MAX => {
-                if u64::from(counted - before) >= most {
-                    link.counted_bytes = Some(counted);
-                    return (packets, true);
-                }
-                let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { return (packets, false) };
-                counted += scratch.len() as u32;
-                let place = link.decode(&mut scratch[..bytes]);
-                link.input.tail(pool).extend_from_slice(&scratch[place]);
-            }
-            Ok(None) | Err(_) => return (packets, false),
+            other => return (packets, other.is_ok()),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
 use crate::state::sessions::{Awaited, Origin, Role, Stage};
-use crate::wire::session::{Kind, PING, Packet, http};
+use crate::wire::session::http;
 
 /// The time limit of one attempt to connect.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -47,15 +47,20 @@ pub(super) fn connected(core: &mut Core, key: Key) {
     let origin = &core.sessions.origins[link.origin.index()];
     let (true, Role::Dialler { target, host_name, .. }) = (origin.scheme.is_websocket(), &origin.role) else {
         if link.stream.was_asked() {
-            link.output.note_ping();
-            output::queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+            output::queue_ping(core, key);
             output::flush(core, key);
             return handshake::wait_for(core, key, Awaited::Answer);
         }
         return opening::open(core, key, None);
     };
     let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
-    http::emit_request(origin.address, host_name.as_deref(), target, seed, link.output.tail(core.io.pool()));
+    http::emit_request(
+        (origin.scheme, origin.address),
+        host_name.as_deref(),
+        target,
+        seed,
+        link.output.tail(core.io.pool()),
+    );
     link.heard_at = moment.watched;
     core.sessions.set_stage(key, Stage::Opening(Awaited::Response { seed }));
     core.sessions.set_limit(key, at);

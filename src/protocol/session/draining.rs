@@ -44,7 +44,7 @@ pub(super) fn end(core: &mut Core, key: Key) {
     // The answer to an upgrade must leave first, or the notice would replace it.
     output::flush(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
-    let time = closing::patience(link);
+    let time = closing::patience(link, core.watch.moment().watched);
     closing::send_notice(core, key, CloseReason::Drain, "");
     closing::await_close(core, key, time);
     output::flush(core, key);

@@ -1,6 +1,6 @@
 //! The effect of each frame that arrives on an open session.
 
-use super::{calls, closing, output};
+use super::{calls, closing, input, output};
 use crate::collections::slots::Key;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
@@ -19,7 +19,7 @@ pub(crate) enum Step {
 #[inline(always)]
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
     let Some((link, origin)) = core.sessions.open(key) else {
-        core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
+        take_late(core, key, frame);
         return None;
     };
     let state = origin.state(core.host.state);
@@ -66,13 +66,29 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
     None
 }
 
+/// Takes a frame of a session that is closed.
+#[cold]
+fn take_late(core: &mut Core, key: Key, frame: &Frame<'_>) {
+    core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
+    if frame.kind == Kind::Control && frame.packet.name() == PONG {
+        output::note_pong(core, key);
+    }
+}
+
+/// Returns whether a frame may overtake those that are held.
+pub(crate) fn is_heartbeat(frame: &Frame<'_>) -> bool {
+    frame.kind == Kind::Control
+        && matches!(frame.packet.name(), PING | PONG)
+        && frame.packet.payload().is_empty()
+}
+
 #[cold]
 fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     core.schedule.note_change();
     match name {
         PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
-        PONG => core.sessions.links[key.index()].output.note_pong(),
+        PONG => output::note_pong(core, key),
         CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
@@ -89,7 +105,5 @@ pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
     core.schedule.note_change();
     core.stats.counters.protocol_errors +=
         u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
-    if let Some(link) = core.sessions.links.get_mut(key) {
-        link.session = None;
-    }
+    input::discard(core, key);
 }

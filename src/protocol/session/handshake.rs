@@ -132,7 +132,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
         (None, _) => closing::remove(core, key),
         (Some(bytes), Awaited::Sign | Awaited::Answer) => {
             if link.stream.is_secured() {
-                link.input.tail(core.io.pool()).extend_from_slice(&scratch[..bytes]);
+                link.input.append(&scratch[..bytes], core.io.pool());
             }
             if awaited == Awaited::Sign { admit(core, key) } else { opening::open(core, key, None) }
         }
@@ -152,7 +152,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
 /// Adds `new` to the head of an HTTP request or response, and acts if that is whole.
 fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
     let mut head = std::mem::take(&mut core.sessions.links[key.index()].input);
-    head.tail(core.io.pool()).extend_from_slice(new);
+    head.append(new, core.io.pool());
     let upgraded = match awaited {
         Awaited::Response { seed } => take_response(core, key, head.bytes(), seed),
         _ => take_request(core, key, head.bytes()),
@@ -168,23 +168,22 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
             let behind = new.len() - (all - length);
             let frames = &mut new[behind..];
             let place = websocket.decode(frames);
-            if !place.is_empty() {
-                input.tail(core.io.pool()).extend_from_slice(&frames[place]);
-            }
+            input.append(&frames[place], core.io.pool());
         }
     }
 }
 
 /// Returns the length of the request if it has opened the session.
 fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
-    match http::parse_request(head) {
+    let origin = core.sessions.links[key.index()].origin;
+    let port = core.sessions.origins[origin.index()].port();
+    match http::parse_request(head, port.map_or(&[], |port| &port.subprotocols)) {
         Ok(None) => {}
         Err((status, text)) => {
             securing::note_unwanted(core, key, head);
             opening::refuse(core, key, status, text);
         }
         Ok(Some((Request::Check { wants_body }, _))) => {
-            let origin = core.sessions.links[key.index()].origin;
             let is_serving = core.sessions.origins[origin.index()].state(core.host.state).takes_work();
             let (status, text) =
                 if is_serving { (Status::Ok, "serving") } else { (Status::Unavailable, "not serving") };
@@ -193,10 +192,13 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
         }
         Ok(Some((Request::Upgrade(upgrade), length))) => {
             if opening::is_welcome(core, key) {
-                output::append(core, key, |_, out| http::emit_acceptance(upgrade.key, out));
+                output::append(core, key, |_, out| http::emit_acceptance(&upgrade, out));
                 core.sessions.links[key.index()].websocket = Some(Box::new(WebSocket::new(None)));
-                let request =
-                    HttpRequest { target: upgrade.target.into(), origin: upgrade.origin.map(Into::into) };
+                let request = HttpRequest {
+                    target: upgrade.target.into(),
+                    origin: upgrade.origin.map(Into::into),
+                    subprotocol: upgrade.subprotocol.map(Into::into),
+                };
                 opening::open(core, key, Some(request));
                 return Some(length);
             }
@@ -216,7 +218,7 @@ fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<us
     let link = &mut core.sessions.links[key.index()];
     link.websocket = Some(Box::new(WebSocket::new(Some(rng::random()))));
     let Role::Dialler { target, .. } = &core.sessions.origins[link.origin.index()].role else { return None };
-    let request = HttpRequest { target: target.clone(), origin: None };
+    let request = HttpRequest { target: target.clone(), origin: None, subprotocol: None };
     opening::open(core, key, Some(request));
     Some(length)
 }

@@ -8,6 +8,7 @@ mod dialling;
 pub(crate) mod draining;
 pub(crate) mod frames;
 pub(crate) mod handshake;
+pub(crate) mod input;
 mod opening;
 pub(crate) mod output;
 pub(crate) mod scan;

@@ -9,7 +9,7 @@ use crate::io::tcp::Stream;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId};
-use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Link, Output, Role, Stage};
+use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Link, Output, Progress, Role, Stage};
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
 
@@ -17,10 +17,11 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
     let (sessions, moment) = (&mut core.sessions, core.watch.moment());
     let owner = FIRST_OWNER + sessions.links.next_key().index();
     let (lane, account) = core.rotation.add_dedicated(owner, owner);
+    let limits = &sessions.origins[origin.index()].limits;
     sessions.links.insert(Link {
         session: None,
         origin,
-        limits: sessions.origins[origin.index()].limits.clone(),
+        limits: limits.clone(),
         remote,
         claim: None,
         stream,
@@ -29,7 +30,11 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         lane,
         account,
         input: Backlog::default(),
+        reserved: 0,
+        scanned: 0,
         output: Output::default(),
+        progress: Progress::new(moment.watched),
+        overdraft: 0,
         queue_memory: 0,
         input_end: InputEnd::Unknown,
         opened_at: moment.now,
@@ -44,6 +49,10 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         late_bytes: 0,
         counted_bytes: None,
         pongs_owed: 0,
+        is_holding: false,
+        is_rationed: limits.input_budget_bytes.is_some(),
+        is_unread: false,
+        leaves_much: false,
         has_spoken: false,
         wants_room: false,
         has_latest: false,

@@ -107,6 +107,13 @@ impl<'a> Shared<'a> {
         }
     }
 
+    /// Writes what waits before the push, if the call may still write.
+    pub(super) fn flush(&self, core: &mut Core, key: Key) {
+        if core.io.shared.allows(self.quota) {
+            flush(core, key);
+        }
+    }
+
     pub(super) fn release(self, core: &mut Core) {
         for buffer in [self.bytes, self.masked].into_iter().filter(|buffer| buffer.capacity() > 0) {
             core.io.pool().give_back(buffer);
@@ -130,7 +137,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
     if !is_latest || written > 0 {
         link.output.tail(&mut io.pool).extend_from_slice(&frame[written..]);
     } else if let Some((index, _)) = link.output.find_latest(name) {
-        link.output.replace_latest(index, frame);
+        link.output.replace_latest(index, frame, &mut io.pool);
         origins[link.origin.index()].totals.replaced += 1;
     } else {
         link.output.append_latest(name, frame, &mut io.pool);
@@ -148,7 +155,7 @@ fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<u
     if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
     }
-    let bytes = frame.unwrap_or(link.output.bytes());
+    let bytes = frame.unwrap_or_else(|| link.output.front(&mut io.pool));
     let written = link.stream.write(&bytes[..bytes.len().min(io.step_bytes)]);
     io.count_write(written.unwrap_or(0));
     written
@@ -174,7 +181,7 @@ pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
 #[inline(never)]
 fn make_room(core: &mut Core, key: Key) -> bool {
     let fits = |core: &mut Core| {
-        core.sessions.open(key).is_some_and(|(link, origin)| fits(link, origin, link.output.bytes().len()))
+        core.sessions.open(key).is_some_and(|(link, origin)| fits(link, origin, link.output.len()))
     };
     fits(core) || {
         flush(core, key);
@@ -188,25 +195,35 @@ pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'
         return false;
     };
     link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
-        session::frame_bytes(Kind::Send, packet) <= old || fits(link, origin, link.output.bytes().len() - old)
+        session::frame_bytes(Kind::Send, packet) <= old || fits(link, origin, link.output.len() - old)
     })
 }
 
-/// Sends a ping. A queue that is always full still holds one, or a client that only answers would seem silent.
+/// Sends the ping of a heartbeat. A queue that is always full still holds one, or a client that only answers would seem silent.
 pub(super) fn ping(core: &mut Core, key: Key) {
     pay_pongs(core, key);
     let has_room = has_room(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
-    let is_sent = has_room || !link.output.holds_ping();
-    if is_sent {
-        link.output.note_ping();
-    }
     if link.pings == 0 {
-        link.output.await_ping();
+        link.await_input();
     }
     link.pings += 1;
-    if is_sent {
-        queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+    if has_room || !link.output.holds_ping() {
+        queue_ping(core, key);
+    }
+}
+
+#[cold]
+pub(super) fn queue_ping(core: &mut Core, key: Key) {
+    core.sessions.links[key.index()].output.note_ping();
+    queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+}
+
+/// Notes a pong: the other end reads.
+pub(super) fn note_pong(core: &mut Core, key: Key) {
+    if let Some(link) = core.sessions.links.get_mut(key) {
+        link.progress.pong_at = Some(core.watch.moment().watched);
+        charge(&mut core.sessions, key);
     }
 }
 
@@ -243,8 +260,11 @@ fn charge(sessions: &mut Sessions, key: Key) {
     let memory =
         if link.stuck_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
     let before = std::mem::replace(&mut link.queue_memory, memory);
-    if let Some(origin) = sessions.origins.get_mut(link.origin).filter(|_| before != memory) {
-        origin.queue_memory = origin.queue_memory - before + memory;
+    let Some(origin) = sessions.origins.get_mut(link.origin) else { return };
+    origin.queue_memory = origin.queue_memory - before + memory;
+    match link.stuck_since.map(|since| link.progress.pong_at.map_or(since, |at| at.max(since))) {
+        Some(since) => origin.stuck.set(key.index(), since),
+        None => origin.stuck.remove(key.index()),
     }
 }
 
@@ -305,8 +325,10 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
             }
             break;
         }
-        let written =
-            write(link, None, &mut core.io.shared).unwrap_or_else(|| note_broken(link, &mut core.rotation));
+        let Some(written) = write(link, None, &mut core.io.shared) else {
+            note_broken(link, &mut core.rotation, &mut core.io.shared.pool);
+            break;
+        };
         if written == 0 {
             link.stuck_since.get_or_insert(core.watch.moment().watched);
             if link.stream.has_output() {
@@ -317,18 +339,22 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
         link.stuck_since = None;
         link.output.consume(written, core.io.pool());
     }
-    if link.lingers_until.is_some() || link.wants_room || link.stuck_since.is_some() || link.queue_memory > 0
+    if link.lingers_until.is_some()
+        || link.wants_room
+        || link.stuck_since.is_some()
+        || link.queue_memory | u64::from(link.overdraft) > 0
     {
         note_flushed(core, key);
     }
 }
 
-/// Returns how many bytes a failed write drops. The last input may name the reason, so the reader ends the session.
+/// Drops the queue after a failed write. The last input may name the reason, so the reader ends the session.
 #[cold]
-fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>) -> usize {
+fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
     link.input_end = link.input_end.max(InputEnd::Reported);
     rotation.mark(link.lane);
-    link.output.bytes().len()
+    link.stuck_since = None;
+    link.output.clear(pool);
 }
 
 /// Follows a flush of a link that is ending, or has been short of room.
@@ -336,19 +362,26 @@ fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>) -> usize {
 fn note_flushed(core: &mut Core, key: Key) {
     core.schedule.note_change();
     let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
+    if link.lingers_until.is_some() && link.output.is_empty() {
+        link.note_last_write(moment.watched);
+    }
     let is_over = is_written_out(link) && link.is_over();
     if link.stuck_since.is_some() || link.queue_memory > 0 {
         charge(&mut core.sessions, key);
     }
     if is_over {
         core.sessions.set_limit(key, moment.now);
-    } else if let Some((link, origin)) = core.sessions.open(key).filter(|(link, _)| link.wants_room) {
-        let queued = link.output.bytes().len();
-        if queued <= link.limits.queue_bytes_max as usize / 2 && fits(link, origin, queued) {
-            link.wants_room = false;
-            if let Some(session) = link.session.clone() {
-                core.emit(HostEvent::Session(SessionNews::Writable(session)));
-            }
+    }
+    let has_room = |(link, origin): &(&mut Link, &mut Origin)| fits(link, origin, link.output.len());
+    let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
+    link.overdraft = 0;
+    if link.is_holding {
+        core.rotation.mark(link.lane);
+    }
+    if link.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
+        link.wants_room = false;
+        if let Some(session) = link.session.clone() {
+            core.emit(HostEvent::Session(SessionNews::Writable(session)));
         }
     }
 }

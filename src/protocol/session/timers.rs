@@ -75,15 +75,20 @@ pub(crate) fn beat(core: &mut Core) {
     output::flush(core, key);
     let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
     let Some((link, _)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else { return };
-    if is_asking {
+    link.count_progress(moment.watched);
+    if is_asking || link.is_holding {
         link.used_at = moment.watched;
+    }
+    // Its pongs lie behind what the engine does not read.
+    if link.is_unread {
+        (link.heard_at, link.used_at, link.pings) = (moment.watched, moment.watched, 0);
     }
     let limits = &link.limits;
     let lasts = |since: Option<WatchTime>, time: Option<Duration>| {
         since.zip(time).is_some_and(|(since, time)| moment.watched.since(since) >= time)
     };
-    let patience = limits.silence_time_max + limits.transit(link.output.ahead_of_ping());
-    let is_silent = lasts(Some(link.heard_at), Some(patience))
+
+    let is_silent = lasts(Some(link.heard_at), Some(link.silence_allowed()))
         && limits.ping_interval * (link.pings + 1) >= limits.silence_time_max;
     let is_unfinished = lasts(link.unfinished_since, Some(limits.frame_time_max));
     let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
@@ -96,7 +101,7 @@ pub(crate) fn beat(core: &mut Core) {
     if !is_read && !link.has_spoken {
         link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
     }
-    let (end, text) = if lasts(link.stuck_since, Some(limits.write_time_max)) {
+    let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {
         (SessionEnd::NotReading, "")
     } else if is_read && is_unfinished {
         (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")

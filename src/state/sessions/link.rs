@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::backlog::Backlog;
 use super::origin::{Claim, Limits};
-use super::output::{Backlog, Output};
+use super::output::Output;
+use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
@@ -72,7 +74,14 @@ pub(crate) struct Link {
     pub(crate) lane: LaneKey,
     pub(crate) account: AccountKey,
     pub(crate) input: Backlog,
+    /// Its part of the listener's `input_memory`.
+    pub(crate) reserved: usize,
+    /// So many bytes at the front of `input` are whole frames without a heartbeat.
+    pub(crate) scanned: usize,
     pub(crate) output: Output,
+    pub(crate) progress: Progress,
+    /// What requests and their answers have cost since its queue last had room.
+    pub(crate) overdraft: u32,
     /// Its part of the origin's `queue_memory`.
     pub(crate) queue_memory: u64,
     pub(crate) input_end: InputEnd,
@@ -99,6 +108,13 @@ pub(crate) struct Link {
     pub(crate) counted_bytes: Option<u32>,
     /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
     pub(crate) pongs_owed: u8,
+    /// Whether its first frame is a request that waits for room for the answer.
+    pub(crate) is_holding: bool,
+    /// Whether its reads may have a limit, and whether that has stopped the last one.
+    pub(crate) is_rationed: bool,
+    pub(crate) is_unread: bool,
+    /// Whether the kernel may hold many of its bytes when the socket closes.
+    pub(crate) leaves_much: bool,
     /// Whether a read has brought bytes since the opening.
     pub(crate) has_spoken: bool,
     /// Whether a call was refused, and the host waits for room.

@@ -1,14 +1,19 @@
 //! All STREAM sessions of one engine, with their listeners and diallers. An idle session holds no buffer.
 
+mod backlog;
+mod latest;
 mod link;
 mod origin;
 mod output;
+mod progress;
 
 use std::collections::BTreeSet;
 
+pub(crate) use self::backlog::Backlog;
 pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
 pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
-pub(crate) use self::output::{Backlog, Output};
+pub(crate) use self::output::Output;
+pub(crate) use self::progress::{IN_FLIGHT_BYTES_MAX, Progress};
 use super::session_view::SessionId;
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key, Slots};
@@ -183,6 +188,7 @@ impl Sessions {
         self.limits.remove(key.index());
         if let Some(origin) = self.origins.get_mut(link.origin) {
             origin.queue_memory -= link.queue_memory;
+            origin.stuck.remove(key.index());
             if let Some((port, claim)) = origin.port().zip(link.claim) {
                 port.addresses.release(link.remote.ip(), claim);
             }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::collections::timer_heap::TimerHeap;
 use crate::endpoint::Scheme;
@@ -26,6 +26,7 @@ pub(crate) struct Limits {
     pub(crate) payload_bytes_max: u32,
     pub(crate) queue_bytes_max: u32,
     pub(crate) queue_budget_bytes: Option<u64>,
+    pub(crate) input_budget_bytes: Option<u64>,
     pub(crate) unsent_bytes_max: Option<u32>,
     pub(crate) bytes_per_second_min: u32,
     pub(crate) sessions_max: u32,
@@ -70,6 +71,8 @@ pub(crate) struct Origin {
     pub(crate) open: u32,
     /// The memory of the queues whose sockets are full.
     pub(crate) queue_memory: u64,
+    /// The links of these queues, by their last sign of reading.
+    pub(crate) stuck: TimerHeap<WatchTime>,
     /// Whether the host has removed it. It stays until the scan has closed its sessions.
     pub(crate) is_removed: bool,
     /// Whether a time is set at which it wakes.
@@ -107,7 +110,7 @@ impl Origin {
 
 #[derive(Debug)]
 pub(crate) enum Role {
-    Listener(Port),
+    Listener(Box<Port>),
     Dialler {
         backoff: Backoff,
         /// Whether the host knows of the present outage.
@@ -132,10 +135,15 @@ pub(crate) struct Port {
     /// Until then, a refusal over TCP is put off.
     pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
+    /// The subprotocols of WebSocket that it accepts.
+    pub(crate) subprotocols: Vec<Box<str>>,
+    /// What its links have reserved of the budget for input. Those that wait are ordered by what they want, and since when.
+    pub(crate) input_memory: u64,
+    pub(crate) waiting: TimerHeap<(usize, WatchTime)>,
 }
 
 impl Port {
-    pub(crate) fn new(socket: Key) -> Self {
+    pub(crate) fn new(socket: Key, subprotocols: Vec<Box<str>>) -> Self {
         Self {
             socket: Some(socket),
             is_taken: false,
@@ -143,6 +151,9 @@ impl Port {
             openings: TimerHeap::new(),
             next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
+            subprotocols,
+            input_memory: 0,
+            waiting: TimerHeap::new(),
         }
     }
 }

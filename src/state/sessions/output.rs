@@ -1,111 +1,49 @@
-//! The bytes that wait for a session's socket, which pushes among them can be replaced, and how far the other end
-//! has read. A *position* counts the bytes of the stream from its beginning. This module must not know a socket.
+//! The bytes that wait for a session's socket, and the pings among them. A *position* counts the bytes of the stream from its
+//! beginning. This module must not know a socket.
 
+use super::backlog::Backlog;
+use super::latest::Latest;
 use crate::collections::pool::Pool;
-use std::collections::VecDeque;
 
-use smallvec::SmallVec;
-
-/// An empty queue keeps room for so many replaceable pushes.
-const LATEST_KEPT: usize = 4;
-
-/// Bytes that wait, in a buffer that is borrowed only meanwhile.
-#[derive(Debug, Default)]
-pub(crate) struct Backlog {
-    buffer: Vec<u8>,
-    at: usize,
-}
-
-impl Backlog {
-    #[inline]
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.buffer[self.at..]
-    }
-
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.buffer.is_empty()
-    }
-
-    /// Returns the buffer to append to.
-    #[inline(always)]
-    pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
-        if self.buffer.capacity() == 0 {
-            self.buffer = pool.take();
-        } else if self.at > self.buffer.len() / 2 {
-            self.buffer.drain(..std::mem::take(&mut self.at));
-        }
-        &mut self.buffer
-    }
-
-    #[inline]
-    pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
-        self.at += bytes;
-        if bytes > 0 && self.at == self.buffer.len() {
-            pool.give_back(std::mem::take(self).buffer);
-        }
-    }
-
-    /// Puts `new` in the place of `old` bytes at `offset`.
-    fn splice(&mut self, offset: usize, old: usize, new: &[u8]) {
-        if new.len() != old {
-            // Nothing may be appended for long, so the bytes that have left must go here, too.
-            if self.at > self.buffer.len() / 2 {
-                self.buffer.drain(..std::mem::take(&mut self.at));
-            }
-            let (start, length) = (self.at + offset, self.buffer.len());
-            self.buffer.resize(length.max(length - old + new.len()), 0);
-            self.buffer.copy_within(start + old..length, start + new.len());
-            self.buffer.truncate(length - old + new.len());
-        }
-        self.buffer[self.at + offset..][..new.len()].copy_from_slice(new);
-    }
-}
-
-/// A replaceable push of which the socket has taken nothing.
-#[derive(Debug)]
-struct Latest {
-    position: u64,
-    bytes: usize,
-    name: SmallVec<[u8; 32]>,
-}
-
-/// What pongs prove. Each answers the oldest unanswered ping, so the other end has read all that came before that.
-/// Only one ping is followed at a time: when it is answered, the newest takes its place.
-#[derive(Debug, Default)]
-struct Receipts {
-    /// The other end has read up to this position.
-    confirmed: u64,
-    /// The position of the followed ping, and the pongs that will have come with its own.
-    followed: u64,
-    pongs_left: u32,
-    /// The same for the newest ping.
-    newest: u64,
-    unanswered: u32,
-    /// The position of a ping that the other end, at its last input, had not reached. A client that has skipped a pong
-    /// is further than the count says, so the followed ping does not serve here.
-    awaited: u64,
-}
+/// A ping comes before the next frame after so many bytes. So a client that reads sends pongs, however much is ahead of it.
+const PING_DISTANCE: u64 = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     backlog: Backlog,
     /// The position of the first byte that waits.
     written: u64,
-    /// In the order of their positions.
-    latest: VecDeque<Latest>,
-    receipts: Receipts,
+    latest: Option<Box<Latest>>,
+    /// The position of the last ping, and the most bytes that have been between two.
+    pinged_at: Option<u64>,
+    distance_max: u64,
 }
 
 impl Output {
     #[inline]
-    pub(crate) fn bytes(&self) -> &[u8] {
-        self.backlog.bytes()
+    pub(crate) fn len(&self) -> usize {
+        self.backlog.len().saturating_add_signed(self.latest.as_ref().map_or(0, |latest| latest.growth))
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.backlog.is_empty()
+    }
+
+    /// Returns the bytes to write next.
+    #[inline(always)]
+    pub(crate) fn front(&mut self, pool: &mut Pool) -> &[u8] {
+        if self.latest.is_some() { self.up_to_date(pool) } else { self.backlog.bytes() }
+    }
+
+    #[inline(never)]
+    fn up_to_date(&mut self, pool: &mut Pool) -> &[u8] {
+        let Some(latest) = &mut self.latest else { return self.backlog.bytes() };
+        if latest.first_stale == Some(self.written) {
+            latest.rebuild((&mut self.backlog, self.written), pool);
+        }
+        let bytes = self.backlog.bytes();
+        latest.first_stale.map_or(bytes, |stale| &bytes[..(stale - self.written) as usize])
     }
 
     #[inline(always)]
@@ -114,16 +52,17 @@ impl Output {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.backlog.buffer.capacity() + self.latest.len() * size_of::<Latest>()
+        self.backlog.capacity() + self.latest.as_ref().map_or(0, |latest| latest.memory())
     }
 
     /// Returns whether the stream so far has this length, and the socket has taken none of it.
     pub(crate) fn is_only(&self, bytes: usize) -> bool {
-        self.written == 0 && self.bytes().len() == bytes
+        self.written == 0 && self.len() == bytes
     }
 
-    fn end(&self) -> u64 {
-        self.written + self.bytes().len() as u64
+    #[inline(always)]
+    pub(super) fn end(&self) -> u64 {
+        self.written + self.len() as u64
     }
 
     /// Notes bytes that the socket has taken without their waiting here.
@@ -133,165 +72,128 @@ impl Output {
         self.written += bytes as u64;
     }
 
-    /// Notes that the socket has taken the first bytes.
+    /// Notes that the socket has taken the first bytes of the [front](Self::front).
     #[inline(always)]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.written += bytes as u64;
         self.backlog.consume(bytes, pool);
-        if self.latest.capacity() > 0 {
-            self.forget_written();
+        if let Some(latest) = &mut self.latest {
+            latest.forget_before(self.written);
         }
     }
 
-    #[inline(never)]
-    fn forget_written(&mut self) {
-        while self.latest.front().is_some_and(|first| first.position < self.written) {
-            self.latest.pop_front();
-        }
-        if self.latest.capacity() > LATEST_KEPT && self.backlog.is_empty() {
-            self.latest = VecDeque::new();
-        }
+    /// Drops all that waits.
+    pub(crate) fn clear(&mut self, pool: &mut Pool) {
+        (self.written, self.latest) = (self.end(), None);
+        self.backlog.clear(pool);
     }
 
-    /// Keeps the first byte as it is, because it is encrypted already.
+    /// Keeps the first byte of the front as it is, because it is encrypted already.
     pub(crate) fn pin_first(&mut self) {
-        if self.latest.front().is_some_and(|first| first.position == self.written) {
-            self.latest.pop_front();
+        if let Some(latest) = &mut self.latest {
+            latest.forget_before(self.written + 1);
         }
     }
 
     /// Appends a push that a later one of its name may replace.
     pub(crate) fn append_latest(&mut self, name: &str, frame: &[u8], pool: &mut Pool) {
-        let name = SmallVec::from_slice(name.as_bytes());
-        self.latest.push_back(Latest { position: self.end(), bytes: frame.len(), name });
+        let position = self.written + self.backlog.len() as u64;
+        self.latest.get_or_insert_default().add(name, position, frame.len());
         self.tail(pool).extend_from_slice(frame);
     }
 
     /// Returns the index and the length of the replaceable push of this name.
     pub(crate) fn find_latest(&self, name: &str) -> Option<(usize, usize)> {
-        let index = self.latest.iter().position(|each| *each.name == *name.as_bytes())?;
-        Some((index, self.latest[index].bytes))
+        self.latest.as_ref()?.find(name)
     }
 
     /// The new push keeps the place of the old one. At the end of the queue, it could be put back for ever.
-    pub(crate) fn replace_latest(&mut self, index: usize, frame: &[u8]) {
-        let Latest { position, bytes: old, .. } = self.latest[index];
-        self.backlog.splice((position - self.written) as usize, old, frame);
-        self.latest[index].bytes = frame.len();
-        if frame.len() != old {
-            let Receipts { followed, newest, awaited, .. } = &mut self.receipts;
-            let later = self.latest.range_mut(index + 1..).map(|each| &mut each.position);
-            for each in later.chain([followed, newest, awaited]).filter(|each| **each > position) {
-                *each = *each - old as u64 + frame.len() as u64;
-            }
-        }
+    pub(crate) fn replace_latest(&mut self, index: usize, frame: &[u8], pool: &mut Pool) {
+        let Some(latest) = &mut self.latest else { return };
+        let growth = latest.replace(index, frame, (&mut self.backlog, self.written), pool);
+        self.pinged_at = self.pinged_at.map(|at| at.saturating_add_signed(growth as i64));
+    }
+
+    #[inline(always)]
+    fn since_ping(&self) -> u64 {
+        self.end() - self.pinged_at.unwrap_or(0)
+    }
+
+    /// Returns whether a ping must come before the next frame.
+    #[inline(always)]
+    pub(crate) fn wants_ping(&self) -> bool {
+        self.since_ping() >= PING_DISTANCE
     }
 
     /// Notes that a ping is appended next.
     pub(crate) fn note_ping(&mut self) {
-        let (position, receipts) = (self.end(), &mut self.receipts);
-        (receipts.newest, receipts.unanswered) = (position, receipts.unanswered.saturating_add(1));
-        if receipts.pongs_left == 0 {
-            (receipts.followed, receipts.pongs_left) = (position, receipts.unanswered);
-        }
-    }
-
-    /// A pong for a ping that has not left proves nothing.
-    pub(crate) fn note_pong(&mut self) {
-        let receipts = &mut self.receipts;
-        if receipts.pongs_left == 0 || receipts.pongs_left == 1 && receipts.followed >= self.written {
-            return;
-        }
-        receipts.unanswered -= 1;
-        receipts.pongs_left -= 1;
-        if receipts.pongs_left == 0 {
-            receipts.confirmed = receipts.followed;
-            (receipts.followed, receipts.pongs_left) = (receipts.newest, receipts.unanswered);
+        (self.distance_max, self.pinged_at) = (self.ping_distance(), Some(self.end()));
+        if let Some(latest) = &mut self.latest {
+            latest.note_ping();
         }
     }
 
     /// Returns whether a ping waits here.
     pub(crate) fn holds_ping(&self) -> bool {
-        self.receipts.unanswered > 0 && self.receipts.newest >= self.written
+        self.pinged_at >= Some(self.written)
     }
 
-    /// Notes that the newest ping is the first that was due since the other end's last input.
-    pub(crate) fn await_ping(&mut self) {
-        self.receipts.awaited = self.receipts.newest;
-    }
-
-    /// Returns how many bytes the other end may have to read before it reaches the awaited ping.
-    pub(crate) fn ahead_of_ping(&self) -> u64 {
-        self.receipts.awaited.saturating_sub(self.receipts.confirmed)
-    }
-
-    /// Returns how many bytes the other end may not have read, here or beyond the socket.
-    pub(crate) fn unconfirmed(&self) -> u64 {
-        self.end() - self.receipts.confirmed
+    /// Returns the most bytes that the other end may have to read before it meets a ping or the end.
+    pub(super) fn ping_distance(&self) -> u64 {
+        self.distance_max.max(self.since_ping())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
-        /// The model is a list of frames, each with its name if it can be replaced.
+        /// The model is a list of frames, each with its name if it can be replaced. The name of a ping is empty.
         #[test]
         fn replacing_keeps_places_and_never_touches_a_frame_that_has_begun_to_leave(
-            steps in proptest::collection::vec((0..4_u8, 0..3_usize, 1..40_usize), 0..200),
+            names in 1..12_usize,
+            steps in proptest::collection::vec((0..7_u8, 0..12_usize, 1..40_usize), 0..300),
         ) {
             let (mut output, mut pool) = (Output::default(), Pool::default());
-            let mut model: VecDeque<(Option<&str>, Vec<u8>)> = VecDeque::new();
-            for (number, (kind, name, length)) in steps.into_iter().enumerate() {
-                let (name, frame) = (["a", "b", "c"][name], vec![number as u8; length]);
-                if kind == 0 {
-                    output.tail(&mut pool).extend_from_slice(&frame);
-                    model.push_back((None, frame));
-                } else if kind == 1 {
-                    let mut left = length.min(output.bytes().len());
-                    output.consume(left, &mut pool);
-                    while left > 0 {
-                        let (_, mut first) = model.pop_front().unwrap();
-                        left -= first.drain(..left.min(first.len())).count();
-                        model.extend((!first.is_empty()).then_some((None, first.clone())));
-                        model.rotate_right(usize::from(!first.is_empty()));
+            let mut model: VecDeque<(Option<String>, Vec<u8>)> = VecDeque::new();
+            let last = std::iter::repeat_n((2, 0, usize::MAX), 30);
+            for (number, (kind, name, length)) in steps.into_iter().chain(last).enumerate() {
+                let (name, frame) = ((name % names).to_string(), vec![number as u8; length % 40]);
+                if kind < 2 {
+                    if kind == 1 {
+                        output.note_ping();
                     }
-                } else if let Some((index, _)) = output.find_latest(name) {
-                    output.replace_latest(index, &frame);
-                    model.iter_mut().find(|each| each.0 == Some(name)).unwrap().1 = frame;
+                    output.tail(&mut pool).extend_from_slice(&frame);
+                    model.push_back(((kind == 1).then(String::new), frame));
+                } else if kind == 2 {
+                    let front = output.front(&mut pool).to_vec();
+                    prop_assert_eq!(front.is_empty(), model.is_empty());
+                    for byte in &front[..length.min(front.len())] {
+                        model[0].0 = None;
+                        prop_assert_eq!(*byte, model[0].1.remove(0));
+                        model.retain(|each| !each.1.is_empty());
+                    }
+                    output.consume(length.min(front.len()), &mut pool);
+                } else if let Some((index, bytes)) = output.find_latest(&name) {
+                    output.replace_latest(index, &frame, &mut pool);
+                    let old = &mut model.iter_mut().find(|each| each.0.as_ref() == Some(&name)).unwrap().1;
+                    prop_assert_eq!(std::mem::replace(old, frame).len(), bytes);
                 } else {
-                    prop_assert!(model.iter().all(|each| each.0 != Some(name)));
-                    output.append_latest(name, &frame, &mut pool);
+                    prop_assert!(model.iter().all(|each| each.0.as_ref() != Some(&name)));
+                    output.append_latest(&name, &frame, &mut pool);
                     model.push_back((Some(name), frame));
                 }
-                prop_assert_eq!(output.bytes(), model.iter().flat_map(|each| each.1.clone()).collect::<Vec<_>>());
+                let bytes_from = |first| model.range(first..).map(|each| each.1.len()).sum::<usize>();
+                let ping = model.iter().rposition(|each| each.0.as_deref() == Some(""));
+                prop_assert_eq!((output.len(), output.holds_ping()), (bytes_from(0), ping.is_some()));
+                prop_assert!(ping.is_none_or(|ping| output.since_ping() == bytes_from(ping) as u64));
             }
-        }
-
-        #[test]
-        fn the_unread_bytes_are_never_underrated_even_if_pongs_are_skipped(
-            steps in proptest::collection::vec((0..4_u8, 1..1_000_usize), 0..200),
-        ) {
-            let (mut output, mut pings, mut read, mut skipped) = (Output::default(), VecDeque::new(), 0, 0);
-            for (kind, bytes) in steps {
-                if kind == 0 {
-                    output.bypass(bytes);
-                } else if kind == 1 {
-                    pings.push_back(output.end());
-                    output.note_ping();
-                    output.await_ping();
-                    prop_assert!(output.ahead_of_ping() >= output.end() - read);
-                    output.bypass(1);
-                } else if let Some(ping) = pings.pop_front() {
-                    read = ping;
-                    if bytes % 16 == 0 { skipped += 1 } else { output.note_pong() }
-                }
-                prop_assert!(output.unconfirmed() >= output.end() - read);
-                prop_assert!(!pings.is_empty() || skipped > 0 || output.unconfirmed() == output.end() - read);
-            }
+            prop_assert!(model.is_empty());
         }
     }
 }

@@ -1,15 +1,16 @@
 //! The HTTP in front of a WebSocket session: the upgrade, its refusals, and health checks.
 
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::library::{self, Invalid};
+use crate::endpoint::Scheme;
 use crate::rng::Draws;
 
 /// The longest head of a request or a response. Browsers send their cookies in it.
 pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
-/// The length of what [`emit_acceptance`] appends.
-pub(crate) const ACCEPTANCE_BYTES: usize = 129;
+const SUBPROTOCOL: &str = "Sec-WebSocket-Protocol";
+const SUBPROTOCOL_BYTES_MAX: usize = 128;
 const KEY_BYTES: usize = 24;
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -43,6 +44,8 @@ pub(crate) struct Upgrade<'a> {
     pub(crate) target: &'a str,
     pub(crate) origin: Option<&'a str>,
     pub(crate) key: &'a [u8],
+    /// The first that the client offers and the listener accepts.
+    pub(crate) subprotocol: Option<&'a str>,
 }
 
 /// The fields of a head that matter here.
@@ -60,9 +63,7 @@ struct Fields<'a> {
 impl<'a> Fields<'a> {
     fn take(&mut self, name: &str, value: &'a [u8]) {
         let is = |wanted: &str| name.eq_ignore_ascii_case(wanted);
-        let lists = |token: &[u8]| {
-            value.split(|it| *it == b',').any(|it| it.trim_ascii().eq_ignore_ascii_case(token))
-        };
+        let lists = |token: &[u8]| items(value).any(|it| it.eq_ignore_ascii_case(token));
         self.upgrades_to_websocket |= is("upgrade") && lists(b"websocket");
         self.is_connection_upgraded |= is("connection") && lists(b"upgrade");
         for (wanted, place) in [
@@ -76,11 +77,33 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Returns the items of a field that is a list.
+fn items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|it| *it == b',').map(<[u8]>::trim_ascii)
+}
+
+/// Returns whether a listener can accept this subprotocol: it is a token of HTTP.
+pub(crate) fn is_subprotocol(name: &str) -> bool {
+    (1..=SUBPROTOCOL_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
+}
+
 /// Reads the request at the start of `input`, with its length. Returns `None` if it is not whole yet. An error is
 /// the answer.
-pub(crate) fn parse_request(input: &[u8]) -> Result<Option<(Request<'_>, usize)>, (Status, &'static str)> {
+pub(crate) fn parse_request<'a>(
+    input: &'a [u8],
+    subprotocols: &[Box<str>],
+) -> Result<Option<(Request<'a>, usize)>, (Status, &'static str)> {
     let (mut fields, head) = (Fields::default(), &input[..input.len().min(HEAD_BYTES_MAX)]);
-    let (line, length) = match library::parse_request(head, |name, value| fields.take(name, value)) {
+    let mut subprotocol = None;
+    let take = |name: &str, value: &'a [u8]| {
+        fields.take(name, value);
+        if subprotocol.is_none() && name.eq_ignore_ascii_case(SUBPROTOCOL) {
+            let mut offers = items(value).filter_map(|offer| std::str::from_utf8(offer).ok());
+            subprotocol = offers.find(|offer| subprotocols.iter().any(|it| **it == **offer));
+        }
+    };
+    let (line, length) = match library::parse_request(head, take) {
         Ok(Some(parsed)) => parsed,
         Ok(None) if head.len() < HEAD_BYTES_MAX => return Ok(None),
         Ok(None) => return Err((Status::HeadTooLarge, "the request has more than 16 KiB")),
@@ -104,7 +127,7 @@ pub(crate) fn parse_request(input: &[u8]) -> Result<Option<(Request<'_>, usize)>
     let key = fields.key.filter(|key| is_key(key) && line.method == "GET" && !fields.is_any_repeated);
     match (key, fields.origin.map(std::str::from_utf8).transpose()) {
         (Some(key), Ok(origin)) => {
-            Ok(Some((Request::Upgrade(Upgrade { target: line.target, origin, key }), length)))
+            Ok(Some((Request::Upgrade(Upgrade { target: line.target, origin, key, subprotocol }), length)))
         }
         _ => Err((Status::BadRequest, "the upgrade is not valid")),
     }
@@ -116,14 +139,23 @@ fn is_key(key: &[u8]) -> bool {
         && key.strip_suffix(b"==").is_some_and(|it| it.iter().all(|it| BASE64.contains(it)))
 }
 
-/// Appends the answer to an upgrade. It names no extension and no subprotocol, and so declines them all.
-pub(crate) fn emit_acceptance(key: &[u8], out: &mut Vec<u8>) {
+/// Appends the answer to an upgrade. It names no extension, and so declines them all.
+pub(crate) fn emit_acceptance(upgrade: &Upgrade<'_>, out: &mut Vec<u8>) {
     // Writing to a `Vec` cannot fail.
     let _ = write!(
         out,
-        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {}\r\n\r\n",
-        library::accept_key(key)
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {}\r\n",
+        library::accept_key(upgrade.key)
     );
+    if let Some(name) = upgrade.subprotocol {
+        let _ = write!(out, "{SUBPROTOCOL}: {name}\r\n");
+    }
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Returns the length of that answer.
+pub(crate) fn acceptance_bytes(subprotocol: Option<&str>) -> usize {
+    129 + subprotocol.map_or(0, |name| SUBPROTOCOL.len() + name.len() + 4)
 }
 
 /// Appends the last answer of a connection, with a line of plain text.
@@ -158,13 +190,22 @@ pub(crate) fn is_target(target: &str) -> bool {
         && target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
-/// Appends a dialler's request. Its key follows from the seed.
-pub(crate) fn emit_request(to: SocketAddr, name: Option<&str>, target: &str, seed: u64, out: &mut Vec<u8>) {
-    let name = name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()));
-    let host = name.map_or_else(
-        || SocketAddr::new(to.ip(), to.port()).to_string(),
-        |name| format!("{name}:{}", to.port()),
-    );
+/// Appends a dialler's request. Its key follows from the seed. A proxy may compare `Host` as text, so it has no default port.
+pub(crate) fn emit_request(
+    (scheme, to): (Scheme, SocketAddr),
+    name: Option<&str>,
+    target: &str,
+    seed: u64,
+    out: &mut Vec<u8>,
+) {
+    let mut host = match (name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic())), to.ip()) {
+        (Some(name), _) => name.to_owned(),
+        (None, IpAddr::V4(ip)) => ip.to_string(),
+        (None, IpAddr::V6(ip)) => format!("[{ip}]"),
+    };
+    if scheme.default_port() != Some(to.port()) {
+        host = format!("{host}:{}", to.port());
+    }
     let _ = write!(
         out,
         "GET {target} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\

@@ -18,6 +18,9 @@ pub(crate) const PING: &str = "$zlink.heartbeat.ping";
 pub(crate) const PONG: &str = "$zlink.heartbeat.pong";
 pub(crate) const CLOSING: &str = "session-closing";
 
+/// The error of a frame above the limit.
+pub(crate) const TOO_LARGE: &str = "the payload is too large";
+
 /// The two lengths before each header.
 const PREFIX: usize = 6;
 const MARKER: u8 = 0xF2;
@@ -81,7 +84,7 @@ pub(crate) fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame
         return Err("the bytes are no frame");
     }
     if payload_bytes > payload_bytes_max {
-        return Err("the payload is too large");
+        return Err(TOO_LARGE);
     }
     let Some((header, rest)) = rest.split_at_checked(header_bytes) else { return Ok(None) };
     let (kind, packet) = parse_header(header).ok_or("the header is not valid")?;
@@ -90,6 +93,21 @@ pub(crate) fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame
         packet: Packet { payload, ..packet },
         bytes: PREFIX + header_bytes + payload.len(),
     }))
+}
+
+pub(crate) fn frame_bytes_max(payload_bytes_max: u32) -> usize {
+    PREFIX + HEADER_BYTES_MAX + payload_bytes_max as usize
+}
+
+/// Returns where the last frame ends that has begun in `input`, as far as its lengths are there.
+pub(crate) fn end_of_frames(input: &[u8], payload_bytes_max: u32) -> usize {
+    let mut end = 0;
+    while let Some(&[high, low, length @ ..]) = input.get(end..).and_then(<[u8]>::first_chunk::<PREFIX>) {
+        let stated = (PREFIX + usize::from(u16::from_be_bytes([high, low])))
+            .saturating_add(u32::from_be_bytes(length) as usize);
+        end += stated.min(frame_bytes_max(payload_bytes_max));
+    }
+    end.max(input.len())
 }
 
 #[inline(always)]

@@ -100,3 +100,18 @@ fn the_text_of_a_host_stays_text_and_is_cut_between_characters() {
     emit_closing(CloseReason::Idle, &"€".repeat(200), &mut out);
     assert_eq!(parse_closing(&out), Some((CloseReason::Idle, &*"€".repeat(170))));
 }
+
+#[test]
+fn a_dialler_leaves_the_default_port_out_of_its_host_field() {
+    for (url, name, host) in [
+        ("ws://127.0.0.1", None, "127.0.0.1"),
+        ("wss://[::1]/", None, "[::1]"),
+        ("wss://127.0.0.1:443", Some("game.example"), "game.example"),
+        ("ws://127.0.0.1:443", Some("game.example"), "game.example:443"),
+        ("wss://[fe80::1%2]:80", None, "[fe80::1]:80"),
+    ] {
+        let (mut out, to) = (Vec::new(), url.parse::<crate::endpoint::Endpoint>().unwrap());
+        http::emit_request(to.port().unwrap(), name, "/", 1, &mut out);
+        assert!(String::from_utf8(out).unwrap().contains(&format!("\r\nHost: {host}\r\n")), "{url}");
+    }
+}

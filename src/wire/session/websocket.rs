@@ -8,8 +8,16 @@ use crate::rng::Draws;
 
 const HEADER_BYTES_MAX: usize = 14;
 const CONTROL_BYTES_MAX: usize = 125;
-/// The status code of a close. Its reason travels in the closing notice.
-const NORMAL_CLOSURE: [u8; 2] = 1000_u16.to_be_bytes();
+const TEXT: &str = "a message must be binary, not text";
+
+/// The status code of a close. Any other reason travels in the closing notice alone.
+#[derive(Debug, Clone, Copy)]
+enum Status {
+    NormalClosure = 1000,
+    ProtocolError = 1002,
+    UnsupportedData = 1003,
+    MessageTooBig = 1009,
+}
 
 /// Why no further bytes are decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +65,7 @@ pub(crate) struct WebSocket {
     /// The newest ping that has no pong yet.
     ping: Option<Short<CONTROL_BYTES_MAX>>,
     end: Option<End>,
+    status: Status,
 }
 
 impl WebSocket {
@@ -70,6 +79,7 @@ impl WebSocket {
             control: Short::EMPTY,
             ping: None,
             end: None,
+            status: Status::NormalClosure,
         }
     }
 
@@ -137,7 +147,7 @@ impl WebSocket {
             return Err("a client must mask its frames, and a server must not");
         }
         if header.opcode == Opcode::Text {
-            return Err("a message must be binary, not text");
+            return Err(TEXT);
         }
         if is_control(header.opcode) {
             self.control.len = 0;
@@ -162,9 +172,19 @@ impl WebSocket {
         }
     }
 
+    /// Notes that the other end has broken the protocol of WebSocket or of the session, with this error.
+    pub(crate) fn note_broken(&mut self, error: &str) {
+        self.status = match error {
+            TEXT => Status::UnsupportedData,
+            super::TOO_LARGE => Status::MessageTooBig,
+            _ => Status::ProtocolError,
+        };
+    }
+
     /// Appends the last frame.
     pub(crate) fn emit_close(&mut self, out: &mut Vec<u8>) {
-        self.emit_frame(Opcode::Close, NORMAL_CLOSURE.len(), out, |out| out.extend(NORMAL_CLOSURE));
+        let status = (self.status as u16).to_be_bytes();
+        self.emit_frame(Opcode::Close, status.len(), out, |out| out.extend(status));
     }
 
     #[inline]

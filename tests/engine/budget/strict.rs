@@ -11,7 +11,7 @@ use wakeful_testkit::steps::{lost, next_token};
 use wakeful_testkit::{CHANNEL, Node, Watchdog, any, arrive, channel, ms, s, settle, transport, until};
 
 use super::{CROWD, builder, crowded, hasty};
-use crate::sessions::kit::{HI, LARGEST, Rig, closing, listener, message, unless_blocked};
+use crate::sessions::kit::{HI, LARGEST, PING, Rig, closing, listener, message, unless_blocked};
 
 /// Makes a call with each budget. `reached` counts the peers that have got it since the last count.
 fn reaches_all<P>(
@@ -222,7 +222,9 @@ fn pushes_outlast_the_deadline(are_written_before: bool) {
     for (socket, _) in clients {
         (&*socket).write_all(&message(b"late")).unwrap();
     }
-    let all = [message(LARGEST).repeat(PUSHES), closing(4, "")].concat();
+    let all =
+        [message(LARGEST).repeat(4), PING.to_vec(), message(LARGEST).repeat(PUSHES - 4), closing(4, "")]
+            .concat();
     for (socket, _) in clients {
         let read = rig.read(socket, usize::MAX);
         assert!(read == all, "{} of {} bytes", read.len(), all.len());

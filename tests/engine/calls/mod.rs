@@ -2,6 +2,7 @@
 
 mod deadlines;
 mod keys;
+mod late_turns;
 mod one_peer;
 mod selection;
 mod wire;

@@ -260,7 +260,7 @@ fn the_manual_has_the_defaults_and_bounds_of_sessions() {
         };
     }
     let setters: &[Setter<SessionListener>] = of_both_and!(
-        sessions_max sessions_per_address_max queue_budget_bytes login_time_max idle_time_max proxy_protocol
+        sessions_max sessions_per_address_max queue_budget_bytes input_budget_bytes login_time_max idle_time_max proxy_protocol
         tcp_health_checks
     );
     let listener = SessionListener::new(name("a"), any_port());

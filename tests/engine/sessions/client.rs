@@ -102,13 +102,18 @@ impl Client {
             (_, [0x82, 127, rest @ ..]) => (10, Some(number(rest.get(..8)?))),
             (_, [0x82, length, ..]) => (2, Some(usize::from(*length))),
             (_, [] | [0x82]) => return None,
-            (_, other) if CLOSE.starts_with(other) => return None,
+            (_, [0x88, ..]) if self.input.len() <= CLOSE.len() => return None,
             (_, other) => panic!("{other:?}"),
         };
         let prefix = self.input.get(start..start + 6)?;
         let length = 6 + number(&prefix[..2]) + number(&prefix[2..]);
         assert!(stated.is_none_or(|stated| stated == length), "{stated:?} {length}");
         (self.input.len() >= start + length).then(|| self.input.drain(..start + length).skip(start).collect())
+    }
+
+    /// Returns what was read and is no whole frame.
+    pub fn rest(&self) -> &[u8] {
+        &self.input
     }
 
     /// Answers the pings among the frames that were read, and returns the other frames.

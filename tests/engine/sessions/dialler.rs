@@ -67,6 +67,21 @@ fn a_request_ends_once_by_response_error_cancel_time_out_or_loss() {
 }
 
 #[test]
+fn a_late_turn_takes_the_responses_that_have_arrived_before_any_time_out() {
+    let (mut rig, _server, socket, id) = dialled();
+    let asked: Vec<_> = (0..200).map(|_| ask(&mut rig, &socket, id, s(2))).collect();
+    rig.write(
+        &socket,
+        &asked[1..].iter().flat_map(|(_, sequence)| response(*sequence, b"")).collect::<Vec<_>>(),
+    );
+    rig.node.now += s(3);
+    for (request, _) in &asked[1..] {
+        assert!(matches!(outcome(&mut rig, *request), SessionOutcome::Response(_)));
+    }
+    assert_eq!(outcome(&mut rig, asked[0].0), SessionOutcome::Unanswered(Unanswered::TimedOut));
+}
+
+#[test]
 fn a_stop_ends_the_requests_and_then_the_session() {
     let (mut rig, _server, socket, id) = dialled();
     let (request, _) = ask(&mut rig, &socket, id, s(60));

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use wakeful::{CloseReason, Config, Packet, SendError, SessionEnd};
-use wakeful_testkit::{Node, ms, s, seeded};
+use wakeful_testkit::{Node, fill_by, ms, s, seeded, wait_until};
 
 use super::kit::*;
 
@@ -67,7 +67,7 @@ fn a_full_queue_refuses_calls_until_writable_and_loses_nothing() {
     rig.sends(&slow, &message(&payload));
     assert!(matches!(rig.next(), Told::Writable { session, .. } if session.id() == id));
     rig.outbox().session_reply(refused.token, HI).unwrap();
-    rig.sends(&slow, &response(1, b"hi"));
+    rig.sends(&slow, &[PING, &response(1, b"hi")].concat());
     rig.is_quiet();
 }
 
@@ -123,6 +123,37 @@ fn a_client_that_ignores_the_closing_notice_loses_its_socket_after_2_s() {
         rig.pass(ms(100));
     }
     rig.until("the socket is closed", |_| client.write(PING).is_err());
+}
+
+#[test]
+fn a_closed_client_that_goes_on_sending_is_not_read_for_long() {
+    let mut rig = Rig::new();
+    let ((mut client, id), flood, mut at) = (rig.open(), message(LARGEST), 0);
+    rig.fill(id);
+    rig.outbox().close_session(id, CloseReason::Idle, "");
+    let sent = fill_by(|| {
+        let _ = rig.node.turn();
+        let written = unless_blocked(client.write(&flood[at..])).unwrap_or(0);
+        at = (at + written) % flood.len();
+        written
+    });
+    assert!(sent > 4 << 20 && !rig.node.turn().work_left);
+    assert!((60..=64).contains(&rig.node.engine.snapshot().counters.unhandled));
+}
+
+#[test]
+fn a_host_resets_an_open_or_a_closed_session_at_once() {
+    let mut rig = Rig::new();
+    for end in [CloseReason::TransportError, CloseReason::Idle] {
+        let (client, id) = rig.open();
+        if end == CloseReason::Idle {
+            rig.outbox().close_session(id, end, "");
+        }
+        assert!(rig.outbox().reset_session(id) && !rig.outbox().reset_session(id));
+        wait_until("the reset", || client.take_error().unwrap().is_some());
+        assert_eq!(rig.closed(), (id, SessionEnd::Closed(end)));
+        rig.is_quiet();
+    }
 }
 
 #[test]

@@ -120,8 +120,10 @@ fn the_reason_of_a_close_arrives_behind_a_full_queue_although_the_client_still_s
     let pushed = rig.fill(id);
     assert!(rig.outbox().close_session(id, CloseReason::Idle, "bye"));
     assert!(!rig.outbox().close_session(id, CloseReason::Drain, "again"));
-    for _ in 0..pushed {
+    for number in 0..pushed {
         rig.write(&client, &message(b"late"));
+        // A ping follows each 256 KiB.
+        rig.sends(&client, if number % 4 == 0 && number > 0 { PING } else { b"" });
         rig.sends(&client, &message(LARGEST));
     }
     rig.ends_with(&client, &closing(2, "bye"));

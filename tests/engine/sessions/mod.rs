@@ -1,12 +1,15 @@
 //! STREAM sessions.
 
 mod allocations;
+mod backpressure;
 mod client;
 mod contract;
 mod dialler;
 mod drain;
 mod fairness;
+mod gateway;
 mod heartbeat;
+mod input_budget;
 pub(crate) mod kit;
 mod limits;
 mod listener;

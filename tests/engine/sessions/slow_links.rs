@@ -235,3 +235,93 @@ fn clients_that_stop_reading_share_one_budget_and_those_that_read_lose_nothing()
         rig.until("the budget is back", |rig| rig.node.engine.snapshot().session_groups[0].queue_memory == 0);
     }
 }
+
+/// Lets a client download about 20 MB in no time. It answers all the pings of one read with one pong.
+fn download(rig: &mut Rig, client: &mut Client, id: SessionId) {
+    let (mut left, mut received, mut pings) = (330, 0, 0);
+    rig.until("the download", |rig| {
+        offer(rig, id, &mut left);
+        client.read(usize::MAX);
+        let (own, pushes): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| client.frame()).partition(|frame| frame == PING);
+        if !own.is_empty() {
+            client.send(PONG);
+        }
+        (received, pings) = (received + pushes.len(), pings + own.len());
+        received == 330
+    });
+    assert_eq!(pings, 330 / 5 - 1);
+}
+
+#[test]
+fn a_client_that_hangs_after_a_download_is_closed_within_17_s_also_in_a_drain() {
+    for (wire, end) in WIRES.into_iter().zip([SessionEnd::Silent, SessionEnd::Drained]) {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        download(&mut rig, &mut client, id);
+        if end == SessionEnd::Drained {
+            rig.node.engine.drain(None).unwrap();
+        }
+        rig.pass(s(13));
+        assert_eq!(has_ended(&mut rig), None);
+        rig.pass(s(4));
+        assert_eq!(has_ended(&mut rig), Some(end));
+    }
+}
+
+#[test]
+fn pongs_keep_a_client_whose_socket_takes_nothing_until_the_slowest_link_would_be_done() {
+    for (wire, is_closed) in WIRES.into_iter().zip([false, true]) {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        // As a large receive buffer does, the client takes megabytes at once, and then nothing while it works them off.
+        let (mut left, mut taken) = (100, 0);
+        rig.until("the buffer is full", |rig| {
+            offer(rig, id, &mut left);
+            taken += client.read(usize::MAX);
+            taken > 100 * 60_000
+        });
+        rig.until("the socket is full", |rig| {
+            wakeful_testkit::arrive();
+            rig.fill(id) == 0
+        });
+        if is_closed {
+            rig.outbox().close_session(id, CloseReason::Idle, "");
+        }
+        // At 50 KB a second, it meets a ping every 6 s.
+        let is_reset = |_: &usize| {
+            client.send(PONG);
+            for _ in 0..6 {
+                let _ = rig.node.pass(s(1));
+            }
+            client.socket.take_error().unwrap().is_some()
+        };
+        let seconds = (0..600).step_by(6).find(is_reset).unwrap();
+        assert!(seconds > 180, "{wire:?}: {seconds}");
+    }
+}
+
+#[test]
+fn a_client_that_reads_gets_the_memory_of_those_that_are_stuck() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().queue_budget_bytes(1 << 20).unsent_bytes_max(16 << 10));
+        let stuck: Vec<_> = (0..10).map(|_| rig.join_slowly(wire)).collect();
+        let (mut healthy, id) = rig.join_slowly(wire);
+        rig.fill(stuck[0].1);
+        rig.pass(ms(100));
+        for (_, id) in &stuck {
+            rig.fill(*id);
+        }
+        wakeful_testkit::settle(&mut [&mut rig.node]);
+        rig.pass(s(2));
+        assert!(stuck.iter().all(|(_, id)| rig.fill(*id) == 0) && has_ended(&mut rig).is_none());
+
+        for number in 0..200 {
+            assert_eq!(rig.outbox().push(id, Packet::new("m", &[number; 1_000])), Ok(()));
+        }
+        assert!((0..200).all(|number| rig.frame_for(&mut healthy) == message(&[number; 1_000])));
+        let group = rig.node.engine.snapshot().session_groups.remove(0);
+        assert_eq!(has_ended(&mut rig), Some(SessionEnd::NotReading));
+        assert!(group.open > 6 && group.queue_memory < 1 << 20, "{group:?}");
+    }
+}

@@ -64,7 +64,7 @@ fn payloads_arrive_whole_and_in_order_in_both_directions_under_any_cuts_sizes_an
                     _ => _ = client.read(size(&mut dice)),
                 }
             }
-            while let Some(frame) = client.frame() {
+            for frame in std::iter::from_fn(|| client.frame()).filter(|frame| frame != PING) {
                 assert!(frame == message(down.pop_front().unwrap()), "{wire:?}, {share}: a push is damaged");
             }
             while let Some(told) = rig.told() {

@@ -36,6 +36,52 @@ fn the_host_sees_path_query_and_origin_and_a_browsers_extras_are_declined() {
 }
 
 #[test]
+fn a_client_gets_the_first_of_its_subprotocols_that_the_listener_accepts_or_none() {
+    let mut rig = Rig::with(WS.listener().subprotocol("binary").subprotocol("game.v2"));
+    let upgrade = |offers: &[&str]| {
+        let fields: String =
+            offers.iter().flat_map(|list| ["sec-websocket-protocol: ", list, "\r\n"]).collect();
+        UPGRADE.replace("Host", &(fields + "Host"))
+    };
+    for (offers, chosen) in [
+        (&["binary"][..], Some("binary")),
+        (&["chat, game.v2 ,binary"], Some("game.v2")),
+        (&["chat", "binary", "game.v2"], Some("binary")),
+        (&["Binary, chat"], None),
+        (&[], None),
+    ] {
+        let socket = rig.connect();
+        rig.write(&socket, upgrade(offers).as_bytes());
+        let session = std::iter::repeat_with(|| rig.next()).find_map(|told| match told {
+            Told::Opened { session, .. } => Some(session),
+            _ => None,
+        });
+        assert_eq!(session.unwrap().subprotocol(), chosen);
+        let field = chosen.map_or_else(String::new, |name| format!("Sec-WebSocket-Protocol: {name}\r\n"));
+        rig.sends(&socket, &[&ACCEPTANCE[..ACCEPTANCE.len() - 2], field.as_bytes(), b"\r\n"].concat());
+    }
+
+    let (socket, mut has_closed) = (rig.connect(), false);
+    rig.write(&socket, upgrade(&["binary"]).as_bytes());
+    wait_until("the refusal", || {
+        let mut host = host_fn(|event, outbox| {
+            if let Event::Session(SessionEvent::Opened { session, .. }) = event {
+                has_closed = outbox.close_session(session.id(), CloseReason::ClientClose, "no");
+            }
+        });
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut host);
+        has_closed
+    });
+    assert!(is_answer(&String::from_utf8(rig.read(&socket, usize::MAX)).unwrap(), 403, "no"));
+    for name in ["", "a b", "a,b", "a\r\nb: c", "ä", &"a".repeat(129)] {
+        assert_eq!(
+            Node::new().engine.listen_sessions(WS.listener().subprotocol(name)),
+            Err(RegisterError::Subprotocol)
+        );
+    }
+}
+
+#[test]
 fn a_host_that_refuses_a_session_fails_its_upgrade() {
     for (reason, status) in [(CloseReason::ClientClose, 403), (CloseReason::Drain, 503)] {
         let mut rig = Rig::with(WS.listener());
@@ -173,22 +219,25 @@ fn a_ping_of_websocket_is_answered_and_keeps_no_session() {
 #[test]
 fn a_bad_frame_closes_its_session_with_a_reason_behind_the_frames_before_it() {
     let mut rig = Rig::with(WS.listener());
-    for (bytes, text) in [
-        (masked(0x81, b"text"), "a message must be binary, not text"),
-        (b"\x82\x01x".to_vec(), "a client must mask its frames, and a server must not"),
-        (masked(0xC2, b"deflated"), "the bytes are no WebSocket frame"),
-        (masked(0x83, b""), "the bytes are no WebSocket frame"),
-        (masked(0x80, b""), "the fragments of a message are out of order"),
-        (masked(0x89, &[0; 126]), "a control frame of WebSocket is too long"),
-        (masked(0x82, b"\0\x06\0\x01\0\x01"), "the payload is too large"),
+    for (bytes, status, text) in [
+        (masked(0x81, b"text"), 1003_u16, "a message must be binary, not text"),
+        (b"\x82\x01x".to_vec(), 1002, "a client must mask its frames, and a server must not"),
+        (masked(0xC2, b"deflated"), 1002, "the bytes are no WebSocket frame"),
+        (masked(0x83, b""), 1002, "the bytes are no WebSocket frame"),
+        (masked(0x80, b""), 1002, "the fragments of a message are out of order"),
+        (masked(0x89, &[0; 126]), 1002, "a control frame of WebSocket is too long"),
+        (masked(0x82, b"\0\x06\0\x01\0\x01"), 1009, "the payload is too large"),
+        (masked(0x82, &request(0, b"")), 1002, "the header is not valid"),
     ] {
         let (mut client, id) = rig.join(WS);
         rig.write(&client.socket, &[masked(0x82, &message(b"before")).repeat(100), bytes].concat());
         assert!((0..100).all(|_| rig.payload() == b"before"));
         assert_eq!(rig.closed(), (id, SessionEnd::Protocol));
         assert_eq!(rig.frame_for(&mut client), closing(5, text));
+        rig.until("the close", |_| client.read(4) == 0 && client.rest().len() == CLOSE.len());
+        assert_eq!(client.rest(), [&CLOSE[..2], &status.to_be_bytes()].concat());
     }
-    assert_eq!(rig.node.engine.snapshot().counters.protocol_errors, 7);
+    assert_eq!(rig.node.engine.snapshot().counters.protocol_errors, 8);
 }
 
 #[test]

@@ -1,0 +1,95 @@
+//! Time-outs that meet unread input: what has arrived comes first, within a bound.
+
+use wakeful::{OwnedEvent, Pressure, RequestId, Target, Unanswered};
+use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
+use wakeful_testkit::raw::{self};
+use wakeful_testkit::steps::replied;
+use wakeful_testkit::{Node, arrive, channel, ms, pair, rid, s, settle, wait_until};
+
+const REQUESTS: usize = 100;
+
+fn ask(caller: &mut Node, to: Target<'_>) -> Vec<RequestId> {
+    (0..REQUESTS).map(|_| caller.engine.request(to, &[b"?"], s(2)).unwrap()).collect()
+}
+
+/// Answers all requests but the first. Returns the events that the caller must get.
+fn answer(server: &mut Node, asked: &[RequestId]) -> Vec<OwnedEvent> {
+    settle(&mut [server]);
+    let tokens = server.events().into_iter().filter_map(|event| match event {
+        OwnedEvent::Request { token, .. } => Some(token),
+        _ => None,
+    });
+    for token in tokens.skip(1) {
+        server.engine.reply(token, &[b"!"]).unwrap();
+    }
+    asked[1..].iter().map(|request| replied(*request, b"!")).chain([timed_out(asked[0])]).collect()
+}
+
+fn timed_out(request: RequestId) -> OwnedEvent {
+    OwnedEvent::Unanswered { request, why: Unanswered::TimedOut }
+}
+
+fn outcomes(caller: &mut Node) -> Vec<OwnedEvent> {
+    caller.now += s(3);
+    settle(&mut [caller]);
+    caller
+        .events()
+        .into_iter()
+        .filter(|event| matches!(event, OwnedEvent::Replied { .. } | OwnedEvent::Unanswered { .. }))
+        .collect()
+}
+
+#[test]
+fn a_late_turn_takes_the_replies_that_have_arrived_before_any_time_out() {
+    let ((server, client), (a, b), (c, d)) = (pair(), mesh_pair(), mesh_pair());
+    let (channel, mesh, [to_a, to_b]) = (channel(), mesh(), ["a", "b"].map(rid));
+    for (mut caller, mut server, to) in vec![
+        (client, server, Target::Channel(&channel)),
+        (a, b, Target::Node(&mesh, &to_b)),
+        (d, c, Target::Node(&mesh, &to_a)),
+    ] {
+        let asked = ask(&mut caller, to);
+        let expected = answer(&mut server, &asked);
+        settle(&mut [&mut server]);
+        assert_eq!(outcomes(&mut caller), expected);
+    }
+}
+
+#[test]
+fn so_does_a_node_that_has_answered_itself() {
+    let (mut node, _) = Node::listens(listening("a").serve(named("work"), weight(100)));
+    let asked = ask(&mut node, Target::MeshChannel(&mesh(), &named("work")));
+    let expected = answer(&mut node, &asked);
+    assert_eq!(outcomes(&mut node), expected);
+}
+
+#[test]
+fn a_pause_puts_no_time_out_off() {
+    let (mut server, mut client) = pair();
+    let asked = ask(&mut client, Target::Channel(&channel()));
+    answer(&mut server, &asked);
+    client.engine.set_pressure(Pressure::Paused);
+    assert_eq!(outcomes(&mut client), asked.into_iter().map(timed_out).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
+    let mut server = raw::Raw::server("server");
+    let mut client = Node::client("client", &server.endpoint);
+    server.hello(&mut client);
+    server.admit(&mut client);
+    let request = client.engine.request(&channel(), &[b"?"], ms(100)).unwrap();
+    let handled = |client: &Node| wakeful_testkit::steps::served(client, "server");
+    let (before, mut sent) = (handled(&client), 0);
+    client.now += ms(100);
+    wait_until("the time-out", || {
+        while sent < handled(&client) + 300 {
+            server.send(&raw::reply(u64::MAX - sent, 0), &[]);
+            sent += 1;
+        }
+        arrive();
+        let _ = client.turn();
+        client.events().contains(&timed_out(request))
+    });
+    assert!((1_024..1_400).contains(&(handled(&client) - before)), "{}", handled(&client) - before);
+}

@@ -1,0 +1,101 @@
+//! One bound for the input of all sessions.
+
+use std::io::Write;
+
+use wakeful::{SessionEnd, SessionId};
+use wakeful_testkit::{Dice, s, settle};
+
+use super::client::*;
+use super::kit::*;
+
+const BUDGET: u64 = 256 << 10;
+
+fn memory(rig: &mut Rig) -> u64 {
+    let memory = rig.node.engine.snapshot().session_groups[0].input_memory;
+    assert!(memory <= BUDGET, "{memory}");
+    memory
+}
+
+/// Opens sessions that each stop within a large frame.
+fn stopping(rig: &mut Rig, wire: Wire, count: usize) -> Vec<(Client, SessionId)> {
+    let mut clients: Vec<_> = (0..count).map(|_| rig.join(wire)).collect();
+    for (client, _) in &mut clients {
+        client.send(&message(&LARGEST[..60_000])[..30_000]);
+        settle(&mut [&mut rig.node]);
+    }
+    clients
+}
+
+#[test]
+fn a_frame_waits_for_its_reservation_without_a_time_limit_and_small_ones_do_not_wait() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().input_budget_bytes(BUDGET).heartbeat(s(1), s(12)));
+        let (mut small, mut large) = (rig.join(wire).0, rig.join(wire).0);
+        let stopped = stopping(&mut rig, wire, 12);
+        assert_eq!(memory(&mut rig), 4 * 60_012);
+        large.send(&message(LARGEST));
+        for four in stopped.chunks(4) {
+            for bytes in [1_000, 5_000] {
+                small.send(&message(&LARGEST[..bytes]));
+                assert_eq!(rig.payload().len(), bytes);
+            }
+            for (_, id) in four {
+                rig.until("the end of a frame's time", |rig| {
+                    small.send(PONG);
+                    rig.node.inbox.events.is_empty().then(|| rig.pass(s(1))).is_none()
+                });
+                let (closed, end) = rig.closed();
+                assert!(
+                    four.iter().any(|it| it.1 == closed) && end == SessionEnd::UnfinishedFrame,
+                    "{id:?}: {end}"
+                );
+            }
+        }
+        assert_eq!((rig.payload().len(), memory(&mut rig)), (LARGEST.len(), 0));
+    }
+}
+
+#[test]
+fn all_ends_of_a_session_give_its_reservation_back() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
+    let mut clients = stopping(&mut rig, Wire::Tcp, 12);
+    for (_, id) in clients.iter().step_by(3) {
+        assert!(rig.outbox().reset_session(*id));
+    }
+    for (_, id) in clients.iter().skip(1).step_by(3) {
+        assert!(rig.outbox().close_session(*id, wakeful::CloseReason::Idle, ""));
+    }
+    clients.clear();
+    rig.until("all is back", |rig| memory(rig) == 0 && rig.node.engine.snapshot().sessions.is_empty());
+}
+
+#[test]
+fn a_crowd_gets_frames_of_all_sizes_through_a_small_budget() {
+    let mut dice = Dice(7);
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener().input_budget_bytes(BUDGET));
+        let (mut senders, mut sizes) = (Vec::new(), Vec::new());
+        for _ in 0..24 {
+            let (client, id) = rig.join(wire);
+            let own: Vec<usize> =
+                (0..12).map(|_| [0, 1_005, 4_090, 16_380, 65_520][dice.index(5)] + dice.index(16)).collect();
+            let frames: Vec<u8> = own.iter().flat_map(|bytes| message(&LARGEST[..*bytes])).collect();
+            sizes.extend(own.into_iter().map(|bytes| (id, bytes)));
+            senders.push((client, if wire == Wire::Tcp { frames } else { masked(0x82, &frames) }));
+        }
+        let mut got = Vec::new();
+        rig.until("all frames", |rig| {
+            for (client, rest) in senders.iter_mut().filter(|it| !it.1.is_empty()) {
+                let piece = &rest[..rest.len().min(1 + dice.index(40_000))];
+                rest.drain(..unless_blocked(client.socket.write(piece)).unwrap_or(0));
+            }
+            while let Some(told) = rig.told() {
+                let Told::Message { session, packet, .. } = told else { panic!("{told:?}") };
+                got.push((session.id(), packet.as_packet().payload().len()));
+            }
+            memory(rig) == 0 && got.len() == sizes.len()
+        });
+        got.sort_by_key(|(id, _)| *id);
+        assert_eq!(got, sizes);
+    }
+}
