@@ -626,6 +626,8 @@ typedef struct wakeful_peer {
     uint64_t confirmed;
     // In `WAKEFUL_EVENT_LOST`: how many of its messages, requests and replies this host never got.
     uint64_t unhandled;
+    // The subprotocol that a WebSocket client has got.
+    struct wakeful_bytes subprotocol;
 } wakeful_peer;
 
 // One entry of a packet's metadata. The key is UTF-8.
@@ -805,10 +807,10 @@ typedef struct wakeful_registration {
     uint64_t handshake_time_max;
     // Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none; 1 KiB to 1 GiB.
     uint32_t unsent_bytes_max;
-    // Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
-    // it could have arrived at this rate. Default 32 KiB; from 1 KiB.
+    // Sessions: the slowest link that is waited for. The other end gets the time that the bytes before its next
+    // ping take at this rate. Default 32 KiB; from 1 KiB.
     uint32_t bytes_per_second_min;
-    // Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet.
+    // Session listener: the memory for all queues together. Beyond it, stuck sessions give way to others.
     // Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     uint64_t queue_budget_bytes;
     // Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.
@@ -827,6 +829,11 @@ typedef struct wakeful_registration {
     uint32_t filters_max;
     // Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
     uint64_t subscribers_max;
+    // Session listener: the memory for the input of all sessions together, and at least four payloads. A frame that
+    // finds no room waits. Default none; 256 KiB to 1 TiB.
+    uint64_t input_budget_bytes;
+    // Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
+    wakeful_text subprotocols;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -1122,6 +1129,11 @@ wakeful_status wakeful_session_close(struct wakeful_engine *engine,
                                      uint64_t session,
                                      uint32_t reason,
                                      wakeful_text text);
+
+// Resets the connection of a session at once, also after `wakeful_session_close`, until its event of the close. What has
+// not arrived is lost in both directions. An open session ends as closed with `WAKEFUL_CLOSE_TRANSPORT_ERROR`.
+wakeful_status wakeful_session_reset(struct wakeful_engine *engine,
+                                     uint64_t session);
 
 // Enters a `wakeful_state` other than stopped, and tells the peers. It lasts until the next change.
 wakeful_status wakeful_set_state(struct wakeful_engine *engine, uint32_t state);

@@ -449,7 +449,8 @@ public:
                                           size_t* accepted = nullptr) noexcept {
         return wakeful_push_latest_many(get(), sessions, count, &content, accepted);
     }
-    // These two return whether the session was open.
+    // These three return whether the session was there.
+    bool reset_session(uint64_t session) noexcept { return wakeful_session_reset(get(), session) == WAKEFUL_OK; }
     bool mark_logged_in(uint64_t session) noexcept { return wakeful_mark_logged_in(get(), session) == WAKEFUL_OK; }
     bool close_session(uint64_t session, wakeful_close_reason reason, const char* text = "") {
         const Status status = wakeful_session_close(get(), session, reason, text);

@@ -75,7 +75,7 @@ pub(crate) struct Known {
     /// The mesh, if the peer is this engine's own node. No event tells the end of that one.
     own_node_of: Option<TopologyName>,
     /// What `view` points to.
-    _bytes: [Vec<u8>; 8],
+    _bytes: [Vec<u8>; 9],
     _certificate: Option<Box<PeerCertificate>>,
 }
 
@@ -83,16 +83,27 @@ impl Known {
     /// Completes `numbers`, which has no texts yet.
     fn new(
         numbers: wakeful_peer,
-        bytes: [Vec<u8>; 8],
+        bytes: [Vec<u8>; 9],
         certificate: Option<&PeerCertificate>,
         own_node_of: Option<TopologyName>,
     ) -> Rc<Self> {
-        let [topology, rid, endpoint, address, key, path, query, origin] =
+        let [topology, rid, endpoint, address, key, path, query, origin, subprotocol] =
             bytes.each_ref().map(wakeful_bytes::lend);
         let (size, certificate) = (wakeful_peer::SIZE, certificate.cloned().map(Box::new));
-        let view =
-            wakeful_peer { size, topology, rid, endpoint, address, key, path, query, origin, ..numbers }
-                .with_certificate(certificate.as_deref());
+        let view = wakeful_peer {
+            size,
+            topology,
+            rid,
+            endpoint,
+            address,
+            key,
+            path,
+            query,
+            origin,
+            subprotocol,
+            ..numbers
+        }
+        .with_certificate(certificate.as_deref());
         Rc::new(Self { view, own_node_of, _bytes: bytes, _certificate: certificate })
     }
 }
@@ -111,6 +122,7 @@ impl Ids {
                 text(peer.endpoint().map(wakeful::Endpoint::as_str)),
                 text(peer.remote_address()),
                 text(peer.key()),
+                Vec::new(),
                 Vec::new(),
                 Vec::new(),
                 Vec::new(),
@@ -133,6 +145,7 @@ impl Ids {
                 text(session.path()),
                 text(session.query()),
                 text(session.origin()),
+                text(session.subprotocol()),
             ];
             let numbers = wakeful_peer { id, port: address.port().into(), ..Growing::zeroed() };
             Known::new(numbers, bytes, session.certificate(), None)

@@ -38,6 +38,8 @@ pub struct wakeful_peer {
     pub confirmed: u64,
     /// In `WAKEFUL_EVENT_LOST`: how many of its messages, requests and replies this host never got.
     pub unhandled: u64,
+    /// The subprotocol that a WebSocket client has got.
+    pub subprotocol: wakeful_bytes,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

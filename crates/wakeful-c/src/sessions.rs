@@ -274,3 +274,15 @@ pub extern "C" fn wakeful_session_close(
         })
     })
 }
+
+/// Resets the connection of a session at once, also after `wakeful_session_close`, until its event of the close. What has
+/// not arrived is lost in both directions. An open session ends as closed with `WAKEFUL_CLOSE_TRANSPORT_ERROR`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_session_reset(engine: Option<&wakeful_engine>, session: u64) -> wakeful_status {
+    enter(engine, |handle| {
+        handle.outbox(|outbox| {
+            let was_there = find(handle, session).is_ok_and(|id| outbox.reset_session(id));
+            if was_there { Ok(()) } else { Err(gone("session")) }
+        })
+    })
+}

@@ -189,7 +189,7 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_a_registrati
         end(WAKEFUL_PUBLISHER) => queue_records_max filters_queued_max filters_max subscribers_max;
         end(WAKEFUL_SESSION_LISTENER) => queue_bytes_max sessions_max frame_time_max write_time_max handshake_time_max
             unsent_bytes_max bytes_per_second_min queue_budget_bytes sessions_per_address_max login_time_max
-            idle_time_max;
+            idle_time_max input_budget_bytes;
         wakeful_registration { silence_time_max: DAY, ..end(WAKEFUL_SESSION_LISTENER) } => ping_time_apart;
         wakeful_registration { ping_time_apart: 10_000_000, ..end(WAKEFUL_SESSION_LISTENER) } => silence_time_max;
     };

@@ -37,6 +37,7 @@ struct Seen {
     wakeful_event_kind kind;
     uint64_t id, value, other_value, peer = 0, port = 0, confirmed = 0, unhandled = 0;
     std::string reason, name, text, topology, rid, endpoint, address, key, payload, path, query, origin, tls_names;
+    std::string subprotocol;
     std::string tls_common_name, tls_certificate;
 
     explicit Seen(const Event& event)
@@ -54,6 +55,7 @@ struct Seen {
             peer = from->id, topology = view(from->topology), rid = view(from->rid);
             endpoint = view(from->endpoint), address = view(from->address), key = view(from->key);
             path = view(from->path), query = view(from->query), origin = view(from->origin);
+            subprotocol = view(from->subprotocol);
             tls_names = view(from->tls_names), tls_common_name = view(from->tls_common_name);
             tls_certificate = view(from->tls_certificate);
             port = from->port, confirmed = from->confirmed, unhandled = from->unhandled;

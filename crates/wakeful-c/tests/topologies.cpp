@@ -248,21 +248,25 @@ TEST(a_websocket_session_shows_its_url_and_can_be_refused_in_http) {
     OK(p.near.push(dialled.peer, packet("move", "north")));
     const Seen move = p.next(p.far, WAKEFUL_EVENT_SESSION_MESSAGE);
     assert(move.payload == "north" && move.path == "/game" && move.query == "room=7" && move.origin.empty());
+    assert(p.far.reset_session(move.peer) && !p.far.reset_session(move.peer));
+    assert(p.next(p.near, WAKEFUL_EVENT_SESSION_CLOSED).reason == "disconnected");
 }
 
 TEST(a_listener_behind_a_load_balancer_knows_its_client_and_closes_its_port_in_a_drain) {
     Pair p;
     auto listener = web_listener();
     listener.flags = WAKEFUL_FLAG_PROXY_PROTOCOL | WAKEFUL_FLAG_TCP_HEALTH_CHECKS;
+    listener.subprotocols = "game, binary", listener.input_budget_bytes = 1 << 20;
     const Bound bound = p.far.add(listener);
     const Socket browser(bound,
                          "PROXY TCP4 192.0.2.7 192.0.2.1 4000 80\r\n"
                          "GET /game HTTP/1.1\r\nHost: game\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                          "Origin: https://game.example\r\nSec-WebSocket-Version: 13\r\n"
+                         "Sec-WebSocket-Protocol: binary\r\n"
                          "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n");
     const Seen opened = p.next(p.far, WAKEFUL_EVENT_SESSION_OPENED);
     assert(opened.address == "192.0.2.7" && opened.port == 4000);
-    assert(opened.origin == "https://game.example" && opened.query.empty());
+    assert(opened.origin == "https://game.example" && opened.query.empty() && opened.subprotocol == "binary");
     // This client never closes, so the time runs out.
     p.far.drain_sessions("players", 0s);
     const Seen drained = p.next(p.far, WAKEFUL_EVENT_SESSIONS_DRAINED);

@@ -321,6 +321,11 @@ impl BaseEngine {
         self.0.with(|state| state.call(false, |outbox, _| outbox.close_session(session.0.id(), reason, text)))
     }
 
+    /// Resets the connection of a session at once, also after its close. Returns whether there was one.
+    fn reset_session(&self, session: &Session) -> PyResult<bool> {
+        self.0.with(|state| state.call(false, |outbox, _| outbox.reset_session(session.0.id())))
+    }
+
     /// Closes the connection to a peer. Returns whether it stood.
     fn disconnect(&self, peer: &crate::values::Peer) -> PyResult<bool> {
         self.0.with(|state| state.call(false, |outbox, _| outbox.close(peer.0.connection())))

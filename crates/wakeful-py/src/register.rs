@@ -134,7 +134,10 @@ pub(crate) fn listener(channel: &str, bind: &str, options: Options<'_>) -> PyRes
     let mut end = w::SessionListener::new(parse("channel", channel)?, parse("bind", bind)?);
     apply_to_sessions!(options, end);
     apply!(options, end: sessions_max, sessions_per_address_max, queue_budget_bytes, login_time_max, idle_time_max,
-        proxy_protocol, tcp_health_checks);
+        proxy_protocol, tcp_health_checks, input_budget_bytes);
+    for name in options.take::<Vec<String>>("subprotocols")?.unwrap_or_default() {
+        end = end.subprotocol(&name);
+    }
     options.finish().map(|()| end)
 }
 

@@ -119,6 +119,11 @@ impl Session {
         self.0.origin()
     }
 
+    #[getter]
+    fn subprotocol(&self) -> Option<&str> {
+        self.0.subprotocol()
+    }
+
     /// The verified names of its certificate.
     #[getter]
     fn certificate_names(&self) -> Option<Vec<&str>> {

@@ -2,6 +2,7 @@
 
 import array
 import logging
+import socket
 import subprocess
 from pathlib import Path
 
@@ -170,6 +171,21 @@ def test_a_session_carries_requests_errors_and_pushes(make: Make, scheme: str) -
     assert until(player, w.SessionMessage).packet.payload == b"1"
     assert gateway.close_session(accepted, "bye")
     assert until(player, w.SessionClosed) == w.SessionClosed(dialled, "peerClosed", "bye")
+
+
+def test_a_listener_accepts_a_subprotocol_and_resets_a_session(make: Make) -> None:
+    gateway = make()
+    endpoint = gateway.listen_sessions("web", "ws://127.0.0.1:0", subprotocols=["binary"], input_budget_bytes=1 << 20)
+    with socket.create_connection(("127.0.0.1", int(endpoint.rsplit(":", 1)[1])), timeout=30) as client:
+        client.sendall(
+            b"GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+            b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: binary\r\n\r\n"
+        )
+        session = until(gateway, w.SessionOpened).session
+        assert session.subprotocol == "binary" and gateway.reset_session(session)
+        with pytest.raises(ConnectionResetError):
+            while client.recv(4096):
+                pass
 
 
 @TRANSPORTS

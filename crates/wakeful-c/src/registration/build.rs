@@ -148,6 +148,8 @@ impl wakeful_registration {
             ("bytes_per_second_min", self.bytes_per_second_min != 0, session),
             ("queue_budget_bytes", self.queue_budget_bytes != 0, listener),
             ("sessions_per_address_max", self.sessions_per_address_max != 0, listener),
+            ("input_budget_bytes", self.input_budget_bytes != 0, listener),
+            ("subprotocols", self.subprotocols.is_given(), listener),
             ("login_time_max", self.login_time_max != 0, listener),
             ("idle_time_max", self.idle_time_max != 0, listener),
             ("WAKEFUL_FLAG_DESCRIBED", self.has(WAKEFUL_FLAG_DESCRIBED), client || subscriber),
@@ -266,7 +268,14 @@ impl wakeful_registration {
     pub(crate) fn listener(&self) -> Result<SessionListener> {
         let per_address = u32::try_from(self.sessions_per_address_max)
             .map_err(|_| invalid("sessions_per_address_max", "it is too large"))?;
+        let subprotocols =
+            self.subprotocols.is_given().then(|| self.subprotocols.read("subprotocols")).transpose()?;
         Ok(session_limits!(self, SessionListener, self.bind.parse("bind")?)
+            .with(
+                subprotocols.into_iter().flat_map(|list| list.split(',').map(str::trim)),
+                SessionListener::subprotocol,
+            )
+            .with(given(self.input_budget_bytes), SessionListener::input_budget_bytes)
             .with(given(self.sessions_max), SessionListener::sessions_max)
             .with(given(per_address), SessionListener::sessions_per_address_max)
             .with(given(self.queue_budget_bytes), SessionListener::queue_budget_bytes)

@@ -127,10 +127,10 @@ pub struct wakeful_registration {
     pub handshake_time_max: u64,
     /// Sessions: about how many bytes may wait unsent in the kernel. 16 KiB suit a game. Default none; 1 KiB to 1 GiB.
     pub unsent_bytes_max: u32,
-    /// Sessions: the slowest link that is waited for. A ping counts against the other end only once the bytes ahead of
-    /// it could have arrived at this rate. Default 32 KiB; from 1 KiB.
+    /// Sessions: the slowest link that is waited for. The other end gets the time that the bytes before its next
+    /// ping take at this rate. Default 32 KiB; from 1 KiB.
     pub bytes_per_second_min: u32,
-    /// Session listener: the memory for all queues together. Beyond it, only an empty queue takes a packet.
+    /// Session listener: the memory for all queues together. Beyond it, stuck sessions give way to others.
     /// Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     pub queue_budget_bytes: u64,
     /// Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.
@@ -149,6 +149,11 @@ pub struct wakeful_registration {
     pub filters_max: u32,
     /// Publisher: how many subscribers may be connected. Default no limit; 1 to 1,000,000.
     pub subscribers_max: u64,
+    /// Session listener: the memory for the input of all sessions together, and at least four payloads. A frame that
+    /// finds no room waits. Default none; 256 KiB to 1 TiB.
+    pub input_budget_bytes: u64,
+    /// Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
+    pub subprotocols: wakeful_text,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

@@ -235,6 +235,9 @@ pub struct SessionsFlags {
     /// The most sessions of one IPv4 address or IPv6 /64.
     #[arg(long, value_name = "N")]
     pub sessions_per_address: Option<u32>,
+    /// A subprotocol of WebSocket to accept, such as Emscripten's `binary`. Repeat it for more.
+    #[arg(long = "subprotocol", value_name = "NAME")]
+    pub subprotocols: Vec<String>,
     #[command(flatten)]
     pub common: CommonFlags,
 }

@@ -178,6 +178,7 @@ fn accept(engine: &mut Engine, flags: SessionsFlags) -> Result<(Node, CommonFlag
         .tcp_health_checks(flags.tcp_health_checks);
     let listener =
         flags.sessions_per_address.into_iter().fold(listener, SessionListener::sessions_per_address_max);
+    let listener = flags.subprotocols.iter().fold(listener, |listener, name| listener.subprotocol(name));
     let listener = node.tls.settings()?.into_iter().fold(listener, SessionListener::tls);
     let endpoint = engine.listen_sessions(listener)?;
     listening(&mut node, flags.channel.as_str(), None, &endpoint, None, None);
