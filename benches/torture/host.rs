@@ -18,8 +18,6 @@ use crate::settings::{self, TOPICS, channel, is_on};
 
 /// Longer than a scene, so that a lost request or reply shows as a hang.
 const REQUEST_TIME: Duration = Duration::from_secs(3600);
-/// A listener drops its own refusal of a request if the session's queue is full. Only a time-out ends that request.
-const SESSION_REQUEST_TIME: Duration = Duration::from_secs(40);
 
 type Sent = Result<Option<RequestId>, SendError>;
 
@@ -203,7 +201,7 @@ impl Host {
         let result = match self.links[at].way {
             Way::Peer(to) if asks => outbox.request(Target::Peer(to), &parts, REQUEST_TIME).map(Some),
             Way::Peer(to) => outbox.send(Target::Peer(to), &parts).map(|()| None),
-            Way::Session(to) if asks => outbox.session_request(to, packet, SESSION_REQUEST_TIME).map(Some),
+            Way::Session(to) if asks => outbox.session_request(to, packet, REQUEST_TIME).map(Some),
             Way::Session(to) => outbox.push(to, packet).map(|()| None),
             _ => {
                 let topic = [0, 0, 0, 0, 0, 1, 1, 2][self.dice.index(8)];

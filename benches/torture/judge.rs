@@ -145,7 +145,6 @@ pub fn records(all: &[Process]) -> Outcome {
             let is_right = match outcome {
                 "Reply" => got.contains(&id),
                 "Declined(ShuttingDown)" | "Declined(Unavailable)" => !got.contains(&id),
-                "Unanswered(TimedOut)" => role(process) == "dialler" && !got.contains(&id),
                 _ => ["Unanswered(RouteLost)", "Unanswered(Shutdown)"].contains(&outcome),
             };
             ensure!(is_right, "request {id} of {name} ended as {outcome}; handled: {}", got.contains(&id));

@@ -1,6 +1,6 @@
 //! Does any mix of sizes, paces and ends break the engine, or hide a loss? A seed draws a scene: a topology, a scheme,
 //! the settings of a few processes, and what happens to them. The processes are real, so a seed repeats the draws of the
-//! driver, but not the timing.
+//! driver, but not the timing. Each eleventh seed plays a gateway in overload instead.
 //!
 //! | flag | default | meaning |
 //! |---|---|---|
@@ -14,6 +14,7 @@
 //! driver and its players.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 
+mod gateway;
 mod host;
 mod judge;
 mod player;
@@ -43,16 +44,23 @@ fn main() -> ExitCode {
     let [scenes, records, failures] = [0; 3].map(AtomicU64::new);
     let work = |stage: u8| loop {
         let seed = first + step * scenes.fetch_add(1, Relaxed);
-        let mut scene = Scene::draw(seed, stage, until);
-        if let Err(fault) = scene.play() {
+        let (outcome, story) = if seed % 11 == 0 {
+            (gateway::play(seed), String::new())
+        } else {
+            let mut scene = Scene::draw(seed, stage, until);
+            let outcome = scene.play();
+            records.fetch_add(scene.records(), Relaxed);
+            let story = if outcome.is_err() { scene.story() } else { String::new() };
+            (outcome, story)
+        };
+        if let Err(fault) = outcome {
             failures.fetch_add(1, Relaxed);
-            let (story, brief) = (scene.story(), if until.is_some() { " --seconds 60" } else { "" });
+            let brief = if until.is_some() { " --seconds 60" } else { "" };
             eprintln!(
                 "{story}\nFAILED: seed {seed}: {fault}\n\
                  replay: cargo test --bench torture -- --seed {seed} --step 0{brief}\n"
             );
         }
-        records.fetch_add(scene.records(), Relaxed);
         if until.is_none_or(|until| until < Instant::now()) || failures.load(Relaxed) >= failures_max {
             break;
         }

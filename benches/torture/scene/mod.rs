@@ -52,10 +52,14 @@ pub struct Scene {
     folder: TempDir,
 }
 
+pub fn dice(seed: u64) -> Dice {
+    Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))
+}
+
 impl Scene {
     /// Each `stage` of each driver has a loopback address of its own, so its ports stay free while a process is replaced.
     pub fn draw(seed: u64, stage: u8, until: Option<Instant>) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        let mut dice = dice(seed);
         let folder = tempfile::Builder::new().prefix(&format!("torture-{seed}-")).tempdir().unwrap();
         let (listens, dials, schemes) = TOPOLOGIES[(seed % 5) as usize];
         let (scheme, path) = (dice.pick(schemes).unwrap(), folder.path().display());
@@ -177,7 +181,7 @@ impl Scene {
         let seat = &mut self.seats[at];
         (seat.process, seat.runs) = (self.processes.len(), seat.runs + 1);
         let seed = (self.seed * 1000 + seat.runs) * 10 + at as u64;
-        let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        let mut dice = dice(seed);
         let is_direct =
             dice.roll(2) == 0 || self.is_under_tls && !matches!(seat.role, "listener" | "dialler");
         let own = ["--seed".into(), seed.to_string(), "--direct".into(), u8::from(is_direct).to_string()];

@@ -1,6 +1,7 @@
 //! Plays one run of STREAM sessions. Node 0 listens, and the others dial it over simulated TCP.
 
 mod drain;
+mod gateway;
 mod host;
 mod ledger;
 
@@ -108,6 +109,9 @@ pub fn run(seed: u64, is_traced: bool) -> Outcome {
     });
     let (mut nodes, mut ledger) = (Vec::new(), Ledger { is_traced, ..Ledger::default() });
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
+        if seed % 20 == 7 {
+            return gateway::play();
+        }
         nodes.extend((0..between(2, 5) as usize).map(Node::start));
         draw_faults(nodes.len() as u64, &mut ledger);
         play(&mut nodes, &mut ledger);

@@ -29,6 +29,8 @@ const HEADER_BYTES: u64 = 23;
 const CLOSE_WAIT: u64 = 10 * SECOND;
 /// How long a listener holds a connection that it would refuse.
 const REFUSAL_WAIT: u64 = SECOND;
+/// A look before a time-out reads so many records besides the replies.
+const LOOK_RECORDS: u64 = 1_024;
 /// The time-out of a request that must get its reply.
 const PATIENCE: u64 = 20 * SECOND;
 
@@ -94,6 +96,8 @@ struct Asked {
     payload: Vec<u8>,
     at: u64,
     patience: u64,
+    /// How many packets the host had got before the time-out.
+    handled_before: u64,
 }
 
 #[derive(Default)]
@@ -109,6 +113,7 @@ pub(super) struct Player {
     owed: Vec<(u64, SessionId, ReplyToken, Vec<u8>)>,
     /// The sessions whose requests have ended as lost. Their own end must follow.
     doomed: Vec<SessionId>,
+    handled: u64,
     turned_at: u64,
     watched: u64,
     says_at: u64,
@@ -156,10 +161,17 @@ impl Player {
                 open.spare_since.get_or_insert(open.needed.0);
             }
         }
-        for asked in self.asked.values() {
+        let pending = self.asked.len() as u64;
+        for asked in self.asked.values_mut() {
             let due = asked.at + asked.patience;
+            if now <= due {
+                asked.handled_before = self.handled;
+            }
+            // The engine first handles what has arrived, in at most two looks.
+            let is_looking =
+                self.has_work_left && self.handled - asked.handled_before <= 2 * (LOOK_RECORDS + pending);
             assert!(
-                now < due + 100 * MILLI || ledger.was_disturbed(asked.socket, due),
+                now < due + 100 * MILLI || is_looking || ledger.was_disturbed(asked.socket, due),
                 "a request outlives its time-out"
             );
         }
@@ -204,6 +216,7 @@ impl Player {
     /// Spends the time for one packet. Returns the socket of its session.
     fn handle(&mut self, session: &Session) -> usize {
         simulated::set_now(simulated::now() + self.cost);
+        self.handled += 1;
         self.known(session).read_at = self.watched;
         self.known(session).socket
     }
@@ -236,12 +249,10 @@ impl Player {
         let is_right = match outcome {
             SessionOutcome::Response(packet) => was_handled && packet.payload() == asked.payload,
             SessionOutcome::Error(_) => !was_handled && ledger.has_drained,
-            // A full queue drops the errors of a listener that drains.
+
             SessionOutcome::Unanswered(Unanswered::TimedOut) => {
                 now() >= asked.at + asked.patience
-                    && (asked.patience < PATIENCE
-                        || ledger.was_disturbed(asked.socket, asked.at)
-                        || !was_handled && ledger.has_drained)
+                    && (asked.patience < PATIENCE || ledger.was_disturbed(asked.socket, asked.at))
             }
             SessionOutcome::Unanswered(Unanswered::RouteLost) => {
                 self.doomed.push(asked.session);
@@ -399,7 +410,14 @@ impl Player {
                     outbox.session_request(session, packet, Duration::from_nanos(patience)).map(|request| {
                         self.asked.insert(
                             request,
-                            Asked { session, socket, payload: payload.clone(), at: now(), patience },
+                            Asked {
+                                session,
+                                socket,
+                                payload: payload.clone(),
+                                at: now(),
+                                patience,
+                                handled_before: self.handled,
+                            },
                         );
                     })
                 } else if one_in(3) {
