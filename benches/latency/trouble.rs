@@ -1,9 +1,13 @@
 //! How many requests are answered in time when a server hangs, or gets more than it can handle?
 
+use std::collections::HashMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Balancing, Client, Completion, Engine, Event, Server};
+use wakeful::{
+    Balancing, Client, Completion, DeclineReason, Engine, Event, Packet, Server, SessionDialler,
+    SessionEvent, SessionId, SessionListener, SessionOutcome,
+};
 use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, engine, offer, rid, step};
 use wakeful_benchkit::job::announce;
 use wakeful_benchkit::options::full_or;
@@ -14,9 +18,15 @@ use wakeful_benchkit::table::{figure, row, table, whole};
 /// The time that a handler needs for a request, and how many that makes in a second.
 const COST: Duration = Duration::from_millis(1);
 const CAPACITY: u32 = 1_000;
+/// The time-out of a request under overload.
+const TIMEOUT: Duration = Duration::from_millis(200);
+const SESSIONS: usize = 100;
 
-/// Plays a server, if that is the role. Any message makes it hang.
+/// Plays a server or a gateway, if that is the role. Any message makes a server hang.
 pub fn play(role: &[&str]) {
+    if let &["gateway", open_max, back_end] = role {
+        forward(open_max.parse().unwrap(), back_end);
+    }
     let &["trouble", setting] = role else { return };
     end_with_parent();
     let server = Server::new(channel(), rid(&std::process::id().to_string()), any_port());
@@ -35,6 +45,36 @@ pub fn play(role: &[&str]) {
                 // The client counts a reply that fails as unanswered.
                 let _ = outbox.reply(token, &[&[7; 64]]);
             }
+            _ => {}
+        });
+    }
+}
+
+/// Forwards the requests of sessions, and declines those beyond so many open ones.
+fn forward(open_max: usize, back_end: &str) {
+    end_with_parent();
+    let (mut engine, channel, mut open) = (engine(), channel(), HashMap::new());
+    engine.connect(Client::new(channel.clone(), rid("gateway")).server(back_end.parse().unwrap())).unwrap();
+    await_ready(&mut engine, 1);
+    announce([engine
+        .listen_sessions(SessionListener::new(channel.clone(), any_port()))
+        .unwrap()
+        .to_string()]);
+    loop {
+        step(&mut engine, PATIENCE, |event, outbox| match event {
+            Event::Session(SessionEvent::Request { packet, token, .. }) => {
+                match (open.len() < open_max).then(|| outbox.request(&channel, &[packet.payload()], TIMEOUT))
+                {
+                    Some(Ok(request)) => drop(open.insert(request, token.claim())),
+                    _ => drop(outbox.decline(token, DeclineReason::CapacityExceeded)),
+                }
+            }
+            // The client has given up a request that has timed out here.
+            Event::Completed { request, outcome } => match (open.remove(&request), outcome) {
+                (Some(token), Completion::Reply(_)) => drop(outbox.reply(token, &[&[7; 64]])),
+                (Some(token), _) => drop(outbox.forget(token)),
+                (None, _) => {}
+            },
             _ => {}
         });
     }
@@ -64,19 +104,49 @@ pub fn print() {
             ("both", "and `request_wait_max` of 50 ms"),
         ] {
             let (mut engine, _server) = connect(1, setting, Balancing::RoundRobin);
-            let begin = Instant::now();
-            let tally = ask(&mut engine, full_or(10_000, 20), 2 * CAPACITY, Duration::from_millis(200));
-            let share = f64::from(tally.answered) / begin.elapsed().div_duration_f64(COST);
-            let counts = [tally.answered, tally.declined, tally.unanswered, tally.refused].map(whole);
-            row(label, counts.into_iter().chain([figure(share)]));
+            overload(label, &mut engine, &[]);
+        }
+        for (open_max, label) in
+            [("1000000", "a gateway in front"), ("50", "which declines beyond 50 open requests")]
+        {
+            let mut server = Child::start(&["trouble", ""]);
+            let mut gateway = Child::start(&["gateway", open_max, &server.line("listening")]);
+            let (mut engine, sessions) = dial(&gateway.line("listening"));
+            overload(label, &mut engine, &sessions);
         }
     });
+}
+
+fn overload(label: &str, engine: &mut Engine, sessions: &[SessionId]) {
+    let begin = Instant::now();
+    let tally = ask(engine, sessions, full_or(10_000, 20), 2 * CAPACITY, TIMEOUT);
+    let share = f64::from(tally.answered) / begin.elapsed().div_duration_f64(COST);
+    let counts = [tally.answered, tally.declined, tally.unanswered, tally.refused].map(whole);
+    row(label, counts.into_iter().chain([figure(share)]));
+}
+
+fn dial(gateway: &str) -> (Engine, Vec<SessionId>) {
+    let (mut engine, mut sessions, begin) = (engine(), Vec::new(), Instant::now());
+    for number in 0..SESSIONS {
+        engine
+            .dial_session(SessionDialler::new(number.to_string().parse().unwrap(), gateway.parse().unwrap()))
+            .unwrap();
+    }
+    while sessions.len() < SESSIONS {
+        step(&mut engine, COST, |event, _| {
+            if let Event::Session(SessionEvent::Opened { session, .. }) = event {
+                sessions.push(session.id());
+            }
+        });
+        assert!(begin.elapsed() < PATIENCE, "some sessions did not open");
+    }
+    (engine, sessions)
 }
 
 fn hang(balancing: Balancing) -> Tally {
     let (mut engine, _servers) = connect(3, "", balancing);
     engine.send(&channel(), &[b"hang"]).unwrap();
-    ask(&mut engine, full_or(1_500, 6), 100, Duration::from_millis(full_or(1_000, 50)))
+    ask(&mut engine, &[], full_or(1_500, 6), 100, Duration::from_millis(full_or(1_000, 50)))
 }
 
 fn connect(count: usize, setting: &str, balancing: Balancing) -> (Engine, Vec<Child>) {
@@ -97,18 +167,27 @@ struct Tally {
     unanswered: u32,
 }
 
-/// Makes `rate` requests a second, whatever becomes of them, and waits until all have ended.
-fn ask(engine: &mut Engine, count: u32, rate: u32, timeout: Duration) -> Tally {
+/// Makes `rate` requests a second, whatever becomes of them, and waits until all have ended. They go through the `sessions` in turn, if there are any.
+fn ask(engine: &mut Engine, sessions: &[SessionId], count: u32, rate: u32, timeout: Duration) -> Tally {
     let (begin, channel, mut tally) = (Instant::now(), channel(), Tally::default());
     while tally.refused + tally.answered + tally.declined + tally.unanswered < count {
         while tally.due < count && begin.elapsed() >= Duration::from_secs(tally.due.into()) / rate {
             tally.due += 1;
-            tally.refused += u32::from(offer(1, || engine.request(&channel, &[&[7; 64]], timeout)) == 0);
+            let ask = || match sessions.get(tally.due as usize % SESSIONS) {
+                Some(session) => engine.session_request(*session, Packet::new("ask", &[7; 64]), timeout),
+                None => engine.request(&channel, &[&[7; 64]], timeout),
+            };
+            tally.refused += u32::from(offer(1, ask) == 0);
         }
         step(engine, Duration::from_millis(1), |event, _| match event {
             Event::Completed { outcome: Completion::Reply(_), .. } => tally.answered += 1,
             Event::Completed { outcome: Completion::Declined(_), .. } => tally.declined += 1,
             Event::Completed { .. } => tally.unanswered += 1,
+            Event::Session(SessionEvent::Completed { outcome, .. }) => match outcome {
+                SessionOutcome::Response(_) => tally.answered += 1,
+                SessionOutcome::Error(_) => tally.declined += 1,
+                _ => tally.unanswered += 1,
+            },
             _ => {}
         });
         assert!(begin.elapsed() < PATIENCE, "some requests did not end");

@@ -45,6 +45,8 @@ const BUDGET: Duration = Duration::from_millis(4);
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "tcp://127.0.0.1:0";
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
+/// The gateway declines a join while so many wait for the accounts node: what that answers well within a client's patience.
+const JOINING_MAX: usize = 256;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/game_gateway/index.html");
 
 /// A game gateway with sessions in front and a mesh behind.
@@ -89,6 +91,10 @@ impl Flags {
             .sessions_per_address_max(self.sessions_per_address_max)
             // What waits in the kernel cannot be replaced by a newer state.
             .unsent_bytes_max(16 << 10)
+            // Its players send only small packets, so large frames may well wait for each other.
+            .input_budget_bytes(16 << 20)
+            // Emscripten's clients ask for this one.
+            .subprotocol("binary")
             .login_time_max(PATIENCE)
             .idle_time_max(IDLE_TIME_MAX)
             .proxy_protocol(self.proxy_protocol)
@@ -174,9 +180,11 @@ impl Host for Gateway {
             Event::Session(SessionEvent::Request { session, packet, token, .. })
                 if packet.name() == "join" =>
             {
-                match outbox.request((&self.mesh, &self.accounts), &[packet.payload()], PATIENCE) {
-                    Ok(request) => drop(self.joining.insert(request, (session.id(), token.claim()))),
-                    Err(_) => drop(outbox.session_fail(token, "Unavailable", "try again later")),
+                let asked = (self.joining.len() < JOINING_MAX)
+                    .then(|| outbox.request((&self.mesh, &self.accounts), &[packet.payload()], PATIENCE));
+                match asked {
+                    Some(Ok(request)) => drop(self.joining.insert(request, (session.id(), token.claim()))),
+                    None | Some(Err(_)) => drop(outbox.session_fail(token, "Unavailable", "try again later")),
                 }
             }
             Event::Completed { request, outcome } => self.finish_join(request, &outcome, outbox),
