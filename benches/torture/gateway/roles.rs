@@ -178,7 +178,9 @@ impl Host for Gateway {
                 self.push(session.id(), outbox);
             }
             SessionEvent::Writable { .. } => {
-                std::mem::take(&mut self.refused).into_iter().for_each(|it| self.answer(it, outbox))
+                for token in std::mem::take(&mut self.refused) {
+                    self.answer(token, outbox);
+                }
             }
             SessionEvent::Request { packet, token, .. } if packet.name() == "read" => {
                 outbox.reply(token, &[&BYTES[..self.plan.reply_bytes]]).unwrap();
@@ -304,7 +306,7 @@ impl Host for Download {
         match event {
             Event::Session(SessionEvent::Message { .. }) => self.left -= 1,
             Event::Session(SessionEvent::Closed { end, .. }) => {
-                assert_eq!(self.left, 0, "a download was cut off: {end}")
+                assert_eq!(self.left, 0, "a download was cut off: {end}");
             }
             _ => {}
         }

@@ -41,17 +41,17 @@ fn outcomes(caller: &mut Node) -> Vec<OwnedEvent> {
 
 #[test]
 fn a_late_turn_takes_the_replies_that_have_arrived_before_any_time_out() {
-    let ((server, client), (a, b), (c, d)) = (pair(), mesh_pair(), mesh_pair());
+    let ((mut server, mut client), (mut a, mut b), (mut c, mut d)) = (pair(), mesh_pair(), mesh_pair());
     let (channel, mesh, [to_a, to_b]) = (channel(), mesh(), ["a", "b"].map(rid));
-    for (mut caller, mut server, to) in vec![
-        (client, server, Target::Channel(&channel)),
-        (a, b, Target::Node(&mesh, &to_b)),
-        (d, c, Target::Node(&mesh, &to_a)),
+    for (caller, server, to) in [
+        (&mut client, &mut server, Target::Channel(&channel)),
+        (&mut a, &mut b, Target::Node(&mesh, &to_b)),
+        (&mut d, &mut c, Target::Node(&mesh, &to_a)),
     ] {
-        let asked = ask(&mut caller, to);
-        let expected = answer(&mut server, &asked);
-        settle(&mut [&mut server]);
-        assert_eq!(outcomes(&mut caller), expected);
+        let asked = ask(caller, to);
+        let expected = answer(server, &asked);
+        settle(&mut [server]);
+        assert_eq!(outcomes(caller), expected);
     }
 }
 
