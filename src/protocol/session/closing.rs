@@ -216,8 +216,8 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     }
 }
 
-/// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads. In a drain, the client's backlog comes first:
-/// it has the time of its bytes at the least rate, and all the time that the host takes to handle them.
+/// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads. In a drain, the
+/// client's backlog comes first: it has the time of its bytes at the least rate, and all the time that the host takes to handle them.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
     let moment = core.watch.moment();

@@ -97,8 +97,8 @@ pub(crate) fn beat(core: &mut Core) {
         core.rotation.mark(link.lane);
     }
     let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
-    // In a rush, a login can wait long for its first share.
-    if !is_read && !link.has_spoken {
+    // In a rush, a login can wait long for its first share, or for memory.
+    if !is_read && !link.has_spoken || link.is_unread && !link.is_holding {
         link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
     }
     let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use wakeful::{
     CloseReason, Failure, OwnedPacket, RequestId, SessionEnd, SessionId, SessionOutcome, Unanswered,
 };
-use wakeful_testkit::{ms, mute, s};
+use wakeful_testkit::{fill_by, ms, mute, s};
 
 use super::kit::*;
 
@@ -79,6 +79,21 @@ fn a_late_turn_takes_the_responses_that_have_arrived_before_any_time_out() {
         assert!(matches!(outcome(&mut rig, *request), SessionOutcome::Response(_)));
     }
     assert_eq!(outcome(&mut rig, asked[0].0), SessionOutcome::Unanswered(Unanswered::TimedOut));
+}
+
+#[test]
+fn a_server_whose_socket_takes_nothing_stays_while_it_answers() {
+    let (mut rig, _server, socket, id) = dialled();
+    let asked: Vec<_> = (0..5).map(|_| ask(&mut rig, &socket, id, s(60))).collect();
+    fill_by(|| rig.fill(id));
+    for (request, sequence) in asked {
+        rig.pass(s(4));
+        rig.write(&socket, &response(sequence, b""));
+        while !matches!(rig.next(), Told::Completed { request: ended, outcome: SessionOutcome::Response(_), .. } if ended == request)
+        {
+        }
+    }
+    assert_eq!(rig.node.engine.snapshot().sessions.len(), 1);
 }
 
 #[test]

@@ -56,6 +56,20 @@ fn a_frame_waits_for_its_reservation_without_a_time_limit_and_small_ones_do_not_
 }
 
 #[test]
+fn a_login_that_waits_for_memory_is_not_late() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET).login_time_max(s(3)));
+    let stopped = stopping(&mut rig, Wire::Tcp, 4);
+    assert!(stopped.iter().all(|(_, id)| rig.outbox().mark_logged_in(*id)));
+    let (mut client, _) = rig.join(Wire::Tcp);
+    client.send(&message(LARGEST));
+    settle(&mut [&mut rig.node]);
+    rig.pass(s(4));
+    rig.is_quiet();
+    drop(stopped);
+    while !matches!(rig.next(), Told::Message { .. }) {}
+}
+
+#[test]
 fn all_ends_of_a_session_give_its_reservation_back() {
     let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
     let mut clients = stopping(&mut rig, Wire::Tcp, 12);
