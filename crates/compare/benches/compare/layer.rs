@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use wakeful::{ChannelName, Client, Config, Engine, Server, Transport};
-use wakeful_benchkit::engine::{PATIENCE,  rid};
+use wakeful_benchkit::engine::{PATIENCE, rid};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 use wakeful_tokio::{Handle, Incoming, Message};
 
