@@ -52,10 +52,10 @@ impl Asked {
     /// Goes on with the next look of the pass.
     pub(super) fn look(self, core: &mut Core) {
         let Some(owner) = self.requests_mut(core).overdue.owners.pop() else { return };
-        let (now, mut backlog) = (core.watch.moment().now, self.backlog(core, owner));
+        let (now, backlog) = (core.watch.moment().now, self.backlog(core, owner));
         let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
             let request = self.requests_mut(core).next_looked(owner, backlog, now);
-            backlog = backlog.map(|it| Backlog { had_chance: false, ..it });
+
             request.map(|request| self.time_out(core, request)).is_none()
         });
         self.requests_mut(core).overdue.put_back(owner, is_done);
@@ -80,12 +80,7 @@ impl Asked {
                 let connection = core.table.get(ConnectionIx::of_number(owner))?;
                 if let Side::Loopback = connection.side {
                     let (handled, waiting) = core.loopback.replies();
-                    return (waiting > 0).then_some(Backlog {
-                        handled,
-                        waiting,
-                        has_more: false,
-                        had_chance: false,
-                    });
+                    return (waiting > 0).then_some(Backlog { handled, waiting, has_more: false, chance: 0 });
                 }
                 connection.partner.and_then(|partner| core.table.get(partner)).unwrap_or(connection).account
             }
@@ -95,7 +90,7 @@ impl Asked {
             handled,
             waiting: input.held.into(),
             has_more: input.is_readable,
-            had_chance: input.was_served,
+            chance: input.served,
         })
     }
 }

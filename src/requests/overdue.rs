@@ -20,9 +20,9 @@ pub(crate) struct Backlog {
     /// How many of its records were handled, and how many are read and wait.
     pub(crate) handled: u64,
     pub(crate) waiting: u64,
-    /// Whether its socket may have more, and whether it has had a chance to bring that since the last time.
+    /// Whether its socket may have more, and the number of its last chance to bring that.
     pub(crate) has_more: bool,
-    pub(crate) had_chance: bool,
+    pub(crate) chance: u64,
 }
 
 /// The overdue requests of one connection.
@@ -35,7 +35,8 @@ pub(super) struct Look {
     begun: ClockTime,
     /// It is complete when so many records are handled.
     until: u64,
-    handled: u64,
+    /// The records that were handled at the last time, and the chance then.
+    seen: (u64, u64),
     is_listed: bool,
 }
 
@@ -101,13 +102,13 @@ impl Look {
         if self.covered == 0 {
             (self.covered, self.begun) = (self.requests.len(), now);
             self.until = read + u64::from(pending) + FURTHER_RECORDS_MAX;
-        } else if backlog.had_chance && self.handled == backlog.handled {
+        } else if backlog.waiting == 0 && self.seen.0 == backlog.handled && self.seen.1 != backlog.chance {
             self.until = self.until.saturating_sub(MISS_RECORDS);
         }
         if !backlog.has_more {
             self.until = self.until.min(read);
         }
-        self.handled = backlog.handled;
+        self.seen = (backlog.handled, backlog.chance);
         backlog.handled < self.until
     }
 }

@@ -47,9 +47,9 @@ pub(crate) enum Looked {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Input {
     pub(crate) held: u32,
-    /// Whether its lane may have more, and whether the last rotation has served that lane.
+    /// Whether its lane may have more, and the last rotation that has served that lane.
     pub(crate) is_readable: bool,
-    pub(crate) was_served: bool,
+    pub(crate) served: u64,
 }
 
 /// Identifies a look that has begun: the lane's read count at that time, modulo 2^31. The count is shifted

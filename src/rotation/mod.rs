@@ -360,7 +360,7 @@ impl<R> Rotation<R> {
         let (lane, held) = (&self.lanes[peer.lane], peer.load().records);
         let is_readable = lane.readable || self.is_blind;
         let waits = (is_readable || held > 0) && !lane.is_paused() && !peer.is_stalled;
-        waits.then_some(Input { held, is_readable, was_served: lane.served == self.number })
+        waits.then_some(Input { held, is_readable, served: lane.served })
     }
 
     /// Returns whether records of this peer are held.

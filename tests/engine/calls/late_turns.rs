@@ -1,6 +1,6 @@
 //! Time-outs that meet unread input: what has arrived comes first, within a bound.
 
-use wakeful::{OwnedEvent, Pressure, RequestId, Target, Unanswered};
+use wakeful::{Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
@@ -53,6 +53,26 @@ fn a_late_turn_takes_the_replies_that_have_arrived_before_any_time_out() {
         settle(&mut [server]);
         assert_eq!(outcomes(caller), expected);
     }
+}
+
+#[test]
+fn so_does_a_host_whose_handler_outlasts_each_turn() {
+    let (mut server, mut client) = pair();
+    let asked = ask(&mut client, Target::Channel(&channel()));
+    let (expected, mut events) = (answer(&mut server, &asked), Vec::new());
+    settle(&mut [&mut server]);
+    client.now += s(3);
+    wait_until("all outcomes", || {
+        let mut slow = host_fn(|event, _| {
+            if let Event::Completed { .. } = event {
+                events.push(OwnedEvent::from(event));
+                std::thread::sleep(ms(3));
+            }
+        });
+        let _ = client.engine.turn_at(client.now, &mut slow);
+        events.len() == REQUESTS
+    });
+    assert_eq!(events, expected);
 }
 
 #[test]
