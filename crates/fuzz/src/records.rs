@@ -1,6 +1,8 @@
 //! The frames of ClientServer and RouteMesh: records, admissions, packs and pieces. What parses must emit the same
 //! bytes again.
 
+use std::time::Duration;
+
 use crate::assembly::Assembly;
 use crate::collections::pool::Pool;
 use crate::wire::calls::{self, GivenUp};
@@ -43,7 +45,10 @@ fn record(head: &[u8], parts: usize) {
         }
         Record::ChannelSend { channel } => assert_eq!(Record::channel_of(head), Some(channel)),
         Record::TimedRequest { millis, .. } => {
-            assert_eq!(calls::time_left(millis).map_or(u32::MAX, calls::millis), millis);
+            assert_eq!(
+                calls::time_left(millis).map(Duration::from_nanos).map_or(u32::MAX, calls::millis),
+                millis
+            );
         }
         _ => {}
     }
@@ -71,9 +76,9 @@ fn admission(read: Admission<'_>) {
 }
 
 fn packed(frame: &[u8]) {
-    let Some(count) = accepted(pack::check(frame, 4096, pack::PACK_RECORDS_MAX)) else { return };
+    let Some((_, left)) = accepted(pack::open(frame, 4096, pack::PACK_RECORDS_MAX)) else { return };
     let mut again = pack::BEGINNING.to_vec();
-    for _ in 0..count {
+    for _ in 0..left {
         let one = pack::cut(frame, again.len()).unwrap();
         let parts: Vec<_> = one.each_part().collect();
         record(one.head, parts.len());
