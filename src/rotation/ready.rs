@@ -90,6 +90,7 @@ impl<R> Rotation<R> {
     }
 
     /// Sets whether the host awaits answers on this lane.
+    #[inline]
     pub(crate) fn set_awaited(&mut self, lane: LaneKey, is_awaited: bool) {
         if self.lane(lane).is_some_and(|lane| lane.is_awaited != is_awaited) {
             self.change_ring(lane.index(), is_awaited);

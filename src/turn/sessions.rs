@@ -16,7 +16,7 @@ use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
 use crate::state::sessions::{Backlog, InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
-use crate::wire::session::{self, Frame, Kind};
+use crate::wire::session::{self, Frame};
 
 /// Serves the connection with this index.
 #[inline(never)]
@@ -227,16 +227,13 @@ fn handle_frames<H: Host + ?Sized>(
             pass_over(core, link.account, input.len() - used);
             return input.len();
         };
-        match session::parse(&input[used..], link.limits.payload_bytes_max) {
+        let (account, payload_bytes_max) = (link.account, link.limits.payload_bytes_max);
+        if !link.output.is_empty() && calls::holds_request(core, key, &input[used..]) {
+            break;
+        }
+        match session::parse(&input[used..], payload_bytes_max) {
             Ok(None) => break,
             Ok(Some(frame)) => {
-                let account = link.account;
-                if !link.output.is_empty()
-                    && matches!(frame.kind, Kind::Request(_))
-                    && calls::holds_request(core, key)
-                {
-                    break;
-                }
                 let _ = core.rotation.offer(account, frame.bytes as u64, true);
                 used += frame.bytes;
                 handle(core, session, frame, host);
@@ -286,8 +283,9 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>
         Some(Step::Error(None)) => SessionEvent::Error { session, packet },
     };
     host.on_event(Event::Session(event), &mut Outbox::in_turn(core));
+    let Some(slot) = slot else { return };
     core.sessions.replies.set_in_handler(None);
-    if let Some((token, reason)) = slot.and_then(Slot::left) {
+    if let Some((token, reason)) = slot.left() {
         calls::decline_unclaimed(core, &token, reason);
     }
 }

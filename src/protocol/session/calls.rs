@@ -11,8 +11,8 @@ use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionId;
-use crate::state::sessions::Sessions;
-use crate::wire::session::{self, Codec, Kind, Packet};
+use crate::state::sessions::{Link, Origin, Sessions};
+use crate::wire::session::{self, Codec, Frame, Kind, Packet};
 use crate::wire::{DeclineReason, Outcome};
 
 /// A session's requests go on beyond a full queue until they and their answers have cost so many bytes. Otherwise a host that
@@ -100,7 +100,7 @@ pub(crate) fn request(
     if origin.is_listener() {
         return Err(SendError::Unsupported);
     }
-    core.rotation.await_answer(link.account);
+    core.rotation.set_awaited(link.lane, true);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
     let sent = NonZeroU64::new(request.correlation())
@@ -159,11 +159,21 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
     forget(core, token);
 }
 
-/// Returns whether the next request of a session must wait, because its answer would find no room. Only a listener's sessions
-/// wait: two ends that both stop reading would never go on.
+/// Returns whether `input` begins with a request that must wait, because its answer would find no room. Only a listener's
+/// sessions wait: two ends that both stop reading would never go on.
 #[inline(never)]
-pub(crate) fn holds_request(core: &mut Core, key: Key) -> bool {
-    if !overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) || closing::displace(core, key) {
+pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
+    let Some((link, origin)) = core.sessions.open(key) else { return false };
+    let may_wait = !output::fits(link, origin, link.output.len())
+        && matches!(
+            session::parse(input, link.limits.payload_bytes_max),
+            Ok(Some(Frame { kind: Kind::Request(_), .. }))
+        );
+    if !may_wait
+        || !overdraws(&mut core.sessions, key, 0)
+        || output::has_room(core, key)
+        || closing::displace(core, key)
+    {
         return false;
     }
     let link = &mut core.sessions.links[key.index()];
@@ -232,13 +242,34 @@ fn send_error(
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: bool) -> Result<(), SendError> {
     packet.check_metadata()?;
     let bytes = packet.payload().len();
+    let is_usual = |(link, origin): &(&mut Link, &mut Origin)| {
+        link.output.is_empty()
+            && !link.is_ending()
+            && !link.output.wants_ping()
+            && bytes <= origin.limits.payload_bytes_max as usize
+    };
+    match core.sessions.open(key).filter(is_usual) {
+        Some((_, origin)) => origin.totals.sent.count(bytes),
+        None => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
+    }
+    output::queue(core, key, kind, packet);
+    Ok(())
+}
+
+/// Counts a payload of `bytes` that may meet a limit, or refuses it.
+#[inline(never)]
+fn make_way(
+    core: &mut Core,
+    key: Key,
+    (bytes, frame_bytes): (usize, usize),
+    is_owed: bool,
+) -> Result<(), SendError> {
     let has_room = output::has_room(core, key)
-        || is_owed && overdraws(&mut core.sessions, key, session::frame_bytes(kind, packet))
+        || is_owed && overdraws(&mut core.sessions, key, frame_bytes)
         || closing::displace(core, key);
     if admit(&mut core.sessions, key, bytes, has_room)? {
         output::queue_ping(core, key);
     }
-    output::queue(core, key, kind, packet);
     Ok(())
 }
 

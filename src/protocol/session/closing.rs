@@ -52,21 +52,37 @@ pub(crate) fn reset(core: &mut Core, key: Key, end: SessionEnd) -> bool {
     true
 }
 
-/// Makes room in the queue of a session that reads, if only the budget of all queues keeps it full: resets the session that has
-/// shown no progress for longest. Returns whether it has.
+/// Makes room in the queue of a session that reads, if only the budget of all queues keeps it full. Returns whether it has.
+///
+/// It takes the memory of the session that has shown no progress for longest, which is reset. Nothing tells a stuck session from
+/// a healthy one in its first second. So a queue that has come after those that hold the budget may also use a reserve.
 #[cold]
 pub(super) fn displace(core: &mut Core, key: Key) -> bool {
     let now = core.watch.moment().watched;
-    let is_stuck =
-        |core: &Core, key| core.sessions.links.get(key).is_some_and(|it| it.is_stuck_for(STUCK_TIME, now));
+    let is_stuck = |link: &&mut Link| link.is_stuck_for(STUCK_TIME, now);
     for _ in 0..DISPLACED_TRIES {
-        let Some((link, origin)) = core.sessions.open(key) else { break };
-        let has_room = !link.is_ending() && link.output.len() < link.limits.queue_bytes_max as usize;
-        let first =
-            origin.stuck.first().filter(|_| has_room).and_then(|(_, it)| core.sessions.links.key_at(it));
-        let Some(other) = first.filter(|other| is_stuck(core, *other) && !is_stuck(core, key)) else { break };
+        let Some((link, origin)) =
+            core.sessions.open(key).filter(|(link, _)| !link.is_ending() && !is_stuck(link))
+        else {
+            break;
+        };
+        if link.output.len() >= link.limits.queue_bytes_max as usize {
+            break;
+        }
+        if link.output.len() < link.gained_bytes {
+            return true;
+        }
+        let (budget, first) = (link.limits.queue_budget(), origin.stuck.first());
+        let has_reserve = link.is_latecomer && origin.queue_memory < budget + link.limits.queue_reserve();
+        let Some((other, _)) =
+            first.and_then(|(_, it)| core.sessions.links.entry_at(it)).filter(|(_, it)| is_stuck(it))
+        else {
+            return has_reserve;
+        };
         output::flush(core, other);
-        if is_stuck(core, other) {
+        if let Some(memory) = core.sessions.links.get_mut(other).filter(is_stuck).map(|it| it.queue_memory) {
+            let link = &mut core.sessions.links[key.index()];
+            link.gained_bytes = link.output.len() + memory as usize;
             core.schedule.note_change();
             return reset(core, other, SessionEnd::NotReading);
         }

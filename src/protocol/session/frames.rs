@@ -54,12 +54,11 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
         }
         Kind::Error(None) => return is_dialled.then_some(Step::Error(None)),
         Kind::Response(sequence) | Kind::Error(Some(sequence)) => {
+            let is_stuck = link.stuck_since.is_some();
             let request = core.sessions.requests.complete(sequence.get(), key.index());
             // A server that holds requests sends no pongs, but its answers show that it goes on.
-            if let Some(since) =
-                core.sessions.links[key.index()].stuck_since.as_mut().filter(|_| request.is_some())
-            {
-                *since = now;
+            if is_stuck && request.is_some() {
+                core.sessions.links[key.index()].stuck_since = Some(now);
             }
             match request {
                 Some(request) if frame.kind == Kind::Response(sequence) => {

@@ -36,6 +36,8 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         progress: Progress::new(moment.watched),
         overdraft: 0,
         queue_memory: 0,
+        is_latecomer: false,
+        gained_bytes: 0,
         input_end: InputEnd::Unknown,
         opened_at: moment.now,
         heard_at: moment.watched,

@@ -164,7 +164,7 @@ fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<u
 /// Returns whether a queue of this length takes another frame. An empty one always does, so the budget that others
 /// have used up costs a client that reads nothing.
 #[inline]
-fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
+pub(super) fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
     let is_within =
         || queued < link.limits.queue_bytes_max as usize && origin.queue_memory < link.limits.queue_budget();
     link.lingers_until.is_none() && (queued == 0 || is_within())
@@ -261,6 +261,10 @@ fn charge(sessions: &mut Sessions, key: Key) {
         if link.stuck_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
     let before = std::mem::replace(&mut link.queue_memory, memory);
     let Some(origin) = sessions.origins.get_mut(link.origin) else { return };
+    if before == 0 {
+        link.is_latecomer = origin.queue_memory + link.limits.queue_reserve() >= link.limits.queue_budget();
+        link.gained_bytes = 0;
+    }
     origin.queue_memory = origin.queue_memory - before + memory;
     match link.stuck_since.map(|since| link.progress.pong_at.map_or(since, |at| at.max(since))) {
         Some(since) => origin.stuck.set(key.index(), since),

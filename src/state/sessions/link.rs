@@ -84,6 +84,9 @@ pub(crate) struct Link {
     pub(crate) overdraft: u32,
     /// Its part of the origin's `queue_memory`.
     pub(crate) queue_memory: u64,
+    /// Whether the budget was short when its queue began to wait, and up to which length it has the memory of another.
+    pub(crate) is_latecomer: bool,
+    pub(crate) gained_bytes: usize,
     pub(crate) input_end: InputEnd,
     pub(crate) opened_at: ClockTime,
     /// When bytes of the session last arrived, and how many pings were due since. Before the opening: when the wait

@@ -122,7 +122,8 @@ impl Sessions {
     #[inline(always)]
     pub(crate) fn open(&mut self, key: Key) -> Option<(&mut Link, &mut Origin)> {
         let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
-        let origin = self.origins.get_mut(link.origin)?;
+        // An origin outlives its open sessions.
+        let origin = self.origins.at_mut(link.origin.index())?;
         Some((link, origin))
     }
 

@@ -53,6 +53,11 @@ impl Limits {
     pub(crate) fn queue_budget(&self) -> u64 {
         self.queue_budget_bytes.unwrap_or_else(|| (4 * u64::from(self.queue_bytes_max)).max(256 << 20))
     }
+
+    /// Returns how much more the queues may take that begin to wait when the budget is short.
+    pub(crate) fn queue_reserve(&self) -> u64 {
+        self.queue_budget() / 8
+    }
 }
 
 /// A listener or a dialler.

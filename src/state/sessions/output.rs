@@ -14,15 +14,17 @@ pub(crate) struct Output {
     /// The position of the first byte that waits.
     written: u64,
     latest: Option<Box<Latest>>,
-    /// The position of the last ping, and the most bytes that have been between two.
-    pinged_at: Option<u64>,
+    /// How many bytes the pushes add that wait beside the backlog.
+    growth: isize,
+    /// The position behind the first byte of the last ping, and the most bytes that have been between two.
+    pinged_at: u64,
     distance_max: u64,
 }
 
 impl Output {
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.backlog.len().saturating_add_signed(self.latest.as_ref().map_or(0, |latest| latest.growth))
+        self.backlog.len().wrapping_add_signed(self.growth)
     }
 
     #[inline]
@@ -41,6 +43,7 @@ impl Output {
         let Some(latest) = &mut self.latest else { return self.backlog.bytes() };
         if latest.first_stale == Some(self.written) {
             latest.rebuild((&mut self.backlog, self.written), pool);
+            self.growth = 0;
         }
         let bytes = self.backlog.bytes();
         latest.first_stale.map_or(bytes, |stale| &bytes[..(stale - self.written) as usize])
@@ -84,7 +87,7 @@ impl Output {
 
     /// Drops all that waits.
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
-        (self.written, self.latest) = (self.end(), None);
+        (self.written, self.latest, self.growth) = (self.end(), None, 0);
         self.backlog.clear(pool);
     }
 
@@ -111,12 +114,12 @@ impl Output {
     pub(crate) fn replace_latest(&mut self, index: usize, frame: &[u8], pool: &mut Pool) {
         let Some(latest) = &mut self.latest else { return };
         let growth = latest.replace(index, frame, (&mut self.backlog, self.written), pool);
-        self.pinged_at = self.pinged_at.map(|at| at.saturating_add_signed(growth as i64));
+        (self.pinged_at, self.growth) = (self.pinged_at.saturating_add_signed(growth as i64), latest.growth);
     }
 
     #[inline(always)]
     fn since_ping(&self) -> u64 {
-        self.end() - self.pinged_at.unwrap_or(0)
+        self.end() - self.pinged_at
     }
 
     /// Returns whether a ping must come before the next frame.
@@ -127,7 +130,7 @@ impl Output {
 
     /// Notes that a ping is appended next.
     pub(crate) fn note_ping(&mut self) {
-        (self.distance_max, self.pinged_at) = (self.ping_distance(), Some(self.end()));
+        (self.distance_max, self.pinged_at) = (self.ping_distance(), self.end() + 1);
         if let Some(latest) = &mut self.latest {
             latest.note_ping();
         }
@@ -135,7 +138,7 @@ impl Output {
 
     /// Returns whether a ping waits here.
     pub(crate) fn holds_ping(&self) -> bool {
-        self.pinged_at >= Some(self.written)
+        self.pinged_at > self.written
     }
 
     /// Returns the most bytes that the other end may have to read before it meets a ping or the end.
@@ -191,7 +194,7 @@ mod tests {
                 let bytes_from = |first| model.range(first..).map(|each| each.1.len()).sum::<usize>();
                 let ping = model.iter().rposition(|each| each.0.as_deref() == Some(""));
                 prop_assert_eq!((output.len(), output.holds_ping()), (bytes_from(0), ping.is_some()));
-                prop_assert!(ping.is_none_or(|ping| output.since_ping() == bytes_from(ping) as u64));
+                prop_assert!(ping.is_none_or(|ping| output.since_ping() + 1 == bytes_from(ping) as u64));
             }
             prop_assert!(model.is_empty());
         }

@@ -16,6 +16,7 @@ enum Status {
     NormalClosure = 1000,
     ProtocolError = 1002,
     UnsupportedData = 1003,
+    InvalidPayloadData = 1007,
     MessageTooBig = 1009,
 }
 
@@ -120,7 +121,9 @@ impl WebSocket {
             match frame.opcode {
                 _ if frame.payload_bytes > 0 => self.frame = Some(frame),
                 Opcode::Ping => self.ping = Some(self.control),
-                Opcode::Close => self.end = Some(End::Closed),
+                Opcode::Close => {
+                    (self.end, self.status) = (Some(End::Closed), answer_to_close(self.control.bytes()))
+                }
                 _ => {}
             }
         }
@@ -210,6 +213,17 @@ impl WebSocket {
 pub(crate) fn emit_server_header(bytes: usize, out: &mut Vec<u8>) {
     let header = Header { opcode: Opcode::Binary, is_final: true, mask: None, payload_bytes: bytes as u64 };
     library::emit_header(header, out);
+}
+
+/// Returns the status that answers a close with this payload.
+fn answer_to_close(payload: &[u8]) -> Status {
+    let is_status =
+        |bytes: &[u8; 2]| matches!(u16::from_be_bytes(*bytes), 1000..=1003 | 1007..=1014 | 3000..=4999);
+    match payload.split_first_chunk().filter(|(status, _)| is_status(status)) {
+        Some((_, text)) if std::str::from_utf8(text).is_err() => Status::InvalidPayloadData,
+        None if !payload.is_empty() => Status::ProtocolError,
+        _ => Status::NormalClosure,
+    }
 }
 
 fn is_control(opcode: Opcode) -> bool {

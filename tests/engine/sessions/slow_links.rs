@@ -316,12 +316,24 @@ fn a_client_that_reads_gets_the_memory_of_those_that_are_stuck() {
         rig.pass(s(2));
         assert!(stuck.iter().all(|(_, id)| rig.fill(*id) == 0) && has_ended(&mut rig).is_none());
 
+        let before = rig.node.engine.snapshot().session_groups[0].queue_memory;
         for number in 0..200 {
             assert_eq!(rig.outbox().push(id, Packet::new("m", &[number; 1_000])), Ok(()));
         }
         assert!((0..200).all(|number| rig.frame_for(&mut healthy) == message(&[number; 1_000])));
         let group = rig.node.engine.snapshot().session_groups.remove(0);
         assert_eq!(has_ended(&mut rig), Some(SessionEnd::NotReading));
-        assert!(group.open > 6 && group.queue_memory < 1 << 20, "{group:?}");
+        assert!(group.open == 10 && group.queue_memory + (256 << 10) <= before, "{group:?}");
     }
+}
+
+#[test]
+fn a_client_that_reads_loses_nothing_just_after_the_others_have_filled_the_budget() {
+    let mut rig = Rig::with(listener().queue_budget_bytes(4 << 20).unsent_bytes_max(16 << 10));
+    let (_stuck, ids): (Vec<_>, Vec<_>) = (0..40).map(|_| rig.join_slowly(Wire::Tcp)).unzip();
+    let (_healthy, id) = rig.join_slowly(Wire::Tcp);
+    while rig.outbox().push_many(ids.iter().copied(), Packet::new("m", &state(0))) != Ok(0) {}
+    assert!(rig.node.engine.snapshot().session_groups[0].queue_memory >= 4 << 20);
+    assert!((0..200).all(|_| rig.outbox().push(id, Packet::new("m", &[0; 1_000])).is_ok()));
+    assert_eq!(has_ended(&mut rig), None);
 }

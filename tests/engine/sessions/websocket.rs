@@ -241,6 +241,23 @@ fn a_bad_frame_closes_its_session_with_a_reason_behind_the_frames_before_it() {
 }
 
 #[test]
+fn the_answer_to_a_close_says_whether_that_was_valid() {
+    let mut rig = Rig::with(WS.listener());
+    for (payload, status) in [
+        (&b""[..], 1000_u16),
+        (b"\x0F\xA0bye", 1000),
+        (b"\x03", 1002),
+        (b"\x03\xED", 1002),
+        (b"\x03\xE8\xFF", 1007),
+    ] {
+        let (client, id) = rig.join(WS);
+        rig.write(&client.socket, &masked(0x88, payload));
+        assert_eq!(rig.closed(), (id, SessionEnd::Disconnected));
+        rig.ends_with(&client.socket, &[&CLOSE[..2], &status.to_be_bytes()].concat());
+    }
+}
+
+#[test]
 fn one_push_reaches_clients_of_both_kinds_as_one_message_each() {
     let mut rig = Rig::with(WS.listener());
     let plain = wakeful::SessionListener::new("plain".parse().unwrap(), wakeful_testkit::any());
