@@ -2,6 +2,7 @@
 //! at that input, as a verdict does.
 
 use super::deadlines;
+use crate::clock::ClockTime;
 use crate::requests::RequestId;
 use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Backlog;
@@ -74,15 +75,28 @@ impl Asked {
 
     /// Returns the input among which the replies of a connection come, unless there is none that the host may get now.
     fn backlog(self, core: &Core, owner: u32) -> Option<Backlog> {
-        let account = match self {
-            Self::Sessions => core.sessions.links.at(owner)?.account,
+        let (account, caught_up_at) = match self {
+            Self::Sessions => core.sessions.links.at(owner).map(|link| (link.account, link.caught_up_at))?,
             Self::Peers => {
                 let connection = core.table.get(ConnectionIx::of_number(owner))?;
                 if let Side::Loopback = connection.side {
                     let (handled, waiting) = core.loopback.replies();
-                    return (waiting > 0).then_some(Backlog { handled, waiting, has_more: false, chance: 0 });
+                    return (waiting > 0).then_some(Backlog {
+                        handled,
+                        waiting,
+                        has_more: false,
+                        chance: 0,
+                        caught_up_at: ClockTime::START,
+                    });
                 }
-                connection.partner.and_then(|partner| core.table.get(partner)).unwrap_or(connection).account
+                (
+                    connection
+                        .partner
+                        .and_then(|partner| core.table.get(partner))
+                        .unwrap_or(connection)
+                        .account,
+                    ClockTime::START,
+                )
             }
         };
         let (handled, input) = (core.rotation.counters(account)?.served, core.rotation.input_of(account)?);
@@ -91,6 +105,7 @@ impl Asked {
             waiting: input.held.into(),
             has_more: input.is_readable,
             chance: input.served,
+            caught_up_at,
         })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::tls::Duties;
 use crate::clock::ClockTime;
-use crate::collections::timer_heap::TimerHeap;
+
 use crate::config::{ConfigError, bound};
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
@@ -97,8 +97,8 @@ impl SessionListener {
         self
     }
 
-    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet if its queue is empty,
-    /// or in place of a session whose socket has taken nothing for a second. That one is reset. Default 256 MiB, or four times `queue_bytes_max` if that is more;
+    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet only while it has less
+    /// than an equal share, so those who hold the memory pay. Default 256 MiB, or four times `queue_bytes_max` if that is more;
     /// 64 KiB to 1 TiB.
     pub fn queue_budget_bytes(mut self, bytes: u64) -> Self {
         self.limits.queue_budget_bytes = Some(bytes);
@@ -329,7 +329,8 @@ fn add(
         limits: Arc::new(*limits),
         open: 0,
         queue_memory: 0,
-        stuck: TimerHeap::new(),
+        late_memory: 0,
+
         is_removed: false,
         is_due: false,
         totals,

@@ -23,6 +23,8 @@ pub(crate) struct Backlog {
     /// Whether its socket may have more, and the number of its last chance to bring that.
     pub(crate) has_more: bool,
     pub(crate) chance: u64,
+    /// All that had arrived by this time is known to be handled.
+    pub(crate) caught_up_at: ClockTime,
 }
 
 /// The overdue requests of one connection.
@@ -109,6 +111,6 @@ impl Look {
             self.until = self.until.min(read);
         }
         self.seen = (backlog.handled, backlog.chance);
-        backlog.handled < self.until
+        backlog.handled < self.until && backlog.caught_up_at < self.begun
     }
 }

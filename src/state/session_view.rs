@@ -122,7 +122,7 @@ pub enum SessionEnd {
     Protocol,
     /// A frame stayed unfinished for too long.
     UnfinishedFrame,
-    /// The other end took none of its queued bytes for too long, or while others needed their memory.
+    /// The other end took none of its queued bytes for too long.
     NotReading,
     /// This host drains or relocates, and the session has no open request.
     Drained,

@@ -14,7 +14,7 @@ use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
-use crate::state::sessions::{Backlog, InputEnd, READ_BYTES, Stage};
+use crate::state::sessions::{Backlog, Fit, InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
 
@@ -89,21 +89,31 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
         if is_emptied && used == new.len() && !has_rest {
             return emptied(core, key, false);
         }
-        has_rest |= keep_rest(core, key, new, used);
+        has_rest |= keep_rest(core, key, (new, is_emptied), used);
     }
 }
 
 /// Keeps the bytes of a read that are not `used`. Returns whether there are any.
 #[inline(never)]
-fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
-    let link = core.sessions.links.get_mut(key).filter(|_| used < new.len());
-    let has_rest = link.map(|link| link.input.append(&new[used..], core.io.pool())).is_some();
-    input::reserve(core, key);
+fn keep_rest(core: &mut Core, key: Key, (new, is_last): (&[u8], bool), used: usize) -> bool {
+    let Some(link) = core.sessions.links.get_mut(key) else { return count_lost(core, &new[used..]) };
+    link.input.append(&new[used..], core.io.pool());
+    if is_last {
+        link.emptied_at = core.watch.moment().now;
+    }
+    input::reserve(core, key, 0);
     if used == 0 {
         core.rotation.note_unknown_sender();
         step_done(core);
     }
-    has_rest
+    used < new.len()
+}
+
+/// Counts the packets that were read for a session whose socket a handler has closed. Returns that no bytes are left.
+#[cold]
+fn count_lost(core: &mut Core, rest: &[u8]) -> bool {
+    core.stats.counters.unhandled += session::count_packets(rest, u32::MAX).0;
+    false
 }
 
 /// Handles the frames that earlier reads have left. Returns whether bytes are still left.
@@ -114,14 +124,21 @@ fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Ses
     link.is_holding = false;
     let used = handle_frames(core, key, session, (rest.bytes(), false), host);
     rest.consume(used, core.io.pool());
-    let Some(link) = core.sessions.links.get_mut(key) else { return false };
+    let Some(link) = core.sessions.links.get_mut(key) else {
+        count_lost(core, rest.bytes());
+        rest.clear(core.io.pool());
+        return false;
+    };
     link.scanned = link.scanned.saturating_sub(used);
+    if rest.is_empty() || core.rotation.may_read() {
+        link.caught_up_at = link.emptied_at;
+    }
     if link.is_holding {
         take_heartbeats(core, key, &mut rest);
     }
     let has_rest = !rest.is_empty();
     core.sessions.links[key.index()].input = rest;
-    input::reserve(core, key);
+    input::reserve(core, key, used);
     has_rest
 }
 
@@ -147,8 +164,8 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
 
 #[inline(always)]
 fn emptied(core: &mut Core, key: Key, has_rest: bool) {
-    if has_rest {
-        note_rest(core, key);
+    if has_rest && !note_rest(core, key) {
+        return;
     }
     if core.sessions.is_leaving(key, core.host.state) {
         core.schedule.note_change();
@@ -157,13 +174,18 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
     core.rotation.emptied();
 }
 
-/// Notes that input waits in a link. A frame's time runs only while the engine would read its rest.
+/// Notes that input waits in a link. A frame's time runs only while the engine would read its rest. Returns false if a held
+/// request has just got room.
 #[inline(never)]
-fn note_rest(core: &mut Core, key: Key) {
-    let Some(link) = core.sessions.links.get_mut(key) else { return };
+fn note_rest(core: &mut Core, key: Key) -> bool {
+    let Some(link) = core.sessions.links.get_mut(key) else { return true };
     let since = link.unfinished_since.unwrap_or(core.watch.moment().watched);
     link.unfinished_since = (!link.is_holding && !link.is_unread).then_some(since);
-    link.input.shrink(core.io.pool());
+    link.input.shrink(
+        if link.limits.input_budget_bytes.is_some() { Fit::Tight } else { Fit::Mapped },
+        core.io.pool(),
+    );
+    !link.is_holding || link.overdraft > 0
 }
 
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
@@ -222,7 +244,7 @@ fn handle_frames<H: Host + ?Sized>(
         // The host may close this session or its listener during the waiting events.
         super::events::deliver(core, host);
         catch_up(core, key);
-        let Some(link) = core.sessions.links.get(key) else { return input.len() };
+        let Some(link) = core.sessions.links.get(key) else { break };
         let Some(session) = session.filter(|_| link.session.is_some()) else {
             pass_over(core, link.account, input.len() - used);
             return input.len();

@@ -264,14 +264,14 @@ impl Role for Players {
             (self.sessions.len() == self.plan.sessions && self.ticks < self.plan.ticks, &mut engine.outbox());
         if is_playing && self.ticks_at <= Instant::now() {
             (self.ticks, self.ticks_at) = (self.ticks + 1, Instant::now() + TICK);
-            let burst = ["read", "read", "unknown"].into_iter().cycle().take(if self.ticks % 10 == 0 {
+            let burst = ["read", "read", "unknown"].into_iter().cycle().take(if self.ticks % 10 == 1 {
                 150
             } else {
                 0
             });
             for name in (0..self.plan.rate).map(|_| "order").chain(burst) {
                 self.asked += usize::from(name == "order");
-                let packet = Packet::new(name, &BYTES[..if self.asked % 37 == 0 { 1_500 } else { 0 }]);
+                let packet = Packet::new(name, &BYTES[..if self.asked % 37 == 1 { 1_500 } else { 0 }]);
                 let asked = outbox.session_request(
                     self.sessions[self.asked % self.sessions.len()],
                     packet,

@@ -810,7 +810,7 @@ typedef struct wakeful_registration {
     // Sessions: the slowest link that is waited for. The other end gets the time that the bytes before its next
     // ping take at this rate. Default 32 KiB; from 1 KiB.
     uint32_t bytes_per_second_min;
-    // Session listener: the memory for all queues together. Beyond it, stuck sessions give way to others.
+    // Session listener: the memory for all queues together. Beyond it, a queue grows only to an equal share.
     // Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     uint64_t queue_budget_bytes;
     // Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.

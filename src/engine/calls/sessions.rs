@@ -131,7 +131,7 @@ calls!(
     /// lost in both directions. An open session ends as closed with [`CloseReason::TransportError`]. Returns whether there was a connection.
     pub fn reset_session(&mut self, session: SessionId) -> bool {
         let key = self.core.sessions.key(session);
-        closing::reset(self.lend().core, key, SessionEnd::Closed(CloseReason::TransportError))
+        closing::reset(self.lend().core, key)
     }
 
     /// Drains one listener of sessions, as [`drain`](Self::drain) would: it refuses new sessions and requests, and closes each

@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use super::closing;
 use super::output::{self, Shared};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
@@ -70,8 +69,7 @@ fn push_shared(
 ) -> Result<(), SendError> {
     let is_latest = earlier == Earlier::IsReplaced;
     let has_room = output::has_room(core, key)
-        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet)
-        || closing::displace(core, key);
+        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet);
     if admit(&mut core.sessions, key, shared.packet.payload().len(), has_room)? {
         output::queue_ping(core, key);
         shared.flush(core, key);
@@ -169,11 +167,7 @@ pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
             session::parse(input, link.limits.payload_bytes_max),
             Ok(Some(Frame { kind: Kind::Request(_), .. }))
         );
-    if !may_wait
-        || !overdraws(&mut core.sessions, key, 0)
-        || output::has_room(core, key)
-        || closing::displace(core, key)
-    {
+    if !may_wait || !overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) {
         return false;
     }
     let link = &mut core.sessions.links[key.index()];
@@ -264,9 +258,7 @@ fn make_way(
     (bytes, frame_bytes): (usize, usize),
     is_owed: bool,
 ) -> Result<(), SendError> {
-    let has_room = output::has_room(core, key)
-        || is_owed && overdraws(&mut core.sessions, key, frame_bytes)
-        || closing::displace(core, key);
+    let has_room = output::has_room(core, key) || is_owed && overdraws(&mut core.sessions, key, frame_bytes);
     if admit(&mut core.sessions, key, bytes, has_room)? {
         output::queue_ping(core, key);
     }

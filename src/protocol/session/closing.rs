@@ -19,16 +19,12 @@ use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Link, Role, Stage};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
-use crate::wire::session::{self, CLOSING, CloseReason, Frame, Kind, Packet};
+use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// How soon a drained session with unread input is looked at again.
 const UNREAD_WAIT: Duration = Duration::from_millis(250);
-/// A session whose socket has taken nothing for so long gives way to others that need the memory of its queue.
-const STUCK_TIME: Duration = Duration::from_secs(1);
-/// One call tries so many of them.
-const DISPLACED_TRIES: usize = 4;
 /// So few bytes may stay in the kernel after a close.
 const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
 
@@ -41,53 +37,15 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
 }
 
 /// Resets the connection of a session, open or not. Returns whether there was one.
-pub(crate) fn reset(core: &mut Core, key: Key, end: SessionEnd) -> bool {
+pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
     let is_known = |link: &&mut Link| matches!(link.stage, Stage::Open | Stage::Closing);
     let Some(link) = core.sessions.links.get_mut(key).filter(is_known) else { return false };
     link.output.clear(core.io.pool());
     link.leaves_much = true;
-    if !close_as(core, key, (end, "".into()), true) {
+    if !close_as(core, key, (SessionEnd::Closed(CloseReason::TransportError), "".into()), true) {
         give_up(core, key);
     }
     true
-}
-
-/// Makes room in the queue of a session that reads, if only the budget of all queues keeps it full. Returns whether it has.
-///
-/// It takes the memory of the session that has shown no progress for longest, which is reset. Nothing tells a stuck session from
-/// a healthy one in its first second. So a queue that has come after those that hold the budget may also use a reserve.
-#[cold]
-pub(super) fn displace(core: &mut Core, key: Key) -> bool {
-    let now = core.watch.moment().watched;
-    let is_stuck = |link: &&mut Link| link.is_stuck_for(STUCK_TIME, now);
-    for _ in 0..DISPLACED_TRIES {
-        let Some((link, origin)) =
-            core.sessions.open(key).filter(|(link, _)| !link.is_ending() && !is_stuck(link))
-        else {
-            break;
-        };
-        if link.output.len() >= link.limits.queue_bytes_max as usize {
-            break;
-        }
-        if link.output.len() < link.gained_bytes {
-            return true;
-        }
-        let (budget, first) = (link.limits.queue_budget(), origin.stuck.first());
-        let has_reserve = link.is_latecomer && origin.queue_memory < budget + link.limits.queue_reserve();
-        let Some((other, _)) =
-            first.and_then(|(_, it)| core.sessions.links.entry_at(it)).filter(|(_, it)| is_stuck(it))
-        else {
-            return has_reserve;
-        };
-        output::flush(core, other);
-        if let Some(memory) = core.sessions.links.get_mut(other).filter(is_stuck).map(|it| it.queue_memory) {
-            let link = &mut core.sessions.links[key.index()];
-            link.gained_bytes = link.output.len() + memory as usize;
-            core.schedule.note_change();
-            return reset(core, other, SessionEnd::NotReading);
-        }
-    }
-    false
 }
 
 fn close_as(
@@ -363,14 +321,8 @@ fn count_unread(link: &mut Link, most: u64, pool: &mut Pool) -> (u64, bool) {
 
 /// Drops the whole frames of a link's input. Returns the number of packets among them, and whether a frame may follow.
 fn count_whole(link: &mut Link, pool: &mut Pool) -> (u64, bool) {
-    let mut packets = 0;
-    loop {
-        match session::parse(link.input.bytes(), link.limits.payload_bytes_max) {
-            Ok(Some(Frame { kind, bytes, .. })) => {
-                packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
-                link.input.consume(bytes, pool);
-            }
-            other => return (packets, other.is_ok()),
-        }
-    }
+    let (packets, bytes, is_valid) =
+        session::count_packets(link.input.bytes(), link.limits.payload_bytes_max);
+    link.input.consume(bytes, pool);
+    (packets, is_valid)
 }

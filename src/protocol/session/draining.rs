@@ -1,6 +1,8 @@
 //! The sessions of a host or a listener that leaves. Each gets its closing notice when it has no open request. It
 //! stays open until the client closes, so that the messages which cross the notice are delivered.
 
+use std::time::Duration;
+
 use super::{closing, output};
 use crate::clock::ClockTime;
 use crate::clock::Watch;
@@ -11,6 +13,9 @@ use crate::state::events::{HostEvent, SessionNews};
 use crate::state::sessions::Origin;
 use crate::state::sessions::Sessions;
 use crate::wire::session::CloseReason;
+
+/// Held requests get their errors before the notice, unless that takes longer.
+const HELD_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Ends a listed session.
 pub(crate) fn end_listed(core: &mut Core) {
@@ -44,7 +49,11 @@ pub(super) fn end(core: &mut Core, key: Key) {
     // The answer to an upgrade must leave first, or the notice would replace it.
     output::flush(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
-    let time = closing::patience(link, core.watch.moment().watched);
+    let now = core.watch.moment().watched;
+    if link.is_holding && now < *link.held_until.get_or_insert(now.plus(HELD_TIME_MAX)) {
+        return;
+    }
+    let time = closing::patience(link, now);
     closing::send_notice(core, key, CloseReason::Drain, "");
     closing::await_close(core, key, time);
     output::flush(core, key);

@@ -77,7 +77,7 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
 fn take_late(core: &mut Core, key: Key, frame: &Frame<'_>) {
     core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
     if frame.kind == Kind::Control && frame.packet.name() == PONG {
-        output::note_pong(core, key);
+        core.sessions.links[key.index()].progress.pong_at = Some(core.watch.moment().watched);
     }
 }
 
@@ -94,7 +94,7 @@ fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     match name {
         PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
-        PONG => output::note_pong(core, key),
+        PONG => core.sessions.links[key.index()].progress.pong_at = Some(core.watch.moment().watched),
         CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());

@@ -2,10 +2,11 @@
 //! for input, and a closed session may go on sending. What is not read stays in the kernel, and TCP stops the client.
 //!
 //! Under the budget, a session reserves its input up to the end of the last frame that has begun. So whoever reads on can finish.
+//! One that waits keeps only the memory of its whole frames, which needs no other session to come back.
 
 use crate::collections::slots::Key;
 use crate::state::Core;
-use crate::state::sessions::{InputEnd, Link, Origin, READ_BYTES, Sessions, Stage};
+use crate::state::sessions::{InputEnd, Origin, READ_BYTES, Sessions, Stage};
 use crate::wire::session;
 
 /// A session whose requests are held is read until it has so many bytes.
@@ -18,7 +19,7 @@ const LATE_BYTES_MAX: u64 = 4 << 20;
 /// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is marked again.
 #[inline(never)]
 pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
-    let (Sessions { links, origins, .. }, now) = (&mut core.sessions, core.watch.moment().watched);
+    let Sessions { links, origins, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
     let mut bytes =
         if link.is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
@@ -40,13 +41,6 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
             discard(core, key);
             return allowed(core, key);
         }
-        if bytes == 0
-            && link.stage == Stage::Open
-            && !link.is_holding
-            && port.waiting.get(key.index()).is_none()
-        {
-            port.waiting.set(key.index(), (wanted(link), now));
-        }
     }
     link.is_rationed =
         link.is_holding || link.stage == Stage::Closing || link.limits.input_budget_bytes.is_some();
@@ -54,15 +48,9 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     bytes.min(READ_BYTES)
 }
 
-/// Returns what a link must reserve before it is read on.
-fn wanted(link: &Link) -> usize {
-    Some(session::end_of_frames(link.input.bytes(), link.limits.payload_bytes_max))
-        .filter(|end| *end > UNRESERVED_BYTES)
-        .unwrap_or(0)
-}
-
-/// Follows a change of a link's input. What that frees goes to those who wait, to the smallest frames first.
-pub(crate) fn reserve(core: &mut Core, key: Key) {
+/// Follows a change of a link's input, of which so many bytes were `used`. What is free goes to the smallest frames first, and
+/// before them to connections that have ended, which need it only for a moment.
+pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
     let Sessions { links, origins, .. } = &mut core.sessions;
     let Some((link, budget)) =
         links.get_mut(key).and_then(|it| it.limits.input_budget_bytes.map(|max| (it, max)))
@@ -70,30 +58,35 @@ pub(crate) fn reserve(core: &mut Core, key: Key) {
         return;
     };
     let Some(port) = origins.get_mut(link.origin).and_then(Origin::port) else { return };
-    let (others, wanted, has) = (port.input_memory - link.reserved as u64, wanted(link), link.input.len());
-    if others + wanted as u64 <= budget {
-        link.reserved = wanted;
+    let (whole, end) = session::ends_of_frames(link.input.bytes(), link.limits.payload_bytes_max);
+    let (kept, others) = (link.reserved.saturating_sub(used), port.input_memory - link.reserved as u64);
+    link.wanted = if end > UNRESERVED_BYTES { end } else { 0 };
+    if link.wanted <= kept {
+        link.reserved = link.wanted;
         port.waiting.remove(key.index());
     } else {
-        link.reserved = if has > UNRESERVED_BYTES { link.reserved.min(has) } else { 0 };
+        link.reserved = kept.min(whole);
+        let since = port.waiting.get(key.index()).map_or(core.watch.moment().watched, |(_, since)| since);
+        port.waiting
+            .set(key.index(), (if link.input_end == InputEnd::Unknown { link.wanted } else { 0 }, since));
     }
     port.input_memory = others + link.reserved as u64;
-    while let Some(((wanted, _), index)) = port.waiting.first() {
+    while let Some((_, index)) = port.waiting.first() {
         let next = &mut links[index];
-        let memory = port.input_memory - next.reserved as u64 + wanted as u64;
+        let memory = port.input_memory - next.reserved as u64 + next.wanted as u64;
         if memory > budget {
             break;
         }
-        (port.input_memory, next.reserved) = (memory, wanted);
+        (port.input_memory, next.reserved) = (memory, next.wanted);
         port.waiting.remove(index);
         core.rotation.mark(next.lane);
     }
 }
 
-/// Drops a link's input. What follows is not read as frames.
+/// Drops a link's input. What follows is not read as frames, so any of it is a sign of life.
 pub(super) fn discard(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    link.session = None;
+    (link.session, link.progress.pong_at) = (None, None);
     link.input.clear(core.io.pool());
-    reserve(core, key);
+    reserve(core, key, 0);
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::{closing, output};
+use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
 use crate::state::Core;
@@ -31,13 +32,17 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         account,
         input: Backlog::default(),
         reserved: 0,
+        wanted: 0,
+        emptied_at: ClockTime::START,
+        caught_up_at: ClockTime::START,
+        held_until: None,
         scanned: 0,
         output: Output::default(),
         progress: Progress::new(moment.watched),
         overdraft: 0,
         queue_memory: 0,
         is_latecomer: false,
-        gained_bytes: 0,
+
         input_end: InputEnd::Unknown,
         opened_at: moment.now,
         heard_at: moment.watched,

@@ -161,13 +161,18 @@ fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<u
     written
 }
 
-/// Returns whether a queue of this length takes another frame. An empty one always does, so the budget that others
-/// have used up costs a client that reads nothing.
+/// Returns whether a queue of this length takes another frame. An empty one always does. Those who hold the budget pay when it is
+/// used up: a queue still grows to an equal share of it, and one that has come after them may use a reserve.
 #[inline]
 pub(super) fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
-    let is_within =
-        || queued < link.limits.queue_bytes_max as usize && origin.queue_memory < link.limits.queue_budget();
-    link.lingers_until.is_none() && (queued == 0 || is_within())
+    let is_within = || {
+        let budget = link.limits.queue_budget();
+        origin.queue_memory < budget
+            || link.queue_memory * u64::from(origin.open) < budget
+            || link.is_latecomer && origin.late_memory < link.limits.queue_reserve()
+    };
+    link.lingers_until.is_none()
+        && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
 }
 
 /// Returns whether an open session's queue takes another frame.
@@ -219,14 +224,6 @@ pub(super) fn queue_ping(core: &mut Core, key: Key) {
     queue(core, key, Kind::Control, &Packet::new(PING, &[]));
 }
 
-/// Notes a pong: the other end reads.
-pub(super) fn note_pong(core: &mut Core, key: Key) {
-    if let Some(link) = core.sessions.links.get_mut(key) {
-        link.progress.pong_at = Some(core.watch.moment().watched);
-        charge(&mut core.sessions, key);
-    }
-}
-
 /// Answers a ping, now or when the queue has room. Frames that fill it are a sign of life, too.
 pub(super) fn pong(core: &mut Core, key: Key) {
     if let Some((link, _)) = core.sessions.open(key) {
@@ -259,16 +256,8 @@ fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
     let memory =
         if link.stuck_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
-    let before = std::mem::replace(&mut link.queue_memory, memory);
-    let Some(origin) = sessions.origins.get_mut(link.origin) else { return };
-    if before == 0 {
-        link.is_latecomer = origin.queue_memory + link.limits.queue_reserve() >= link.limits.queue_budget();
-        link.gained_bytes = 0;
-    }
-    origin.queue_memory = origin.queue_memory - before + memory;
-    match link.stuck_since.map(|since| link.progress.pong_at.map_or(since, |at| at.max(since))) {
-        Some(since) => origin.stuck.set(key.index(), since),
-        None => origin.stuck.remove(key.index()),
+    if let Some(origin) = sessions.origins.get_mut(link.origin) {
+        link.charge(origin, memory);
     }
 }
 
@@ -370,6 +359,16 @@ fn note_flushed(core: &mut Core, key: Key) {
         link.note_last_write(moment.watched);
     }
     let is_over = is_written_out(link) && link.is_over();
+    // A queue begins in the largest spare buffer. That saves its growth, but must not use up the budget.
+    if link.queue_memory == 0
+        && core
+            .sessions
+            .origins
+            .get(link.origin)
+            .is_some_and(|it| it.queue_memory > it.limits.queue_budget() / 2)
+    {
+        link.output.shrink(core.io.pool());
+    }
     if link.stuck_since.is_some() || link.queue_memory > 0 {
         charge(&mut core.sessions, key);
     }

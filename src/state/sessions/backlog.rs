@@ -10,10 +10,22 @@ pub(crate) struct Backlog {
     at: usize,
 }
 
-/// Returns the size of a buffer for input. Any but a small one is mapped by itself, so that the system gets its memory back. Only
-/// the pages that are used take any.
-fn size_for(bytes: usize) -> usize {
-    [1 << 10, 4 << 10].into_iter().find(|size| bytes <= *size).unwrap_or(bytes.max(MAPPED_BYTES))
+/// How a buffer is sized for its bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Fit {
+    /// Any but a small one is mapped by itself, so that the system gets its memory back. Only the pages that were used take any.
+    Mapped,
+    /// It has less than twice their size, because a budget counts it.
+    Tight,
+}
+
+impl Fit {
+    pub(super) fn size_for(self, bytes: usize) -> usize {
+        match self {
+            Self::Mapped if bytes > 4 << 10 => bytes.max(MAPPED_BYTES),
+            _ => bytes.next_power_of_two().max(1 << 10),
+        }
+    }
 }
 
 impl Backlog {
@@ -53,23 +65,27 @@ impl Backlog {
 
     /// Appends input, which may wait for long.
     pub(crate) fn append(&mut self, new: &[u8], pool: &mut Pool) {
+        self.append_as(Fit::Mapped, new, pool);
+    }
+
+    pub(super) fn append_as(&mut self, fit: Fit, new: &[u8], pool: &mut Pool) {
         if new.is_empty() {
             return;
         }
         if self.capacity() < MAPPED_BYTES && self.buffer.len() + new.len() > self.capacity() {
-            self.move_to(size_for(self.len() + new.len()), pool);
+            self.move_to(fit.size_for(self.len() + new.len()), pool);
         }
         self.tail(pool).extend_from_slice(new);
     }
 
-    /// Gives up a buffer that is far too large for what is left of the input.
-    pub(crate) fn shrink(&mut self, pool: &mut Pool) {
-        if self.capacity() > 4 * size_for(self.len()) {
-            self.move_to(size_for(self.len()), pool);
+    /// Gives up a buffer that is far too large for its bytes.
+    pub(crate) fn shrink(&mut self, fit: Fit, pool: &mut Pool) {
+        if !self.is_empty() && self.capacity() > 2 * fit.size_for(self.len()) {
+            self.move_to(fit.size_for(self.len()), pool);
         }
     }
 
-    fn move_to(&mut self, size: usize, pool: &mut Pool) {
+    pub(super) fn move_to(&mut self, size: usize, pool: &mut Pool) {
         let mut buffer = pool.take_exact(size);
         buffer.extend_from_slice(self.bytes());
         pool.give_back(std::mem::replace(self, Self { buffer, at: 0 }).buffer);

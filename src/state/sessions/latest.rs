@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Fit};
 use crate::collections::pool::Pool;
 
 /// An empty queue keeps room for so many.
@@ -30,7 +30,7 @@ pub(super) struct Latest {
     left: u64,
     /// The number of the last entry of each name. It may have left.
     numbers: HashMap<Name, u64>,
-    newer: Backlog,
+    pub(super) newer: Backlog,
     /// The position of the first entry that may have a newer push, and how many bytes all of those add to the queue.
     pub(super) first_stale: Option<u64>,
     pub(super) growth: isize,
@@ -100,7 +100,7 @@ impl Latest {
             Some(place) if growth == 0 => self.newer.bytes_mut()[place].copy_from_slice(frame),
             _ => {
                 entry.newer = Some(self.newer.len()..self.newer.len() + frame.len());
-                self.newer.append(frame, pool);
+                self.newer.append_as(Fit::Tight, frame, pool);
                 self.first_stale = Some(self.first_stale.map_or(entry.position, |it| it.min(entry.position)));
             }
         }
@@ -114,8 +114,8 @@ impl Latest {
     /// Lets the newer pushes take their places.
     pub(super) fn rebuild(&mut self, (queue, start): (&mut Backlog, u64), pool: &mut Pool) {
         let (mut old, mut copied) = (std::mem::take(queue), 0);
+        queue.move_to(Fit::Tight.size_for(old.len().saturating_add_signed(self.growth)), pool);
         let new = queue.tail(pool);
-        new.reserve(old.len().saturating_add_signed(self.growth));
         for entry in &mut self.entries {
             let at = (entry.position - start) as usize;
             entry.position = start + (new.len() + at - copied) as u64;

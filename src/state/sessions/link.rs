@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::backlog::Backlog;
-use super::origin::{Claim, Limits};
+use super::origin::{Claim, Limits, Origin};
 use super::output::Output;
 use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
@@ -74,8 +74,14 @@ pub(crate) struct Link {
     pub(crate) lane: LaneKey,
     pub(crate) account: AccountKey,
     pub(crate) input: Backlog,
-    /// Its part of the listener's `input_memory`.
+    /// Its part of the listener's `input_memory`, and the part that it waits for.
     pub(crate) reserved: usize,
+    pub(crate) wanted: usize,
+    /// When a read emptied the socket that has left bytes in `input`. And the last such time whose frames are all handled.
+    pub(crate) emptied_at: ClockTime,
+    pub(crate) caught_up_at: ClockTime,
+    /// Until when a drain waits for its held requests.
+    pub(crate) held_until: Option<WatchTime>,
     /// So many bytes at the front of `input` are whole frames without a heartbeat.
     pub(crate) scanned: usize,
     pub(crate) output: Output,
@@ -84,9 +90,8 @@ pub(crate) struct Link {
     pub(crate) overdraft: u32,
     /// Its part of the origin's `queue_memory`.
     pub(crate) queue_memory: u64,
-    /// Whether the budget was short when its queue began to wait, and up to which length it has the memory of another.
+    /// Whether the budget was short when its queue began to wait.
     pub(crate) is_latecomer: bool,
-    pub(crate) gained_bytes: usize,
     pub(crate) input_end: InputEnd,
     pub(crate) opened_at: ClockTime,
     /// When bytes of the session last arrived, and how many pings were due since. Before the opening: when the wait
@@ -143,6 +148,19 @@ impl Link {
     pub(crate) fn is_over(&self) -> bool {
         self.counted_bytes.is_some()
             || self.stage == Stage::Closing && self.output.is_empty() && self.input_end == InputEnd::Read
+    }
+
+    /// Sets what its queue costs the budget of its origin.
+    pub(crate) fn charge(&mut self, origin: &mut Origin, memory: u64) {
+        let before = std::mem::replace(&mut self.queue_memory, memory);
+        if before == 0 {
+            self.is_latecomer =
+                origin.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
+        }
+        origin.queue_memory = origin.queue_memory - before + memory;
+        if self.is_latecomer {
+            origin.late_memory = origin.late_memory - before + memory;
+        }
     }
 
     /// Decodes what a read has brought, where it lies. Returns the place of the session's own bytes.

@@ -9,7 +9,7 @@ mod progress;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::backlog::Backlog;
+pub(crate) use self::backlog::{Backlog, Fit};
 pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
 pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
 pub(crate) use self::output::Output;
@@ -184,12 +184,12 @@ impl Sessions {
     /// Takes a link that is not open out of every count.
     pub(crate) fn remove(&mut self, key: Key) -> Option<Link> {
         self.set_stage(key, Stage::Closing);
-        let link = self.links.remove(key)?;
+        let mut link = self.links.remove(key)?;
         self.closing -= 1;
         self.limits.remove(key.index());
         if let Some(origin) = self.origins.get_mut(link.origin) {
-            origin.queue_memory -= link.queue_memory;
-            origin.stuck.remove(key.index());
+            link.charge(origin, 0);
+
             if let Some((port, claim)) = origin.port().zip(link.claim) {
                 port.addresses.release(link.remote.ip(), claim);
             }

@@ -76,8 +76,9 @@ pub(crate) struct Origin {
     pub(crate) open: u32,
     /// The memory of the queues whose sockets are full.
     pub(crate) queue_memory: u64,
-    /// The links of these queues, by their last sign of reading.
-    pub(crate) stuck: TimerHeap<WatchTime>,
+    /// The part of it in queues that began to wait when the budget was short.
+    pub(crate) late_memory: u64,
+
     /// Whether the host has removed it. It stays until the scan has closed its sessions.
     pub(crate) is_removed: bool,
     /// Whether a time is set at which it wakes.
@@ -142,7 +143,7 @@ pub(crate) struct Port {
     pub(crate) addresses: Addresses,
     /// The subprotocols of WebSocket that it accepts.
     pub(crate) subprotocols: Vec<Box<str>>,
-    /// What its links have reserved of the budget for input. Those that wait are ordered by what they want, and since when.
+    /// What its links have reserved of the budget for input. Those that wait are ordered by a rank, and since when.
     pub(crate) input_memory: u64,
     pub(crate) waiting: TimerHeap<(usize, WatchTime)>,
 }

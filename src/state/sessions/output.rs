@@ -1,7 +1,7 @@
 //! The bytes that wait for a session's socket, and the pings among them. A *position* counts the bytes of the stream from its
 //! beginning. This module must not know a socket.
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Fit};
 use super::latest::Latest;
 use crate::collections::pool::Pool;
 
@@ -85,9 +85,16 @@ impl Output {
         }
     }
 
+    pub(crate) fn shrink(&mut self, pool: &mut Pool) {
+        self.backlog.shrink(Fit::Tight, pool);
+    }
+
     /// Drops all that waits.
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
-        (self.written, self.latest, self.growth) = (self.end(), None, 0);
+        (self.written, self.growth) = (self.end(), 0);
+        if let Some(mut latest) = self.latest.take() {
+            latest.newer.clear(pool);
+        }
         self.backlog.clear(pool);
     }
 

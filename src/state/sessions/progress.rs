@@ -60,11 +60,7 @@ impl Link {
         let pong_time = time.max(limits.transit(self.output.ping_distance()) + limits.ping_interval);
         let reads = self.progress.pong_at.is_some_and(|at| now.since(at) < pong_time)
             && !limits.transit(self.progress.behind).is_zero();
-        self.is_stuck_for(time, now) && !reads
-    }
-
-    pub(crate) fn is_stuck_for(&self, time: Duration, now: WatchTime) -> bool {
-        self.stuck_since.is_some_and(|since| now.since(since) >= time)
+        self.stuck_since.is_some_and(|since| now.since(since) >= time) && !reads
     }
 
     /// Notes that the socket has taken the last frame.

@@ -99,15 +99,29 @@ pub(crate) fn frame_bytes_max(payload_bytes_max: u32) -> usize {
     PREFIX + HEADER_BYTES_MAX + payload_bytes_max as usize
 }
 
-/// Returns where the last frame ends that has begun in `input`, as far as its lengths are there.
-pub(crate) fn end_of_frames(input: &[u8], payload_bytes_max: u32) -> usize {
-    let mut end = 0;
+/// Returns where the last whole frame of `input` ends, and the last that has begun, as far as its lengths are there.
+pub(crate) fn ends_of_frames(input: &[u8], payload_bytes_max: u32) -> (usize, usize) {
+    let (mut start, mut end) = (0, 0);
     while let Some(&[high, low, length @ ..]) = input.get(end..).and_then(<[u8]>::first_chunk::<PREFIX>) {
         let stated = (PREFIX + usize::from(u16::from_be_bytes([high, low])))
             .saturating_add(u32::from_be_bytes(length) as usize);
-        end += stated.min(frame_bytes_max(payload_bytes_max));
+        (start, end) = (end, end + stated.min(frame_bytes_max(payload_bytes_max)));
     }
-    end.max(input.len())
+    if end > input.len() { (start, end) } else { (end, input.len()) }
+}
+
+/// Returns the number of packets in the whole frames of `input`, their bytes, and whether a frame may follow them.
+pub(crate) fn count_packets(input: &[u8], payload_bytes_max: u32) -> (u64, usize, bool) {
+    let (mut packets, mut used) = (0, 0);
+    loop {
+        match parse(&input[used..], payload_bytes_max) {
+            Ok(Some(Frame { kind, bytes, .. })) => {
+                packets += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
+                used += bytes;
+            }
+            other => return (packets, used, other.is_ok()),
+        }
+    }
 }
 
 #[inline(always)]

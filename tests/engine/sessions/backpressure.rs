@@ -106,6 +106,23 @@ fn a_client_that_has_sent_its_last_byte_still_gets_the_replies_to_its_held_reque
 }
 
 #[test]
+fn a_drain_fails_the_held_requests_before_its_notice() {
+    let (mut server, mut client, _) = Server::new(Wire::Tcp, Some(5_000));
+    ask(&mut client, 500, b"");
+    server.settle();
+    server.rig.node.engine.drain(None).unwrap();
+    server.pass(2, || {});
+    let failed = (server.asked + 1..=500).map(|sequence| error(sequence, "ShuttingDown", "ShuttingDown"));
+    assert!(
+        server
+            .frames(&mut client, 501)
+            .into_iter()
+            .skip(server.asked as usize)
+            .eq(failed.chain([closing(4, "")]))
+    );
+}
+
+#[test]
 fn heartbeats_pass_held_requests_and_a_client_that_reads_nothing_is_reset_with_a_count() {
     for (wire, (beat, end)) in WIRES
         .into_iter()

@@ -97,6 +97,25 @@ fn a_server_whose_socket_takes_nothing_stays_while_it_answers() {
 }
 
 #[test]
+fn a_time_out_waits_for_no_frame_that_has_come_after_it() {
+    let (mut rig, _server, socket, id) = dialled();
+    let (lost, _) = ask(&mut rig, &socket, id, s(1));
+    rig.node.now += s(1);
+    let has_ended = |rig: &mut Rig| {
+        std::iter::from_fn(|| rig.told())
+            .any(|it| matches!(it, Told::Completed { request, .. } if request == lost))
+    };
+    // Each turn finds more frames than its share.
+    let turns = (0..20).position(|_| {
+        rig.write(&socket, &message(b"").repeat(70));
+        wakeful_testkit::arrive();
+        let _ = rig.node.pass(ms(1));
+        has_ended(&mut rig)
+    });
+    assert!(turns.is_some_and(|turns| turns < 5), "{turns:?}");
+}
+
+#[test]
 fn a_stop_ends_the_requests_and_then_the_session() {
     let (mut rig, _server, socket, id) = dialled();
     let (request, _) = ask(&mut rig, &socket, id, s(60));

@@ -70,6 +70,40 @@ fn a_login_that_waits_for_memory_is_not_late() {
 }
 
 #[test]
+fn the_next_frame_of_an_upload_waits_behind_a_smaller_one() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
+    let mut uploads = stopping(&mut rig, Wire::Tcp, 4);
+    let (mut other, _) = rig.join(Wire::Tcp);
+    other.send(&message(&LARGEST[..30_000]));
+    settle(&mut [&mut rig.node]);
+    let frame = message(&LARGEST[..60_000]);
+    uploads[0].0.send(&[&frame[30_000..], &frame[..30_000]].concat());
+    assert_eq!([(); 2].map(|()| rig.payload().len()), [60_000, 30_000]);
+}
+
+#[test]
+fn a_session_that_waits_keeps_nothing_of_what_its_held_requests_had_reserved() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET).unsent_bytes_max(16 << 10));
+    let (mut client, id) = rig.join_slowly(Wire::Tcp);
+    rig.fill(id);
+    client.send(&(1..=500).flat_map(|sequence| request(sequence, b"")).collect::<Vec<_>>());
+    settle(&mut [&mut rig.node]);
+    let mut asked = std::iter::from_fn(|| rig.told()).count();
+    let _stopped = stopping(&mut rig, Wire::Tcp, 4);
+    let before = memory(&mut rig);
+    client.send(&message(LARGEST));
+
+    rig.until("all requests", |rig| {
+        client.read(usize::MAX);
+        asked +=
+            std::iter::from_fn(|| rig.told()).filter(|told| matches!(told, Told::Request { .. })).count();
+        asked == 500
+    });
+    settle(&mut [&mut rig.node]);
+    assert!(before % 60_012 > 0 && memory(&mut rig) == 4 * 60_012, "{before}");
+}
+
+#[test]
 fn all_ends_of_a_session_give_its_reservation_back() {
     let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
     let mut clients = stopping(&mut rig, Wire::Tcp, 12);

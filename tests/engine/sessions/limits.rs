@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use wakeful::{CloseReason, Config, Packet, SendError, SessionEnd};
+use wakeful::{CloseReason, Config, Event, Packet, SendError, SessionEnd, SessionEvent, host_fn};
 use wakeful_testkit::{Node, fill_by, ms, s, seeded, wait_until};
 
 use super::kit::*;
@@ -154,6 +154,22 @@ fn a_host_resets_an_open_or_a_closed_session_at_once() {
         assert_eq!(rig.closed(), (id, SessionEnd::Closed(end)));
         rig.is_quiet();
     }
+}
+
+#[test]
+fn a_reset_within_the_handler_counts_the_packets_that_were_read() {
+    let mut rig = Rig::new();
+    let (client, _) = rig.open();
+    rig.write(&client, &message(b"x").repeat(50));
+    wait_until("the count", || {
+        let mut host = host_fn(|event, outbox| {
+            if let Event::Session(SessionEvent::Message { session, .. }) = event {
+                assert!(outbox.reset_session(session.id()));
+            }
+        });
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut host);
+        rig.node.engine.snapshot().counters.unhandled == 49
+    });
 }
 
 #[test]

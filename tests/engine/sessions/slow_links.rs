@@ -302,38 +302,31 @@ fn pongs_keep_a_client_whose_socket_takes_nothing_until_the_slowest_link_would_b
 }
 
 #[test]
-fn a_client_that_reads_gets_the_memory_of_those_that_are_stuck() {
-    for wire in WIRES {
-        let mut rig = Rig::with(wire.listener().queue_budget_bytes(1 << 20).unsent_bytes_max(16 << 10));
-        let stuck: Vec<_> = (0..10).map(|_| rig.join_slowly(wire)).collect();
+fn at_a_full_budget_only_those_who_hold_it_are_refused() {
+    // Fewer sessions leave each a large share. A crowd that is pushed to in turn leaves the reserve.
+    for (wire, crowd, is_in_turn) in [(Wire::Tcp, 14, false), (Wire::WebSocket, 100, true)] {
+        let mut rig = Rig::with(wire.listener().queue_budget_bytes(4 << 20).unsent_bytes_max(16 << 10));
+        let (_stuck, ids): (Vec<_>, Vec<_>) = (0..crowd).map(|_| rig.join_slowly(wire)).unzip();
         let (mut healthy, id) = rig.join_slowly(wire);
-        rig.fill(stuck[0].1);
-        rig.pass(ms(100));
-        for (_, id) in &stuck {
-            rig.fill(*id);
+        for ids in ids.chunks(if is_in_turn { crowd } else { 1 }) {
+            while rig.outbox().push_many(ids.iter().copied(), Packet::new("m", &state(0))) != Ok(0) {}
         }
-        wakeful_testkit::settle(&mut [&mut rig.node]);
-        rig.pass(s(2));
-        assert!(stuck.iter().all(|(_, id)| rig.fill(*id) == 0) && has_ended(&mut rig).is_none());
-
-        let before = rig.node.engine.snapshot().session_groups[0].queue_memory;
+        assert!(rig.node.engine.snapshot().session_groups[0].queue_memory >= 4 << 20);
         for number in 0..200 {
             assert_eq!(rig.outbox().push(id, Packet::new("m", &[number; 1_000])), Ok(()));
         }
         assert!((0..200).all(|number| rig.frame_for(&mut healthy) == message(&[number; 1_000])));
-        let group = rig.node.engine.snapshot().session_groups.remove(0);
-        assert_eq!(has_ended(&mut rig), Some(SessionEnd::NotReading));
-        assert!(group.open == 10 && group.queue_memory + (256 << 10) <= before, "{group:?}");
+        assert_eq!(has_ended(&mut rig), None);
     }
 }
 
 #[test]
-fn a_client_that_reads_loses_nothing_just_after_the_others_have_filled_the_budget() {
-    let mut rig = Rig::with(listener().queue_budget_bytes(4 << 20).unsent_bytes_max(16 << 10));
-    let (_stuck, ids): (Vec<_>, Vec<_>) = (0..40).map(|_| rig.join_slowly(Wire::Tcp)).unzip();
-    let (_healthy, id) = rig.join_slowly(Wire::Tcp);
-    while rig.outbox().push_many(ids.iter().copied(), Packet::new("m", &state(0))) != Ok(0) {}
-    assert!(rig.node.engine.snapshot().session_groups[0].queue_memory >= 4 << 20);
-    assert!((0..200).all(|_| rig.outbox().push(id, Packet::new("m", &[0; 1_000])).is_ok()));
-    assert_eq!(has_ended(&mut rig), None);
+fn states_of_changing_sizes_take_little_more_memory_than_their_bytes() {
+    let mut rig = Rig::new();
+    let (_client, id) = rig.join_slowly(Wire::Tcp);
+    for tick in 0..200 {
+        rig.outbox().push_latest(id, Packet::new(["a", "b"][tick % 2], &LARGEST[..5_000 + tick])).unwrap();
+    }
+    let memory = rig.node.engine.snapshot().session_groups[0].queue_memory;
+    assert!((10_000..50_000).contains(&memory), "{memory}");
 }

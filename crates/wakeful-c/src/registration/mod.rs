@@ -130,7 +130,7 @@ pub struct wakeful_registration {
     /// Sessions: the slowest link that is waited for. The other end gets the time that the bytes before its next
     /// ping take at this rate. Default 32 KiB; from 1 KiB.
     pub bytes_per_second_min: u32,
-    /// Session listener: the memory for all queues together. Beyond it, stuck sessions give way to others.
+    /// Session listener: the memory for all queues together. Beyond it, a queue grows only to an equal share.
     /// Default 256 MiB, or four times `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
     pub queue_budget_bytes: u64,
     /// Session listener: the most sessions of one IPv4 address or IPv6 /64. Default none; 1 to 1,000,000.
