@@ -110,8 +110,10 @@ fn the_credit_of_a_completion_lane_comes_back_without_a_further_grant() {
     drop(outbox);
     arrive();
     pass(&mut ends, s(1));
-    pass_seconds(&mut ends, 12);
-    assert_eq!((ends[1].host.replies, free(&ends[1])), (120, whole));
+    pass_seconds(&mut ends, 1);
+    run(&mut ends, |[_, caller]| caller.host.replies == 120);
+    pass_seconds(&mut ends, 8);
+    run(&mut ends, |[_, caller]| free(caller) == whole);
 }
 
 /// Plays 3 s in which both hosts turn at 60 Hz, and the sender offers 30 records of 2.8 MB a second. Returns how many
