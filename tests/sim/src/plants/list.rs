@@ -38,8 +38,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "cursor-reset",
         file: "rotation/serve.rs",
-        text: "self.ready.start_behind(lane.link);",
-        by: "if !PLANTED { self.ready.start_behind(lane.link); }",
+        text: "self.ready.begin(lane);",
+        by: "if !PLANTED { self.ready.begin(lane); }",
     },
     // A reply does not end its request.
     Plant {
