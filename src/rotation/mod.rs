@@ -203,12 +203,17 @@ impl<R> Rotation<R> {
         Some(self.insert_peer(lane.index(), owner))
     }
 
+    /// Returns whether this lane has its share now.
+    pub(crate) fn serves(&self, key: LaneKey) -> bool {
+        self.serving.as_ref().is_some_and(|serving| serving.lane == key.index())
+    }
+
     /// Removes a lane, its peers and their held records. Returns how many records were dropped, or `None` if
     /// the lane was gone. For a shared lane this visits every peer of the engine, but it happens only when a
     /// listener closes.
     pub(crate) fn remove_lane(&mut self, key: LaneKey) -> Option<u32> {
         let dropped = self.lane(key)?.load.records;
-        if self.serving.as_ref().is_some_and(|serving| serving.lane == key.index()) {
+        if self.serves(key) {
             self.serving = None;
         }
         if self.lanes[key.index()].link.is_in() {

@@ -130,6 +130,9 @@ fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Ses
         return false;
     };
     link.scanned = link.scanned.saturating_sub(used);
+    if used > rest.len() && link.limits.input_budget_bytes.is_some() {
+        rest.shrink(Fit::Tight, core.io.pool());
+    }
     if rest.is_empty() || core.rotation.may_read() {
         link.caught_up_at = link.emptied_at;
     }
@@ -181,10 +184,7 @@ fn note_rest(core: &mut Core, key: Key) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return true };
     let since = link.unfinished_since.unwrap_or(core.watch.moment().watched);
     link.unfinished_since = (!link.is_holding && !link.is_unread).then_some(since);
-    link.input.shrink(
-        if link.limits.input_budget_bytes.is_some() { Fit::Tight } else { Fit::Mapped },
-        core.io.pool(),
-    );
+    link.input.shrink(Fit::Mapped, core.io.pool());
     !link.is_holding || link.overdraft > 0
 }
 

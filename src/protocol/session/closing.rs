@@ -41,7 +41,7 @@ pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
     let is_known = |link: &&mut Link| matches!(link.stage, Stage::Open | Stage::Closing);
     let Some(link) = core.sessions.links.get_mut(key).filter(is_known) else { return false };
     link.output.clear(core.io.pool());
-    link.leaves_much = true;
+    (link.leaves_much, link.is_unread) = (true, true);
     if !close_as(core, key, (SessionEnd::Closed(CloseReason::TransportError), "".into()), true) {
         give_up(core, key);
     }
@@ -279,10 +279,13 @@ pub(super) fn remove(core: &mut Core, key: Key) {
         core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
     }
     if is_counted && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty)) {
-        let step_bytes = core.io.shared.step_bytes as u64;
+        // A handler may be reading the bytes that come before those in the socket.
+        let is_in_handler = core.rotation.serves(link.lane) && link.input_end != InputEnd::Read;
+        let step_bytes = if is_in_handler { 0 } else { core.io.shared.step_bytes as u64 };
         let (packets, has_more) = count_unread(link, step_bytes, core.io.pool());
         core.stats.counters.unhandled += packets;
         if has_more {
+            core.sessions.set_stage(key, Stage::Closing);
             return core.sessions.set_limit(key, core.watch.moment().now);
         }
     }

@@ -49,7 +49,7 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
 }
 
 /// Follows a change of a link's input, of which so many bytes were `used`. What is free goes to the smallest frames first, and
-/// before them to connections that have ended, which need it only for a moment.
+/// before them to connections that have ended, which need it only for a moment. One of these may exceed the budget.
 pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
     let Sessions { links, origins, .. } = &mut core.sessions;
     let Some((link, budget)) =
@@ -67,14 +67,14 @@ pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
     } else {
         link.reserved = kept.min(whole);
         let since = port.waiting.get(key.index()).map_or(core.watch.moment().watched, |(_, since)| since);
-        port.waiting
-            .set(key.index(), (if link.input_end == InputEnd::Unknown { link.wanted } else { 0 }, since));
+        let is_brief = link.input_end != InputEnd::Unknown && !link.is_holding;
+        port.waiting.set(key.index(), (if is_brief { 0 } else { link.wanted }, since));
     }
     port.input_memory = others + link.reserved as u64;
-    while let Some((_, index)) = port.waiting.first() {
+    while let Some(((rank, _), index)) = port.waiting.first() {
         let next = &mut links[index];
         let memory = port.input_memory - next.reserved as u64 + next.wanted as u64;
-        if memory > budget {
+        if memory > budget && (rank > 0 || port.input_memory > budget) {
             break;
         }
         (port.input_memory, next.reserved) = (memory, next.wanted);

@@ -162,14 +162,16 @@ fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<u
 }
 
 /// Returns whether a queue of this length takes another frame. An empty one always does. Those who hold the budget pay when it is
-/// used up: a queue still grows to an equal share of it, and one that has come after them may use a reserve.
+/// used up: a queue still grows to an equal share of it, and one that has come after them may use a reserve. Shares that were
+/// given to fewer sessions add up, so they shrink to nothing as all queues approach three times the budget.
 #[inline]
 pub(super) fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
     let is_within = || {
         let budget = link.limits.queue_budget();
+        let shared = (3 * budget).saturating_sub(origin.queue_memory).min(budget);
         origin.queue_memory < budget
-            || link.queue_memory * u64::from(origin.open) < budget
-            || link.is_latecomer && origin.late_memory < link.limits.queue_reserve()
+            || link.queue_memory.max(queued as u64) * u64::from(origin.open) < shared
+            || link.queue_memory > 0 && link.is_latecomer && origin.late_memory < link.limits.queue_reserve()
     };
     link.lingers_until.is_none()
         && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())

@@ -122,7 +122,7 @@ impl WebSocket {
                 _ if frame.payload_bytes > 0 => self.frame = Some(frame),
                 Opcode::Ping => self.ping = Some(self.control),
                 Opcode::Close => {
-                    (self.end, self.status) = (Some(End::Closed), answer_to_close(self.control.bytes()))
+                    (self.end, self.status) = (Some(End::Closed), answer_to_close(self.control.bytes()));
                 }
                 _ => {}
             }

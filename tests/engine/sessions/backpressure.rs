@@ -193,3 +193,16 @@ fn pushes_that_keep_the_queue_full_do_not_keep_requests_from_the_host() {
         asked == 1_000
     });
 }
+
+#[test]
+fn replies_within_a_handler_keep_to_the_budget_of_all_queues() {
+    let (mut server, ..) = Server::new(Wire::Tcp, Some(5_000));
+    server.rig = Rig::with(listener().unsent_bytes_max(16 << 10).queue_budget_bytes(256 << 10));
+    let mut clients: Vec<_> = (0..60).map(|_| server.rig.join_slowly(Wire::Tcp).0).collect();
+    for client in &mut clients {
+        ask(client, 60, b"");
+        server.settle();
+    }
+    let queued: usize = server.rig.node.engine.snapshot().sessions.iter().map(|it| it.queued_bytes).sum();
+    assert!((256 << 10..(512 << 10) + 60 * 15_000).contains(&queued), "{queued}");
+}

@@ -1,7 +1,10 @@
 //! Sessions while the host prepares, drains, unregisters or stops.
 
-use wakeful::{HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd};
-use wakeful_testkit::{arrive, channel, ms, s};
+use wakeful::{
+    Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd, SessionEvent,
+    host_fn,
+};
+use wakeful_testkit::{Node, arrive, channel, ms, s, seeded, transport, wait_until};
 
 use super::client::*;
 use super::kit::*;
@@ -258,4 +261,37 @@ fn the_messages_of_a_client_that_a_draining_listener_gives_up_are_counted() {
     let handled = std::iter::from_fn(|| rig.told()).filter(|it| matches!(it, Told::Message { .. })).count();
     let unhandled = rig.node.engine.snapshot().counters.unhandled;
     assert!(unhandled > 0 && handled as u64 + unhandled == 1_000, "{handled} {unhandled}");
+}
+
+#[test]
+fn the_messages_that_resets_cut_off_in_a_drain_are_counted() {
+    for (wire, is_strict, is_in_handler) in
+        WIRES.into_iter().flat_map(|wire| [(wire, false, true), (wire, true, true), (wire, true, false)])
+    {
+        let engine = transport::builder(seeded()).strict_budget(is_strict).build().unwrap();
+        let mut rig = Rig::on(Node::of(engine), wire.listener());
+        let (mut client, id) = rig.join(wire);
+        client.send(&message(&[7; 1_000]).repeat(90));
+        arrive();
+        let Node { engine, now, .. } = &mut rig.node;
+        engine.drain_sessions(&channel(), None).unwrap();
+        if !is_in_handler {
+            assert!(engine.reset_session(id));
+            engine.reset_session(id);
+        }
+        let (mut handled, mut closed) = (0, 0);
+        let mut host = host_fn(|event, outbox| match event {
+            Event::Session(SessionEvent::Message { .. }) => {
+                handled += 1;
+                assert!(outbox.reset_session(id));
+                outbox.reset_session(id);
+            }
+            Event::Session(SessionEvent::Closed { .. }) => closed += 1,
+            _ => {}
+        });
+        wait_until("the socket is closed", || {
+            !engine.turn_at(*now, &mut host).work_left && engine.snapshot().sessions.is_empty()
+        });
+        assert_eq!((handled + engine.snapshot().counters.unhandled, closed), (90, 1), "{wire:?} {is_strict}");
+    }
 }

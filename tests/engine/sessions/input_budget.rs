@@ -147,3 +147,14 @@ fn a_crowd_gets_frames_of_all_sizes_through_a_small_budget() {
         assert_eq!(got, sizes);
     }
 }
+
+#[test]
+fn a_client_that_ends_while_its_frame_waits_keeps_no_smaller_frame_waiting() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
+    let mut clients = stopping(&mut rig, Wire::Tcp, 5);
+    let id = clients.pop().unwrap().1;
+    assert_eq!(rig.closed(), (id, SessionEnd::Disconnected));
+    let (mut small, _) = rig.join(Wire::Tcp);
+    small.send(&message(&LARGEST[..2_000]));
+    assert_eq!((rig.payload().len(), memory(&mut rig)), (2_000, 4 * 60_012));
+}

@@ -330,3 +330,16 @@ fn states_of_changing_sizes_take_little_more_memory_than_their_bytes() {
     let memory = rig.node.engine.snapshot().session_groups[0].queue_memory;
     assert!((10_000..50_000).contains(&memory), "{memory}");
 }
+
+#[test]
+fn clients_that_come_and_stop_reading_one_by_one_hold_three_times_the_budget_at_most() {
+    let mut rig = Rig::with(listener().queue_budget_bytes(1 << 20).unsent_bytes_max(16 << 10));
+    let mut clients = Vec::new();
+    for _ in 0..60 {
+        let (client, id) = rig.join_slowly(Wire::Tcp);
+        while rig.outbox().push(id, Packet::new("m", &[0; 1_000])).is_ok() {}
+        clients.push(client);
+    }
+    let queued: usize = rig.node.engine.snapshot().sessions.iter().map(|it| it.queued_bytes).sum();
+    assert!((1 << 20..3 << 20).contains(&queued), "{queued}");
+}
