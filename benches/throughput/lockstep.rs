@@ -169,8 +169,8 @@ pub fn run(name: &str, steps: usize) {
 pub fn print_allocations() {
     table("allocations", &["64 B, both ends together", "counted", "Rust allocations"], || {
         for (work, _, label) in WORKS {
-            let (mut pair, mut count) = (Pair::new(work), 0);
-            let mut run = || count = (0..full_or(500, 5)).map(|_| pair.step(work)).sum::<usize>();
+            let (mut pair, mut count, steps) = (Pair::new(work), 0, full_or(500, 5));
+            let mut run = || count = (0..steps).map(|_| pair.step(work)).sum::<usize>();
             run();
             let allocations = allocation_counter::measure(run).count_total;
             row(label, [whole(count), whole(allocations)]);
