@@ -259,8 +259,10 @@ impl Direct {
 
         if shared.is_strict() && is_finishing(&self.links.all[index]) {
             shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
-            if self.links.all.at(index).is_some_and(is_finishing) {
-                self.remove(shared, index);
+            match self.links.all.at(index) {
+                Some(link) if is_finishing(link) => self.remove(shared, index),
+                Some(_) => self.closing.set(index, self.clock.now().plus(ORDERLY)),
+                None => {}
             }
         } else {
             self.cut_off(shared, index);

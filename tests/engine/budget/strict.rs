@@ -4,11 +4,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Subscriber, Transport, Weight};
+use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Report, Subscriber, Transport, Weight};
 use wakeful_testkit::fanout::{RawSubscriber, published, ticks};
 use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{CHANNEL, Node, Watchdog, any, arrive, channel, ms, s, settle, transport, until};
+use wakeful_testkit::{
+    CHANNEL, Node, Watchdog, any, arrive, channel, ms, s, settle, transport, until, wait_until,
+};
 
 use super::{CROWD, builder, crowded, hasty};
 use crate::sessions::kit::{HI, LARGEST, PING, Rig, closing, listener, message, unless_blocked};
@@ -176,12 +178,19 @@ fn a_beacon_lets_each_subscriber_complete_the_record_before_it_in_one_step() {
 
 #[test]
 fn the_deadline_of_a_drain_drops_nothing_that_has_waited_only_for_the_budget() {
+    records_outlast_the_deadline(Node::turn);
+    records_outlast_the_deadline(Node::least_turn);
+}
+
+fn records_outlast_the_deadline(turn: fn(&mut Node) -> Report) {
     let (mut node, mut subscribers) = in_a_large_record();
     node.engine.drain(node.now + ms(1)).unwrap();
     node.now += ms(1);
     let begun = Instant::now();
-    until(&mut [&mut node], "the stop", |nodes| {
-        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
+    let _ = node.turn();
+    wait_until("the stop", || {
+        let _ = turn(&mut node);
+        matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
     });
     // A filter that met a closed socket would reset it, so the subscribers get time to read.
     assert!(begun.elapsed() >= ms(200));
