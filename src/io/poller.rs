@@ -99,7 +99,7 @@ impl Poller {
     }
 
     /// Waits for up to `timeout`, and passes each wake-up of a socket to `woken`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn wait(
         &mut self,
         timeout: Option<Duration>,
