@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 use wakeful::Pressure;
 
 use wakeful::{
-    ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Server, Snapshot, Transport,
+    ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Publisher, Server, Snapshot,
+    Subscriber, Transport,
 };
+use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
-    CHANNEL, Node, channel, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
+    CHANNEL, Node, any, channel, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
 };
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
@@ -26,6 +28,7 @@ struct Counting {
     messages: usize,
     requests: usize,
     completed: usize,
+    published: usize,
     parts: usize,
 }
 
@@ -42,6 +45,7 @@ impl Host for Counting {
                 outbox.reply(token, &PARTS[..2]).unwrap();
             }
             Event::Completed { .. } => self.completed += 1,
+            Event::Published { .. } => self.published += 1,
             Event::Lost { .. } => panic!("{event:?}"),
             _ => {}
         }
@@ -146,6 +150,28 @@ fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
         assert_eq!(allocations(&mut nodes, |nodes| nodes.messages(480, parts)), 0, "{parts} parts");
         assert!(nodes.held() > before + 100, "the holds were in use");
     }
+}
+
+#[test]
+fn skipping_to_the_newest_published_record_allocates_nothing() {
+    let mut nodes = Nodes::new(1);
+    let publisher = Publisher::new(named("ticks"), any()).numbered().keep_latest();
+    let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
+    let subscriber = Subscriber::new(named("ticks")).numbered().keep_latest();
+    nodes.all[1].0.subscribe(subscriber.filter(b"").publisher(at)).unwrap();
+    let ticks = named("ticks");
+    let round = |nodes: &mut Nodes| {
+        let before = nodes.all[1].1.published;
+        wait_until("a record", || {
+            let mut outbox = nodes.all[0].0.outbox();
+            (0..40).for_each(|number| outbox.publish(&ticks, &[number / 4], &PARTS).unwrap());
+            drop(outbox);
+            nodes.turn();
+            nodes.all[1].1.published > before + 100
+        });
+    };
+    round(&mut nodes);
+    assert_eq!(allocations(&mut nodes, round), 0);
 }
 
 #[test]

@@ -82,6 +82,8 @@ pub(crate) enum Listen {
         filters_max: u32,
         /// How many subscribers it takes, if that is limited.
         subscribers_max: Option<u32>,
+        /// Whether a message replaces a waiting one of its topic, on the direct transport.
+        keeps_latest: bool,
     },
 }
 

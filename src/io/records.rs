@@ -25,6 +25,18 @@ impl Records {
         std::mem::replace(&mut self.inbound, spare)
     }
 
+    /// Puts the record that was just read in the place of another, whose buffer takes the next one.
+    pub(crate) fn exchange(&mut self, place: &mut Inbound, pool: &mut Pool) {
+        self.inbound.set_aside(SPARE_BYTES_MAX, pool);
+        place.recycle(SPARE_BYTES_MAX, pool);
+        std::mem::swap(&mut self.inbound, place);
+    }
+
+    /// Takes a record out of its place, and leaves an empty buffer there.
+    pub(crate) fn take_from(&mut self, place: &mut Inbound) -> Inbound {
+        std::mem::replace(place, self.spares.pop().unwrap_or_default())
+    }
+
     /// Returns a copy of the record that was just read, with room for further small records.
     pub(crate) fn copy(&mut self, pool: &mut Pool) -> Inbound {
         let mut copy = self.spares.pop().unwrap_or_default();

@@ -462,6 +462,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     topology(
         counter(
+            "wakeful_published_skipped",
+            "Records that a newer one of their topic replaced at the subscriber",
+        ),
+        |end| !sends(end),
+        |row, emit| count(emit, row.totals.skipped_records),
+    ),
+    topology(
+        counter(
             "wakeful_published_dropped",
             "Records dropped for slow or ending subscribers; only the direct transport counts them",
         ),

@@ -10,10 +10,11 @@ use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
-use crate::state::events::Unanswered;
+use crate::state::events::{Counters, Unanswered};
 use crate::state::ids::ConnectionIx;
+use crate::state::topology::Policy;
 use crate::wire::calls::{GivenUp, time_left};
-use crate::wire::{Correlation, DeclineReason};
+use crate::wire::{Correlation, DeclineReason, HostState};
 
 /// A connection lists this many withdrawn requests more than it has pending ones, before it renumbers those.
 const RECENT_WITHDRAWALS: usize = 64;
@@ -139,17 +140,57 @@ pub(super) fn open(
     };
     let (policy, patience) =
         (&core.topologies.get(connection.topology).policy, patience_on(connection, &asked, now));
-    let mut reason = DeclineReason::CapacityExceeded;
-    if policy.skips_expired && patience.status().is_expired() {
-        core.stats.counters.requests_expired += 1;
-        reason = DeclineReason::DeadlineExceeded;
-    } else if policy.request_wait_max.is_some_and(|most| now.since(arrived) > most) {
-        core.stats.counters.requests_shed += 1;
-    } else if let Ok(token) = core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
-        return Some((token, patience));
-    }
+    let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
+    let reason = match has_rules.then(|| overload(policy, patience, &mut core.stats.counters)).flatten() {
+        Some(reason) => reason,
+        None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
+            Ok(mut token) => {
+                token.skips_expired = policy.skips_expired;
+                return Some((token, patience));
+            }
+            Err(_) => DeclineReason::CapacityExceeded,
+        },
+    };
     calls::decline(core, index, correlation, reason);
     None
+}
+
+/// Returns and counts why a request must reach no handler.
+#[inline(never)]
+fn overload(policy: &Policy, patience: Patience, counters: &mut Counters) -> Option<DeclineReason> {
+    if policy.skips_expired && patience.status().is_expired() {
+        counters.requests_expired += 1;
+        Some(DeclineReason::DeadlineExceeded)
+    } else if policy.request_wait_max.is_some_and(|most| patience.status().waited > most) {
+        counters.requests_shed += 1;
+        Some(DeclineReason::CapacityExceeded)
+    } else {
+        None
+    }
+}
+
+/// Declines an open request of a peer if it would be declined on its arrival now. Returns whether it may be handled, and
+/// `None` if there is no such request.
+pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
+    let ((owner, asked), (_, correlation)) = (core.replies.asked(token)?, core.replies.peek(token)?);
+    let (index, now) = (ConnectionIx::of_number(owner), core.clock_now());
+    let connection = core.table.get(index)?;
+    let state = core.state_in(connection.topology);
+    let reason = if state.is_leaving() || state == HostState::Stopped {
+        core.stats.counters.work_refused += 1;
+        DeclineReason::ShuttingDown
+    } else {
+        let policy = &core.topologies.get(connection.topology).policy;
+        let Some(reason) = overload(policy, patience_on(connection, &asked, now), &mut core.stats.counters)
+        else {
+            return Some(true);
+        };
+        reason
+    };
+    core.schedule.note_change();
+    calls::forget(core, token);
+    calls::decline(core, index, Correlation::new(correlation)?, reason);
+    Some(false)
 }
 
 /// Returns the status of an open request at the time `now`.

@@ -22,6 +22,7 @@ use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
 use crate::state::table::Table;
+use crate::state::topology::TopologyEnd;
 use crate::wire::pack;
 use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
 
@@ -221,6 +222,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
+        keeps_latest: matches!(&core.topologies.get(connection.topology).end, TopologyEnd::Subscriber(it) if it.keeps_latest),
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };

@@ -236,6 +236,7 @@ struct Queue {
     bytes_max: Option<u64>,
     record_bytes_max: u32,
     is_numbered: bool,
+    keeps_latest: bool,
 }
 
 impl Queue {
@@ -262,6 +263,14 @@ macro_rules! queues {
             /// up to 32 KiB, which counts as one record in a queue.
             pub fn numbered(mut self) -> Self {
                 self.queue.is_numbered = true;
+                self
+            }
+
+            /// Keeps only the newest record of each topic in this end's queue for each connection. A subscriber then catches up
+            /// before it gives the host a record. A publisher replaces a record that waits for a slow subscriber, but only on the
+            /// direct transport. Set it at both ends. [`queue_records_max`](Self::queue_records_max) bounds the topics.
+            pub fn keep_latest(mut self) -> Self {
+                self.queue.keeps_latest = true;
                 self
             }
 
@@ -328,7 +337,13 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let (id, bound) = core
         .io
         .listen(
-            Listen::Pub { frames, filters_queued: filters_queued_max, filters_max, subscribers_max },
+            Listen::Pub {
+                frames,
+                filters_queued: filters_queued_max,
+                filters_max,
+                subscribers_max,
+                keeps_latest: queue.keeps_latest,
+            },
             &bind,
             lane.number(),
             frame_bytes_max,
@@ -384,6 +399,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let end = TopologyEnd::Subscriber(Subscribing {
         filters: Filters::new(filters),
         frames_max,
+        keeps_latest: queue.keeps_latest,
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),
         removals: 0,

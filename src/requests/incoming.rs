@@ -24,6 +24,8 @@ use crate::error::SendError;
 pub struct ReplyToken {
     key: Key,
     engine: EngineNumber,
+    /// Whether the request reaches no handler once its caller is gone. The engine knows nothing else of it then.
+    pub(crate) skips_expired: bool,
 }
 
 /// Why an answer was not sent, with the unchanged right to answer. The engine has changed nothing.
@@ -83,7 +85,7 @@ impl Replies {
         asked: Option<Asked>,
     ) -> Result<ReplyToken, Full> {
         let key = self.pending.add(owner, (correlation, asked))?;
-        Ok(ReplyToken { key, engine: self.engine })
+        Ok(ReplyToken { key, engine: self.engine, skips_expired: false })
     }
 
     /// Returns the connection and the correlation to answer. The token stays usable.

@@ -213,6 +213,8 @@ pub struct Counters {
     pub evictions: u64,
     /// Turns that went beyond their budget, because a probe, a ping, a verdict or a peer's input had waited too long.
     pub turns_overdue: u64,
+    /// Published records that a newer one of their topic has replaced at a subscriber with `keep_latest`.
+    pub published_skipped: u64,
 }
 
 impl Counters {

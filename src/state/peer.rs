@@ -469,6 +469,7 @@ pub struct PublisherInfo {
     pub(crate) rid: Option<Rid>,
     pub(crate) generation: Option<Generation>,
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
+    pub(crate) keeps_latest: bool,
 }
 
 impl fmt::Display for PublisherInfo {
@@ -493,6 +494,12 @@ impl PublisherInfo {
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<&PeerCertificate> {
         self.certificate.as_deref()
+    }
+
+    /// Returns whether the subscriber wants only [the newest record](crate::Subscriber::keep_latest) of each topic. A queue of the
+    /// host should then do the same, and call [`note_skipped`](crate::Outbox::note_skipped).
+    pub fn keeps_latest(&self) -> bool {
+        self.keeps_latest
     }
 
     /// Returns the publisher's RID, if a descriptor named it.

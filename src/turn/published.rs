@@ -11,6 +11,7 @@ use crate::protocol::fanout::subscribing::Published;
 use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
 use crate::rotation::Offer;
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::PublisherInfo;
 use crate::wire::numbered::RECORDS_AT;
@@ -25,6 +26,10 @@ pub(super) fn serve<H: Host + ?Sized>(
     host: &mut H,
 ) {
     catch_up(core, index);
+    let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
+    if state.is_some_and(|state| state.keeps_latest) {
+        return serve_latest(core, lane, index, records, host);
+    }
     while let Some(held) = core.rotation.next_held() {
         let mut batch = held.record;
         subscribing::note_held_records(core, index);
@@ -46,6 +51,73 @@ pub(super) fn serve<H: Host + ?Sized>(
         }
         step_done(core);
     }
+}
+
+/// Reads to the end of the socket, and only then gives the host the newest record of each topic. Reading costs the share only
+/// time, or a busy publisher would get ahead. The lane stays ready while records wait.
+#[inline(never)]
+fn serve_latest<H: Host + ?Sized>(
+    core: &mut Core,
+    lane: LaneId,
+    index: ConnectionIx,
+    records: &mut Records,
+    host: &mut H,
+) {
+    let (now, until) = (core.watch.moment().now, core.rotation.now().plus(core.config.share_time_max));
+    let mut has_caught_up = false;
+    while core.rotation.may_read() {
+        let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
+        if latest.is_some_and(|it| !it.is_empty() && (has_caught_up || it.must_flush(now))) {
+            deliver_latest(core, index, records, host);
+        } else if core.rotation.now() >= until {
+            core.rotation.passed_over();
+        } else {
+            has_caught_up = false;
+            match core.io.receive(lane, &mut records.inbound) {
+                Reading::Record => keep(core, index, records),
+                Reading::PassedOver => core.rotation.passed_over(),
+                Reading::Unfinished => core.rotation.note_part(),
+                // The least turn has one step, so that must also deliver.
+                Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
+                    has_caught_up = true;
+                    deliver_latest(core, index, records, host);
+                }
+                Reading::Nothing => core.rotation.emptied(),
+            }
+        }
+        step_done(core);
+    }
+}
+
+fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
+    catch_up(core, index);
+    core.rotation.note_unknown_sender();
+    match subscribing::take(core, index, &records.inbound.look()) {
+        Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
+        Some(Published::Batch { records: count }) => {
+            records.inbound.open_batch(RECORDS_AT, count);
+            let mut walk = records.inbound.walk();
+            while walk.go_on() {}
+            let last = walk.rest();
+            records.inbound.keep(last);
+            subscribing::keep_latest(core, index, records, count);
+        }
+        None => {}
+    }
+}
+
+fn deliver_latest<H: Host + ?Sized>(
+    core: &mut Core,
+    index: ConnectionIx,
+    records: &mut Records,
+    host: &mut H,
+) {
+    let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
+    let Some(record) = subscribing::take_latest(core, index, records) else { return };
+    subscribing::note_held_records(core, index);
+    let _ = core.rotation.offer(account, record.walk().record().bytes as u64, true);
+    deliver_batch(core, index, &record, host, |_, _| false);
+    core.io.give_back(records, record);
 }
 
 /// Ends the connection if its publisher is off the list, and the scan has not come to it yet.

@@ -313,6 +313,11 @@ pub(crate) fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     }
 }
 
+/// Returns the head of a message that [`put_message`] has made.
+pub(crate) fn head_of(message: &[u8]) -> &[u8] {
+    header(message).and_then(|(_, length, at)| message.get(at..at + length as usize)).unwrap_or_default()
+}
+
 /// Returns whether a frame that begins with this byte is a command.
 pub(crate) const fn is_command(flags: u8) -> bool {
     flags & COMMAND != 0

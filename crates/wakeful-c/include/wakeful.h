@@ -240,6 +240,8 @@ enum wakeful_flag
     // Client, mesh node: the calls of a key stay in order when it moves to another member. They meet
     // `WAKEFUL_ERROR_WOULD_BLOCK` until the old owner has finished this host's calls by key, or is lost.
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
+    // Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
+    WAKEFUL_FLAG_KEEP_LATEST = 2048,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -498,6 +500,8 @@ typedef struct wakeful_counters {
     uint64_t evictions;
     // Turns that exceeded their budget, because work for peers had waited too long.
     uint64_t turns_overdue;
+    // Published records that a newer one has replaced at a subscriber with `WAKEFUL_FLAG_KEEP_LATEST`.
+    uint64_t published_skipped;
 } wakeful_counters;
 
 // What is known of sent messages. If both numbers are 0, the peers have handled all.
@@ -861,6 +865,12 @@ wakeful_status wakeful_decline(struct wakeful_engine *engine, uint64_t token, ui
 
 // Spends a token without an answer. The caller waits for its time-out.
 wakeful_status wakeful_forget(struct wakeful_engine *engine, uint64_t token);
+
+// Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. After `WAKEFUL_OK`,
+// handle it. `WAKEFUL_ERROR_GONE` means that the token is spent: the engine has declined the request, because of a drain,
+// `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` or `request_wait_max`.
+wakeful_status wakeful_check_request(struct wakeful_engine *engine,
+                                     uint64_t token);
 
 // Gives whether the caller of a request still waits.
 wakeful_status wakeful_token_status(struct wakeful_engine *engine,

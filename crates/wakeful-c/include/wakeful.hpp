@@ -312,6 +312,13 @@ public:
     }
     void forget() noexcept { spend(wakeful_forget); }
 
+    // Returns whether a request that has waited in a queue should still be handled. If not, the token is spent.
+    [[nodiscard]] bool check() noexcept {
+        const Status result = wakeful_check_request(engine_.lock().get(), id_);
+        if (result == WAKEFUL_ERROR_GONE) id_ = 0;
+        return result == WAKEFUL_OK;
+    }
+
     // Returns nothing if the request is gone.
     std::optional<wakeful_request_status> status() const noexcept {
         auto value = sized<wakeful_request_status>();

@@ -116,6 +116,20 @@ pub extern "C" fn wakeful_forget(engine: Option<&wakeful_engine>, token: u64) ->
     })
 }
 
+/// Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. After `WAKEFUL_OK`,
+/// handle it. `WAKEFUL_ERROR_GONE` means that the token is spent: the engine has declined the request, because of a drain,
+/// `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` or `request_wait_max`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_check_request(engine: Option<&wakeful_engine>, token: u64) -> wakeful_status {
+    enter(engine, |handle| {
+        with_tokens(handle, |outbox, ids| {
+            let wanted = ids.claimed.remove(&token).and_then(|claimed| outbox.check_request(claimed));
+            ids.claimed.insert(token, wanted.ok_or_else(|| gone("token"))?);
+            Ok(())
+        })
+    })
+}
+
 /// Gives whether the caller of a request still waits.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_token_status(

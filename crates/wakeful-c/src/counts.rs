@@ -77,6 +77,8 @@ pub struct wakeful_counters {
     pub evictions: u64,
     /// Turns that exceeded their budget, because work for peers had waited too long.
     pub turns_overdue: u64,
+    /// Published records that a newer one has replaced at a subscriber with `WAKEFUL_FLAG_KEEP_LATEST`.
+    pub published_skipped: u64,
 }
 
 // SAFETY: Numbers after the size, without padding.
@@ -164,6 +166,7 @@ pub unsafe extern "C" fn wakeful_read_counters(
             published_dropped: found.published_dropped,
             evictions: found.evictions,
             turns_overdue: found.turns_overdue,
+            published_skipped: found.published_skipped,
         });
         Ok(())
     })

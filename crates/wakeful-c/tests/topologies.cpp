@@ -26,6 +26,15 @@ TEST(a_request_is_answered_later_or_cancelled) {
     assert(!p.far.token);
 }
 
+TEST(a_queued_request_is_declined_in_a_drain) {
+    Pair p;
+    p.ask();
+    assert(p.far.token.check() && p.far.token);
+    p.far.set_state(WAKEFUL_STATE_DRAINING);
+    assert(!p.far.token.check() && !p.far.token);
+    assert(p.next(p.near, WAKEFUL_EVENT_DECLINED).value == WAKEFUL_DECLINE_SHUTTING_DOWN);
+}
+
 TEST(a_server_sends_to_one_client_until_it_closes_the_connection) {
     Pair p;
     const Seen client = p.next(p.far, WAKEFUL_EVENT_READY);
@@ -449,4 +458,20 @@ TEST(a_sticky_follower_finds_its_server) {
     p.near.follow_names_sticky(WAKEFUL_CLIENT, "orders", &name, 1);
     assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
     assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
+}
+
+TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    const wakeful_bytes filter = bytes("EUR");
+    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_KEEP_LATEST;
+    subscriber.filters = &filter, subscriber.filter_count = 1;
+    Pair p(publisher, subscriber);
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+    p.far.batch([&] {
+        for (const char* price : {"1.1", "1.2", "1.3"}) OK(p.far.publish(p.orders, "EUR", price));
+    });
+    assert(p.next(p.near, WAKEFUL_EVENT_GAP).value == 2 && p.next(p.near, WAKEFUL_EVENT_PUBLISHED).payload == "1.3");
+    auto counters = sized<wakeful_counters>();
+    OK(wakeful_read_counters(p.near.get(), &counters));
+    assert(counters.published_skipped == 2);
 }

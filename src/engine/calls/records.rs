@@ -7,14 +7,14 @@ use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
 use crate::protocol::closing::scan;
-use crate::protocol::fanout::publishing;
+use crate::protocol::fanout::{publishing, subscribing};
 use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
 use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
-use crate::state::peer::{Confirmation, ConnectionId, Peer, Receipt};
+use crate::state::peer::{Confirmation, ConnectionId, Peer, PublisherInfo, Receipt};
 use crate::state::topology::routing::Target;
-use crate::wire::{DeclineReason, Outcome};
+use crate::wire::{DeclineReason, HostState, Outcome};
 
 calls!(
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
@@ -120,6 +120,25 @@ calls!(
         self.lend().answer(token, Outcome::Failed(reason), &[])
     }
 
+    /// Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. Returns the token if
+    /// the request should be handled now. Otherwise the engine has declined it: in a drain, or by
+    /// [`skip_expired_requests`](crate::Server::skip_expired_requests) or [`request_wait_max`](crate::Server::request_wait_max).
+    ///
+    /// Call it when a worker takes the request. Call it for all that wait when a drain begins, so that their callers need not wait.
+    pub fn check_request(&mut self, token: ReplyToken) -> Option<ReplyToken> {
+        let outbox = &mut self.lend_for_record();
+        let core = &mut *outbox.core;
+        let is_wanted = deadlines::check(core, &token)
+            .or_else(|| session::calls::check(core, &token))
+            .unwrap_or_else(|| {
+                core.stats.counters.requests_expired += u64::from(token.skips_expired);
+                !(token.skips_expired
+                    || core.host.state.is_leaving()
+                    || core.host.state == HostState::Stopped)
+            });
+        is_wanted.then_some(token)
+    }
+
     /// Gives up answering a request. This frees the request's place among those that wait for an answer. The
     /// caller waits for its own time-out. Call this method if the queue to the caller stays full and the host
     /// will not wait. Returns whether the token was still valid.
@@ -151,6 +170,13 @@ calls!(
     /// `TooLarge` above the limit of the publisher, and `TopicLimit` on a numbered channel.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
         publishing::publish(self.lend().core, channel, topic, parts)
+    }
+
+    /// Notes that a queue of the host has replaced so many `records` of a topic by a newer one, for a subscriber that
+    /// [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself. On a numbered
+    /// channel, [`Event::Gap`](crate::Event::Gap) follows.
+    pub fn note_skipped(&mut self, publisher: &PublisherInfo, topic: &[u8], records: u64) {
+        subscribing::note_skipped(self.lend().core, publisher, topic, records);
     }
 
     /// Sends a publisher's beacon now, in addition to those every 5 s. A new subscriber is ready at its first beacon,

@@ -9,6 +9,7 @@ mod closing;
 mod filters;
 mod handshake;
 mod input;
+mod latest;
 mod link;
 mod listener;
 mod opening;

@@ -99,8 +99,10 @@ impl Direct {
     ) -> Result<(LaneId, BindEndpoint), IoError> {
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
-            Listen::Pub { frames, filters_max, subscribers_max, .. } => {
-                (SocketType::Pub, None, Some(Publisher::new(frames, filters_max, subscribers_max)))
+            Listen::Pub { frames, filters_max, subscribers_max, keeps_latest, .. } => {
+                let mut publisher = Publisher::new(frames, filters_max, subscribers_max);
+                publisher.keeps_latest = keeps_latest;
+                (SocketType::Pub, None, Some(publisher))
             }
         };
         let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });

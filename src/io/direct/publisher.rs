@@ -14,6 +14,7 @@ use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
 use super::filters::{Filters, Prefix};
+use super::latest::Latest;
 use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
@@ -34,6 +35,8 @@ const FILTERS_PATIENCE: Duration = Duration::from_secs(2);
 const REMOVED_MAX: usize = 64;
 /// Queueing a message for a subscriber takes as long as writing so many bytes.
 const QUEUEING_BYTES: usize = 64;
+/// Nothing can be replaced in the kernel. So it gets about one batch ahead of the link, or this much.
+const LATEST_UNSENT_BYTES: usize = 16 << 10;
 
 struct Subscriber {
     /// `None` once it has gone, while its filters are being removed.
@@ -47,6 +50,7 @@ struct Subscriber {
     /// Its messages in the store, and how many of their bytes were written. Under TLS, written ones stay until they have left.
     queue: VecDeque<u32>,
     at: usize,
+    latest: Option<Box<Latest>>,
     dropped: u64,
     /// Until it counts: when it will if no further filter comes, and at the latest.
     counts_at: Option<(WatchTime, WatchTime)>,
@@ -93,6 +97,7 @@ pub(super) struct Publisher {
     frames_max: usize,
     filters_max: usize,
     subscribers_max: usize,
+    pub(super) keeps_latest: bool,
     /// How many subscribers count, and each change of that number which the caller has not taken.
     count: usize,
     pub(super) changes: Vec<usize>,
@@ -116,6 +121,7 @@ impl Publisher {
             frames_max: frames_max as usize,
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
+            keeps_latest: false,
             count: 0,
             changes: Vec::new(),
             counts_at: None,
@@ -145,6 +151,7 @@ impl Publisher {
             runs: Vec::new(),
             queue: VecDeque::new(),
             at: 0,
+            latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             counts_at: Some((latest, latest)),
         }) as u32
@@ -350,6 +357,13 @@ impl Publisher {
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_blocked()) {
             self.make_room(shared, links, number);
         }
+        if let Some(latest) = &mut self.subscribers[number as usize].latest {
+            let bytes = self.batch.bytes.len().clamp(LATEST_UNSENT_BYTES, 1 << 30).next_power_of_two() as u32;
+            if let Some(stream) = links.all[link].stream().filter(|_| bytes > latest.unsent_max) {
+                stream.limit_unsent(bytes);
+                latest.unsent_max = bytes;
+            }
+        }
         let is_clear = may_write && !self.has_queue(number) && !links.all[link].has_rest();
         let slices = self.subscribers[number as usize].runs.iter().map(|run| self.batch.bytes_of(run));
         let written = if is_clear { links.write(shared, link, slices.clone()) } else { 0 };
@@ -360,8 +374,8 @@ impl Publisher {
             return self.subscribers[number as usize].runs.clear();
         }
         let unsent = links.all[link].unsent().min(written);
-        self.enqueue(shared, number, written - unsent);
         self.subscribers[number as usize].at += unsent;
+        self.enqueue(shared, number, written - unsent);
         if is_clear {
             links.want_room(shared, link, true);
         } else if !links.all[link].wants_room() {
@@ -379,17 +393,28 @@ impl Publisher {
             let Batched { records, stored, .. } = self.batch.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
-            } else if subscriber.queue.len() < self.frames_max {
+                continue;
+            }
+            let Subscriber { latest, queue, at, .. } = subscriber;
+            let place = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
+            let mut dropped = records;
+            if place.is_some() || queue.len() < self.frames_max {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
                 (self.batch.messages[message as usize].stored, self.batch.has_stored) = (Some(stored), true);
                 self.store.retain(stored);
-                // Bytes were written only if the queue was empty. It then has room for the whole batch.
-                subscriber.at += mem::take(&mut written);
-                subscriber.queue.push_back(stored);
-            } else {
-                subscriber.dropped += u64::from(records);
-                self.dropped += u64::from(records);
+                if let Some(place) = place {
+                    let old = mem::replace(&mut queue[place], stored);
+                    dropped = self.store.records(old);
+                    self.store.release(old, &mut shared.pool);
+                } else {
+                    latest.iter_mut().for_each(|latest| latest.add(self.store.get(stored), queue.len()));
+                    // Bytes were written only if the queue was empty. It then has room for the whole batch.
+                    (*at, dropped) = (*at + mem::take(&mut written), 0);
+                    queue.push_back(stored);
+                }
             }
+            subscriber.dropped += u64::from(dropped);
+            self.dropped += u64::from(dropped);
         }
     }
 

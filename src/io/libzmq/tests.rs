@@ -17,8 +17,13 @@ use crate::io::transport::Lanes;
 const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
 
-const PUBLISHER: Listen =
-    Listen::Pub { frames: 1000, filters_queued: 16, filters_max: 16, subscribers_max: None };
+const PUBLISHER: Listen = Listen::Pub {
+    frames: 1000,
+    filters_queued: 16,
+    filters_max: 16,
+    subscribers_max: None,
+    keeps_latest: false,
+};
 
 impl Io {
     fn libzmq(&self) -> &Libzmq {

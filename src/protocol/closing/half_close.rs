@@ -108,6 +108,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if keeps_records(&core.rotation, connection) {
         return true;
     }
+    let has_latest = connection.has_latest();
     let Some(half_closed) = connection.half_closed_mut() else { return false };
     let HalfClosed { reason, until, .. } = *half_closed;
     if core.rotation.is_held_back(account) {
@@ -119,6 +120,9 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     }
     half_closed.held_back_until = None;
     let may_wait = transport_is_lost || watched < until;
+    if may_wait && has_latest {
+        return true;
+    }
     let has_held = core.rotation.has_held(account);
     let last_look_at = last_look_at(half_closed, transport_is_lost);
     if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
@@ -140,7 +144,7 @@ fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
     let connection = core.table.get(index)?;
     let Phase::HalfClosed(HalfClosed { reason, .. }) = connection.phase() else { return None };
     let has_ended = core.io.has_ended(core.table.lane(connection.lane)?.id);
-    (has_ended && !core.rotation.has_held(connection.account)).then_some(reason)
+    (has_ended && !core.rotation.has_held(connection.account) && !connection.has_latest()).then_some(reason)
 }
 
 /// Tells the host of the end now, once, if the rotation has left records of this connection for later.
@@ -171,6 +175,7 @@ pub(super) fn has_backlog(core: &Core, lane: &Connection) -> bool {
     let is_being_read =
         || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
     core.rotation.has_held(lane.account)
+        || lane.has_latest()
         || core.rotation.is_held_back(lane.account)
         || !lane.has_credit() && is_being_read()
 }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::io::{Reading, Received};
+use crate::io::{Inbound, Reading, Received, Records};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::latest::Latest;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::events::HostEvent;
-use crate::state::ids::ConnectionIx;
+use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::Topology;
@@ -16,7 +17,7 @@ use crate::state::topology::TopologyEnd;
 use crate::state::topology::subscribing::Gap;
 use crate::wire::RejectReason;
 use crate::wire::numbered::{self, BATCH_BYTES_MAX, Content, EnvelopeError};
-use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
+use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most frames that are read from an ended connection. Its publisher may go on sending.
 const UNREAD_FRAMES_MAX: usize = 4_096;
@@ -108,7 +109,11 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
 /// Compares an envelope with the numbers that are expected, and reports each gap.
 fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
     if content == Content::Stopped {
-        lifecycle::end(core, index, End::Lost(LostReason::Orderly));
+        if core.table.get(index).is_some_and(|it| it.has_latest() && it.may_deliver()) {
+            lifecycle::half_close(core, index, LostReason::Orderly);
+        } else {
+            lifecycle::end(core, index, End::Lost(LostReason::Orderly));
+        }
         return None;
     }
     let Core { table, topologies, events, watch, .. } = core;
@@ -185,6 +190,57 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
+/// Makes the record that was just read the newest of its topic. It is the last of so many `records`.
+pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Records, records: u32) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let Some((state, totals)) = core.topologies.get_mut(connection.topology).subscriber_accounts() else {
+        return;
+    };
+    let topic = read.inbound.look().head;
+    if !state.filters.fit(topic) {
+        core.stats.counters.unsubscribed += u64::from(records);
+        return;
+    }
+    let latest = connection.latest.get_or_insert_with(|| Box::new(Latest::new(state.frames_max)));
+    let (place, skipped) = latest.add(topic, records, core.watch.moment().now);
+    read.exchange(place, core.io.pool());
+    totals.skipped_records += skipped;
+    core.stats.counters.published_skipped += skipped;
+}
+
+/// Takes the next of the newest records, and reports the gap before it.
+pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx, spares: &mut Records) -> Option<Inbound> {
+    let connection = core.table.get_mut(index)?;
+    let (topic, kept) = connection.latest.as_mut()?.next()?;
+    let (record, missed) = (spares.take_from(&mut kept.record), std::mem::take(&mut kept.skipped));
+    if let Some(source) = connection.source.clone().filter(|_| missed > 0) {
+        let topology = connection.topology;
+        report_skipped(core, topology, source, (topic, missed));
+    }
+    Some(record)
+}
+
+/// Counts the records that a queue of the host has replaced.
+pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[u8], records: u64) {
+    let Some(index) = core.topologies.subscriber(&publisher.channel).filter(|_| records > 0) else { return };
+    let Some((state, totals)) = core.topologies.get_mut(index).subscriber_accounts() else { return };
+    totals.skipped_records = totals.skipped_records.saturating_add(records);
+    core.stats.counters.published_skipped = core.stats.counters.published_skipped.saturating_add(records);
+    if state.channel.is_some() && core.host.state != HostState::Stopped {
+        report_skipped(core, index, Arc::new(publisher.clone()), (topic.into(), records));
+    }
+}
+
+/// Reports skipped records as a gap, if the channel is numbered and the host still wants their topic.
+fn report_skipped(core: &mut Core, topology: TopologyIx, source: Arc<PublisherInfo>, (topic, missed): Gap) {
+    let Some((state, totals)) = core.topologies.get_mut(topology).subscriber_accounts() else { return };
+    if state.channel.is_some() && state.filters.fit(&topic) {
+        totals.missed_records = totals.missed_records.saturating_add(missed);
+        core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
+        core.emit(HostEvent::Gap { source, topic, missed });
+    }
+}
+
 /// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.
 fn orphaned_run(table: &Table, index: ConnectionIx) -> Option<u64> {
     let &Connection { run, source: Some(_), topology, .. } = table.get(index)? else { return None };
@@ -224,6 +280,10 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
         .and_then(|it| core.rotation.first_held(it.source.as_ref().and(Some(it.account))?));
     if let Some((topic, records)) = held.map(|batch| (batch.look().head.to_vec(), batch.left().records)) {
         report_dropped(core, index, &topic, records);
+    }
+    let mut spares = Records::default();
+    while let Some(record) = take_latest(core, index, &mut spares) {
+        report_dropped(core, index, record.look().head, 1);
     }
     report_unread(core, index);
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());

@@ -12,7 +12,7 @@ use crate::state::Core;
 use crate::state::session_view::SessionId;
 use crate::state::sessions::{Link, Origin, Sessions};
 use crate::wire::session::{self, Codec, Frame, Kind, Packet};
-use crate::wire::{DeclineReason, Outcome};
+use crate::wire::{DeclineReason, HostState, Outcome};
 
 /// A session's requests go on beyond a full queue until they and their answers have cost so many bytes. Otherwise a host that
 /// keeps the queue full with pushes would never get them.
@@ -155,6 +155,20 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
         decline(core, key, sequence, reason);
     }
     forget(core, token);
+}
+
+/// Fails an open request if its listener drains. Returns whether it may be handled, and `None` if there is no such request.
+pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
+    let (key, sequence) = asked(&core.sessions, token).ok()?;
+    let state = core.sessions.origins.get(core.sessions.links.get(key)?.origin)?.state(core.host.state);
+    let is_refused = state.is_leaving() || state == HostState::Stopped;
+    if is_refused {
+        core.schedule.note_change();
+        core.stats.counters.work_refused += 1;
+        decline(core, key, sequence, DeclineReason::ShuttingDown);
+        forget(core, token);
+    }
+    Some(!is_refused)
 }
 
 /// Returns whether `input` begins with a request that must wait, because its answer would find no room. Only a listener's

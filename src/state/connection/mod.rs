@@ -1,6 +1,7 @@
 //! A physical connection: our end of it, its phase, and the records that wait for a slot. A connection is
 //! never reused after its end. This module knows no socket and no other connection.
 
+pub(crate) mod latest;
 pub(crate) mod listener;
 pub(crate) mod loopback;
 pub(crate) mod phase;
@@ -179,6 +180,8 @@ pub(crate) struct Connection {
     pub(crate) calls: Calls,
     /// The run of a numbered publisher, from its first envelope on.
     pub(crate) run: Option<u64>,
+    /// The records of a publisher whose subscriber keeps the latest, from the first on.
+    pub(crate) latest: Option<Box<latest::Latest>>,
     /// The address that an accepted connection comes from.
     pub(crate) remote: Option<IpAddr>,
     /// Whether its lane is an `ipc://` link.
@@ -257,6 +260,7 @@ impl Connection {
             remote: None,
             is_ipc: false,
             run: None,
+            latest: None,
             confirmed_close: None,
             notice: 0,
             last_call: None,
@@ -449,6 +453,11 @@ impl Connection {
     /// probe causes a grant on a completion lane, so its last records may be handled without one.
     pub(crate) fn may_have_unused_credit(&self) -> bool {
         self.window.is_reclaimable() || self.pair_lane == PairLane::Completion && self.window.is_grown()
+    }
+
+    /// Returns whether the newest record of a topic waits for the host.
+    pub(crate) fn has_latest(&self) -> bool {
+        self.latest.as_ref().is_some_and(|latest| !latest.is_empty())
     }
 
     /// Returns whether the connection has ended. Its last records may still be delivered.

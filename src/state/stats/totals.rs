@@ -35,6 +35,8 @@ pub(crate) struct Totals {
     pub(crate) unconfirmed: u64,
     /// Records of a numbered channel that never arrived.
     pub(crate) missed_records: u64,
+    /// Published records that a newer one has replaced here.
+    pub(crate) skipped_records: u64,
 }
 
 /// Counts by kind. Each kind has a name.
@@ -72,6 +74,7 @@ impl Totals {
             missed: 0,
             unconfirmed: 0,
             missed_records: 0,
+            skipped_records: 0,
             lost: Tally::of(LostReason::NAMES),
             failed: Tally::of(Failure::NAMES),
             tls_failed: TlsTally::default(),

@@ -24,6 +24,8 @@ pub(crate) struct Subscribing {
     pub(crate) filters: Filters,
     /// How many frames each connection queues.
     pub(crate) frames_max: u32,
+    /// Whether the host gets only the newest record of each topic.
+    pub(crate) keeps_latest: bool,
     /// The number that stands for the channel, if it is numbered.
     pub(crate) channel: Option<u32>,
     /// By ascending id.

@@ -2,6 +2,7 @@
 
 mod gaps;
 mod identity;
+mod latest;
 mod queues;
 mod wire;
 

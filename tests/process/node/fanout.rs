@@ -185,3 +185,12 @@ fn a_subscriber_frozen_during_a_flood_delays_no_other_and_loses_no_publisher() {
     goes_on(&mut asleep, 100);
     assert!(lost(&awake).is_empty() && lost(&asleep).is_empty());
 }
+
+#[test]
+fn a_subscriber_that_keeps_the_latest_skips_what_its_output_has_no_time_for() {
+    let flags = "--numbered --keep-latest --transport direct";
+    let (_publisher, endpoint) = Node::publisher(&format!("--publish t=1 --flood {flags}"));
+    let mut subscriber = Node::subscriber(&[&endpoint], &format!("--subscribe t {flags}"));
+    assert!(subscriber.next("gap")["missed"].as_u64() > Some(0));
+    assert_eq!(subscriber.next("published")["parts"], json!(["1"]));
+}

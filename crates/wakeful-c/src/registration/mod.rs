@@ -45,6 +45,8 @@ pub enum wakeful_flag {
     /// Client, mesh node: the calls of a key stay in order when it moves to another member. They meet
     /// `WAKEFUL_ERROR_WOULD_BLOCK` until the old owner has finished this host's calls by key, or is lost.
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
+    /// Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
+    WAKEFUL_FLAG_KEEP_LATEST = 2048,
 }
 
 /// A registration. A field or flag that its role does not take is an error.

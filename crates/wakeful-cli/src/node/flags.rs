@@ -177,6 +177,9 @@ pub struct PublisherFlags {
     /// Number the records, so that subscribers with --numbered see what they miss.
     #[arg(long)]
     pub numbered: bool,
+    /// Keep only the newest record of each topic for a slow subscriber. It needs the direct transport.
+    #[arg(long)]
+    pub keep_latest: bool,
     /// The publisher's name in the registry [default: publisher- and a random number].
     #[arg(long, requires = "registry")]
     pub rid: Option<Rid>,
@@ -207,6 +210,9 @@ pub struct SubscriberFlags {
     /// Print a `gap` line for missed records. The publishers need --numbered, too.
     #[arg(long)]
     pub numbered: bool,
+    /// Skip to the newest record of each topic when the output is slower than the publisher.
+    #[arg(long)]
+    pub keep_latest: bool,
     #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]

@@ -136,6 +136,9 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     if flags.numbered {
         publisher = publisher.numbered();
     }
+    if flags.keep_latest {
+        publisher = publisher.keep_latest();
+    }
     publisher = flags.door.allow.into_iter().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.broadcast(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
@@ -160,6 +163,9 @@ fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, Commo
     subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {
         subscriber = subscriber.numbered();
+    }
+    if flags.keep_latest {
+        subscriber = subscriber.keep_latest();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
     node.registry = Registry::start(&flags.registry, own, || Ok(Part::Subscriber(flags.channel.clone())))?;

@@ -1,0 +1,81 @@
+//! The newest record of each topic that one publisher has sent, until the host gets it.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::ClockTime;
+use crate::io::Inbound;
+
+/// The host gets the records although the socket has more, once the reading has taken so long.
+const READING_MAX: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default)]
+pub(crate) struct Topic {
+    pub(crate) record: Inbound,
+    /// How many records it has replaced.
+    pub(crate) skipped: u64,
+    is_waiting: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Latest {
+    /// A topic stays after its delivery, so that its next record needs no allocation.
+    topics: HashMap<Arc<[u8]>, Topic>,
+    /// The topics with a record, the longest wait first. A newer record keeps the place, so no topic starves.
+    waiting: VecDeque<Arc<[u8]>>,
+    topics_max: usize,
+    /// When the first record since the last delivery was read.
+    read_since: Option<ClockTime>,
+    /// Whether nothing is read until all records are delivered.
+    is_flushing: bool,
+}
+
+impl Latest {
+    pub(crate) fn new(topics_max: u32) -> Self {
+        Self {
+            topics: HashMap::new(),
+            waiting: VecDeque::new(),
+            topics_max: topics_max as usize,
+            read_since: None,
+            is_flushing: false,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Returns whether the records must go to the host before more is read.
+    pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
+        self.is_flushing |= self.waiting.len() >= self.topics_max
+            || self.read_since.is_some_and(|since| now.since(since) >= READING_MAX);
+        self.is_flushing
+    }
+
+    /// Notes so many `records` of a topic. Returns the place for the last of them, and how many records that replaces.
+    pub(crate) fn add(&mut self, name: &[u8], records: u32, now: ClockTime) -> (&mut Inbound, u64) {
+        self.read_since.get_or_insert(now);
+        let name = self.topics.get_key_value(name).map_or_else(|| name.into(), |(known, _)| known.clone());
+        if self.topics.len() > 2 * self.topics_max {
+            self.topics.retain(|_, topic| topic.is_waiting);
+        }
+        let topic = self.topics.entry(name.clone()).or_default();
+        let was_waiting = std::mem::replace(&mut topic.is_waiting, true);
+        if !was_waiting {
+            self.waiting.push_back(name);
+        }
+        let skipped = u64::from(records) - u64::from(!was_waiting);
+        topic.skipped += skipped;
+        (&mut topic.record, skipped)
+    }
+
+    /// Takes the next topic off the list.
+    pub(crate) fn next(&mut self) -> Option<(Arc<[u8]>, &mut Topic)> {
+        let name = self.waiting.pop_front()?;
+        (self.read_since, self.is_flushing) = (None, self.is_flushing && !self.waiting.is_empty());
+        let topic = self.topics.get_mut(&name)?;
+        topic.is_waiting = false;
+        Some((name, topic))
+    }
+}

@@ -1,0 +1,154 @@
+//! Ends that keep only the newest record of each topic.
+
+use wakeful::{OwnedEvent, Registration, Transport};
+use wakeful_testkit::{Dice, Node, arrive, channel, ms, settle, transport, until};
+
+use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
+
+/// libzmq's thread reads what a publisher on the direct transport would have to queue.
+fn direct_pair(is_numbered: bool, keeps_latest: bool) -> (Node, Node) {
+    transport::pin(Transport::Direct);
+    let sink = if keeps_latest { subscriber(is_numbered).keep_latest() } else { subscriber(is_numbered) };
+    pair(publisher(is_numbered).keep_latest(), sink)
+}
+
+#[test]
+fn a_subscriber_skips_to_the_newest_record_of_each_topic_and_reports_the_others() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) = pair(publisher(is_numbered), subscriber(is_numbered).keep_latest());
+        (0..300).for_each(|number| publish(&mut source, ["t0", "t1"][number % 2], &number.to_string()));
+        publish_together(&mut source, [("t2", "a"), ("t2", "b"), ("t3", "c")]);
+        arrive();
+        let all = ["t0 missed 149", "t0=298", "t1 missed 149", "t1=299", "t2 missed 1", "t2=b", "t3=c"];
+        let lines: Vec<_> = all.into_iter().filter(|line| is_numbered || line.contains('=')).collect();
+        hear(&mut sink, &lines);
+        let counters = sink.engine.snapshot().counters;
+        assert_eq!(
+            (counters.published_skipped, counters.published_missed),
+            (299, 299 * u64::from(is_numbered))
+        );
+        let metrics = sink.engine.metrics().to_string();
+        assert!(
+            metrics.lines().any(|it| it.starts_with("wakeful_published_skipped") && it.ends_with(" 299"))
+        );
+        publish(&mut source, "t0", "next");
+        hear(&mut sink, &["t0=next"]);
+    }
+}
+
+#[test]
+fn with_more_topics_than_its_bound_a_subscriber_loses_none() {
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(8));
+    let lines: Vec<_> = (0..100).map(|number| format!("t{number}=x")).collect();
+    (0..100).for_each(|number| publish(&mut source, &format!("t{number}"), "x"));
+    hear(&mut sink, &lines.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_newest_records_come_before_the_loss_of_their_publisher_also_in_the_least_turns() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) = pair(publisher(is_numbered), subscriber(is_numbered).keep_latest());
+        (0..400).for_each(|number| publish(&mut source, &format!("t{}", number % 200), "x"));
+        drop(source);
+        arrive();
+        until(&mut [&mut sink], "the loss", |nodes| {
+            let _ = nodes[0].least_turn();
+            nodes[0].inbox.events.iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
+        });
+        let events = sink.events();
+        let before = events.iter().take_while(|event| !matches!(event, OwnedEvent::PublisherLost { .. }));
+        let records = before.filter(|event| matches!(event, OwnedEvent::Published { .. })).count() as u64;
+        let skipped = sink.engine.snapshot().counters.published_skipped;
+        assert!(records >= 200 && records + skipped == 400, "{records} {skipped}");
+    }
+}
+
+#[test]
+fn the_removal_of_a_numbered_subscriber_reports_the_records_that_it_still_keeps() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true).keep_latest());
+    (0..400).for_each(|number| publish(&mut source, &format!("t{}", number % 200), "x"));
+    arrive();
+    until(&mut [&mut sink], "a record", |nodes| !nodes[0].inbox.events.is_empty());
+    sink.engine.unregister(&Registration::Subscriber(channel())).unwrap();
+    settle(&mut [&mut sink]);
+    let records = story(&mut sink).iter().filter(|line| line.ends_with("=x")).count() as u64;
+    assert!(records < 200 && records + sink.engine.snapshot().counters.published_missed == 400, "{records}");
+}
+
+#[test]
+fn a_publisher_that_is_always_ahead_does_not_keep_its_records_from_the_host() {
+    let (mut source, mut sink) = direct_pair(false, true);
+    for _ in 0..4 {
+        publish_together(&mut source, (0..30_000).map(|_| ("t", "x")));
+        let _ = (source.turn(), sink.pass(ms(10)));
+    }
+    assert!(story(&mut sink).contains(&"t=x".into()));
+}
+
+#[test]
+fn a_publisher_keeps_one_record_of_each_topic_for_a_subscriber_that_stands_still() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) = direct_pair(is_numbered, false);
+        let (mut dice, mut last) = (Dice(3), [0; 5]);
+        for number in 1..=2_000_u32 {
+            let (topic, filler) = (dice.index(5), vec![7; 1 << dice.index(18)]);
+            last[topic] = number;
+            source
+                .engine
+                .publish(&channel(), &[b't', topic as u8], &[&number.to_be_bytes(), &filler])
+                .unwrap();
+            if number % 500 == 0 {
+                source.engine.send_beacon(&channel()).unwrap();
+            }
+        }
+        // One record may have begun to leave. Each beacon stays, and so do its counts.
+        let beacons = 4 * (1 + usize::from(is_numbered));
+        let queued = source.engine.snapshot().subscribers[0].queued;
+        assert!((beacons..=beacons + 6).contains(&queued), "{queued}");
+        let (mut seen, mut records) = ([0; 5], 0);
+        until(&mut [&mut sink, &mut source], "the last records", |nodes| {
+            for event in nodes[0].events() {
+                let OwnedEvent::Published { topic, parts, .. } = event else { continue };
+                let number = u32::from_be_bytes(parts[0][..].try_into().unwrap());
+                assert!(number > std::mem::replace(&mut seen[topic[1] as usize], number));
+                records += 1;
+            }
+            seen == last
+        });
+        let dropped = source.engine.snapshot().counters.published_dropped;
+        assert!(dropped > 1_000 && records + dropped == 2_000, "{records} {dropped}");
+        assert_eq!(sink.engine.snapshot().counters.published_missed, dropped * u64::from(is_numbered));
+    }
+}
+
+#[test]
+fn a_viewer_that_handles_a_sixth_of_a_cameras_frames_gets_the_newest() {
+    let (mut source, mut sink) = direct_pair(true, true);
+    let frame = vec![7; 2_700_000];
+    for number in 1..=36_u8 {
+        source.engine.publish(&channel(), b"t", &[&[number], &frame]).unwrap();
+        assert!(source.engine.snapshot().subscribers[0].queued <= 2);
+        if number % 6 == 0 {
+            settle(&mut [&mut sink, &mut source]);
+            let shown = sink.events().into_iter().filter_map(|event| match event {
+                OwnedEvent::Published { parts, .. } => Some(parts[0][0]),
+                _ => None,
+            });
+            assert_eq!(shown.max(), Some(number));
+        }
+    }
+}
+
+#[test]
+fn a_queue_of_the_host_can_report_what_it_skips() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) = pair(publisher(is_numbered), subscriber(is_numbered).keep_latest());
+        publish(&mut source, "t", "x");
+        until(&mut [&mut sink], "the record", |nodes| !nodes[0].inbox.events.is_empty());
+        let Some(OwnedEvent::Published { publisher, .. }) = sink.events().pop() else { panic!() };
+        assert!(publisher.keeps_latest());
+        sink.engine.note_skipped(&publisher, b"t", 3);
+        hear(&mut sink, if is_numbered { &["t missed 3"] } else { &[] });
+        assert_eq!(sink.engine.snapshot().counters.published_skipped, 3);
+    }
+}
