@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::flow::Delivery;
-use crate::name::{MeshName, Rid, TopologyName};
+use crate::name::{ChannelName, MeshName, Rid, TopologyName};
 use crate::registration::Registration;
 use crate::registration::mesh::Dialler;
 use crate::state::events::{Counters, Pressure, Whom};
@@ -313,6 +313,8 @@ pub struct MeshStatus {
     pub bound: Option<Lanes<BindEndpoint>>,
     /// The other known nodes.
     pub nodes: Vec<NodeStatus>,
+    /// The channels that this node serves.
+    pub channels: Vec<ChannelName>,
 }
 
 /// Another node of a mesh.

@@ -27,6 +27,7 @@ use crate::state::stats::traffic::Measured;
 use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::state::topology::{Topology, TopologyEnd};
+use crate::wire::AdmissionBody;
 use crate::wire::{HostState, PairLane};
 
 impl Snapshot {
@@ -76,12 +77,21 @@ impl Snapshot {
                 continue;
             };
             if filled == self.meshes.len() {
-                self.meshes.push(MeshStatus { mesh: mesh.clone(), bound: None, nodes: Vec::new() });
+                self.meshes.push(MeshStatus {
+                    mesh: mesh.clone(),
+                    bound: None,
+                    nodes: Vec::new(),
+                    channels: Vec::new(),
+                });
             }
             let status = &mut self.meshes[filled];
             filled += 1;
             status.mesh.clone_from(mesh);
             status.bound = node.listening.as_ref().map(|listening| listening.bound.clone());
+            status.channels.clear();
+            status.channels.extend(
+                topology.body.iter().flat_map(AdmissionBody::channels).map(|(channel, _)| channel.clone()),
+            );
             status.nodes.clear();
             let others = node.members.iter().filter(|(_, connection, _)| *connection != Some(node.loopback));
             for (rid, connection, descriptor) in others {

@@ -8,8 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
-use wakeful::{ChannelName, Endpoint, Engine, MeshName, NodeEndpoint, RegisterError, Waker};
+use wakeful::{
+    ChannelName, Endpoint, Engine, MeshName, NodeEndpoint, RegisterError, Registration, ResolveError, Waker,
+};
 
+use crate::name::Name;
 use crate::names::{Entry, Names};
 use crate::notice::Notice;
 
@@ -70,6 +73,16 @@ impl Follower {
         Self::start(engine.waker(), Dialler::Node(mesh), names)
     }
 
+    /// Follows what a client, a subscriber or a mesh node dials. Any other registration is `InvalidInput`.
+    pub fn of(engine: &Engine, end: &Registration, names: Names) -> io::Result<Self> {
+        match end.clone() {
+            Registration::Client(channel) => Self::client(engine, channel, names),
+            Registration::Subscriber(channel) => Self::subscriber(engine, channel, names),
+            Registration::MeshNode(mesh) => Self::mesh(engine, mesh, names),
+            end => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("a {end} dials nothing"))),
+        }
+    }
+
     /// Follows these names from now on. A name that is in both lists keeps its last answer, and so its connections. A
     /// new follower would retire them until it has its own answer. After an error the earlier names are still followed.
     pub fn set_names(&mut self, mut names: Names) -> io::Result<()> {
@@ -116,6 +129,12 @@ impl Follower {
             }
         }
         notices
+    }
+
+    /// Returns the names whose last look-up has failed, as of the last [`apply`](Self::apply).
+
+    pub fn unresolved(&self) -> impl Iterator<Item = (&Name, ResolveError)> {
+        self.names.entries.iter().filter_map(|entry| Some((&entry.name, entry.failure?)))
     }
 
     /// Puts the present addresses in the place of each answer that lacks one, unless a peer of that name is unreachable.

@@ -32,10 +32,10 @@ pub struct Names {
 /// A host name.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
-    name: Name,
+    pub(crate) name: Name,
     pub(crate) endpoints: Vec<Endpoint>,
     /// Why the last look-up has failed.
-    failure: Option<ResolveError>,
+    pub(crate) failure: Option<ResolveError>,
 }
 
 impl Names {

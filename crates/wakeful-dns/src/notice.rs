@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use wakeful::{Endpoint, RegisterError, ResolveError};
+use wakeful::{Endpoint, RegisterError, Registration, ResolveError};
 
 use crate::name::Name;
 
@@ -32,6 +32,16 @@ pub enum Notice {
 }
 
 impl Notice {
+    /// Writes the notice to `log`, with the target `wakeful::names`. As in the engine's lines, only `Debug` names a peer.
+    pub fn log(&self, end: &Registration) {
+        let (level, what) = match self {
+            Self::Resolved { .. } => (log::Level::Info, "a host name has resolved"),
+            Self::Unresolved { .. } => (log::Level::Warn, "a host name does not resolve"),
+            Self::Refused(_) => (log::Level::Warn, "the engine has refused the endpoints of a host name"),
+        };
+        log::log!(target: "wakeful::names", level, "{end}: {what}");
+        log::debug!(target: "wakeful::names", "{self}");
+    }
     /// Returns the name of the variant in lower case.
     pub fn name(&self) -> &'static str {
         match self {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Sleep;
-use wakeful::{Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
+use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
 use crate::clock;
 use crate::handle::{Handle, Shared};
@@ -103,13 +103,14 @@ impl Driver {
         if self.users.strong_count() == 0 && !self.is_lingering && !self.begin_linger() {
             return Poll::Ready(Ok(()));
         }
-        let report = self.turn();
+        let (report, own_due) = self.turn();
         report.polled().map_err(io::Error::other)?;
         if self.is_lingering && !self.state.lock().has_undelivered() {
             return Poll::Ready(Ok(()));
         }
         let mut is_due = false;
-        if let Some(due) = report.next.filter(|_| !report.work_left).map(|due| due.at) {
+        let due = report.next.map(|due| due.at).into_iter().chain(own_due).min();
+        if let Some(due) = due.filter(|_| !report.work_left) {
             // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
             if timer.is_elapsed() || due < self.armed {
                 self.armed = due;
@@ -125,14 +126,15 @@ impl Driver {
         Poll::Pending
     }
 
-    fn turn(&mut self) -> Report {
+    /// Also returns when the layer has timed work.
+    fn turn(&mut self) -> (Report, Option<Instant>) {
         // A handler that panics is not put back, so the stop does not call it again.
         let mut sessions = self.sessions.take();
         let has_handler = sessions.is_some();
         let mut turn = |State { engine, host }: &mut State| {
             let report = engine.turn(&mut with_sessions(host, &mut sessions));
             host.finish_turn(&report, engine);
-            report
+            (report, host.run_timers(engine))
         };
         let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
         self.sessions = sessions;
@@ -153,8 +155,12 @@ impl Driver {
 impl Drop for Driver {
     /// Stops the engine, which ends every future and stream. This also runs when the runtime drops the task.
     fn drop(&mut self) {
-        self.state.lend(|State { engine, host }| {
+        self.state.lend(|state| {
+            state.host.requests.all.iter_mut().for_each(|queue| queue.is_abandoned = true);
+            state.decline_abandoned(DeclineReason::ShuttingDown);
+            let State { engine, host } = state;
             host.is_driven = false;
+            host.causes.followers.clear();
             host.give_up_unread(engine);
             engine.stop(&mut with_sessions(host, &mut self.sessions));
             host.wake_lines();

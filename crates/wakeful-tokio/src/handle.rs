@@ -1,17 +1,24 @@
 //! The handle, and the futures of its calls.
 
 use std::collections::hash_map::Entry;
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
+use std::{fmt, io};
 
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
-use wakeful::{ChannelName, Engine, OwnedEvent, Receipt, RequestId, SendError, Target, Unfinished};
+use wakeful::{
+    ChannelName, Engine, OwnedEvent, Receipt, RegisterError, Registration, RequestId, SendError, Target,
+    Unfinished,
+};
 
+use wakeful_dns::{Follower, Names};
+
+use crate::causes::Cause;
+use crate::clock;
 use crate::error::RequestError;
 use crate::incoming::Incoming;
 use crate::lines::{Ticket, Wait};
@@ -112,7 +119,14 @@ impl Handle {
                 timer.set(Some(tokio::time::sleep(timeout)));
             }
             let is_over = timer.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(context).is_ready());
-            if is_over { Poll::Ready(Err(RequestError::NotSentInTime(error))) } else { Poll::Pending }
+            if !is_over {
+                return Poll::Pending;
+            }
+            if let SendError::RouteNotConnected(_) = error {
+                let State { engine, host } = &mut *self.lock();
+                host.causes.log(to, engine);
+            }
+            Poll::Ready(Err(RequestError::NotSentInTime(error)))
         });
         let request = accepted.await?;
         Reply { handle: self, request, has_ended: false }.await
@@ -170,7 +184,8 @@ impl Handle {
     /// Returns a stream of the requests to a channel, or to this engine's node of a mesh.
     ///
     /// Until the first stream is opened, requests wait in the queue. Those that find it full are declined as
-    /// `NotConfigured`. So are all requests once the last stream is dropped.
+    /// `NotConfigured`. So are all requests once the last stream is dropped. A request is
+    /// [checked again](Engine::check_request) when it leaves the queue.
     pub fn requests<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Request> {
         Incoming::open(self, queue_of(to.into()))
     }
@@ -185,7 +200,8 @@ impl Handle {
     }
 
     /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
-    /// the newest records, and [counts](Incoming::discarded) and logs the others.
+    /// the newest records, and [counts](Incoming::discarded) and logs the others. With
+    /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
         Incoming::open(self, queue_of(channel.into()))
     }
@@ -217,13 +233,72 @@ impl Handle {
         self.state().lend(|state| {
             // The call may remove a registration or change the host's state, of which no event tells.
             state.host.wake_lines();
-            call(&mut state.engine)
+            let result = call(&mut state.engine);
+            state.host.check_requests(&mut state.engine, false);
+            result
         })
+    }
+
+    /// Returns why a call to this target may find no peer: each host name that does not resolve, and each endpoint whose last
+    /// attempt or connection has failed. It takes a snapshot of the engine, so call it after an error, and not before each call.
+    pub fn causes<'t>(&self, to: impl Into<Target<'t>>) -> Vec<Cause> {
+        let State { engine, host } = &*self.lock();
+        host.causes.of(to.into(), engine)
+    }
+
+    /// Lets a client, a subscriber or a mesh node dial host names, in place of all its endpoints. Threads look them up every 5 s.
+    /// A second call replaces the names. [`Client::servers_later`](wakeful::Client::servers_later) registers a client without
+    /// endpoints.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if the engine has no such registration, or it dials nothing. The system's error if no thread can start.
+    pub fn follow(&self, end: &Registration, names: Names) -> io::Result<()> {
+        let State { engine, host } = &mut *self.lock();
+        if !engine.snapshot().topologies.iter().any(|it| it.registration == *end) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("this engine has no {end}")));
+        }
+        match host.causes.followers.entry(end.clone()) {
+            Entry::Occupied(known) => known.into_mut().set_names(names),
+            Entry::Vacant(place) => {
+                Follower::of(engine, end, names).map(|follower| _ = place.insert(follower))
+            }
+        }
+    }
+
+    /// Drains one server or mesh node for good, as [`Engine::drain_registration`] does, and then ends its streams of requests
+    /// and messages. The engine may still make calls, so a gateway can join the tasks of its front before it drains. Other tasks
+    /// must go on reading the streams. Dropping the future does not end the drain.
+    ///
+    /// Returns whether all messages were taken and all requests answered within `time`.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Engine::drain_registration`].
+    pub async fn drain_registration(
+        &self,
+        end: &Registration,
+        time: Duration,
+    ) -> Result<bool, RegisterError> {
+        {
+            let State { engine, host } = &mut *self.lock();
+            engine.drain_registration(end, clock::now() + time.min(DRAIN_TIME_MAX))?;
+            host.feeds.ending.retain(|(other, _)| other != end);
+            host.feeds.ending.push((end.clone(), None));
+            host.feeds.watch();
+            host.check_requests(engine, true);
+        }
+        let result =
+            |State { host, .. }: &mut State| match host.feeds.ending.iter().find(|(other, _)| other == end) {
+                Some((_, None)) if host.stopped.is_none() => Err(SendError::WouldBlock),
+                found => Ok(found.is_some_and(|(_, result)| *result == Some(true))),
+            };
+        Ok(self.until(Wait::State, result).await == Ok(true))
     }
 
     /// Finishes the accepted work and stops the engine, as [`Engine::drain`] does. Returns when the engine has stopped,
     /// its sockets are closed, and the streams have taken all messages and published records; or when `time` is over.
-    /// So other tasks must go on reading the streams.
+    /// So other tasks must go on reading those streams. Requests that no task has taken are declined as `ShuttingDown`.
     ///
     /// Calls that still wait for room fail as `ShuttingDown`. Dropping the future does not end the drain.
     pub async fn drain(&self, time: Duration) -> Drained {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use tokio::task::coop;
-use wakeful::{DeclineReason, OwnedEvent};
+use wakeful::{DeclineReason, Engine, OwnedEvent};
 
 use crate::handle::Handle;
 use crate::queue::{Bounds, Entry, Queue, Queues};
@@ -18,8 +18,10 @@ use crate::state::{Dispatcher, State};
 pub(crate) trait Record: Sized {
     fn queues(host: &mut Dispatcher) -> &mut Queues<Self>;
 
-    /// Completes a record that leaves its queue.
-    fn finish(&mut self, _: &Handle) {}
+    /// Completes a record that leaves its queue. Returns whether the stream yields it.
+    fn finish(_: &mut Entry<Self>, _: &mut Engine, _: &Handle) -> bool {
+        true
+    }
 }
 
 impl Record for Request {
@@ -27,8 +29,10 @@ impl Record for Request {
         &mut host.requests
     }
 
-    fn finish(&mut self, handle: &Handle) {
-        self.responder.handle = Some(handle.clone());
+    fn finish(entry: &mut Entry<Self>, engine: &mut Engine, handle: &Handle) -> bool {
+        let responder = &mut entry.record.responder;
+        responder.handle = responder.check(engine).then(|| handle.clone());
+        responder.handle.is_some()
     }
 }
 
@@ -36,11 +40,24 @@ impl Record for Message {
     fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
         &mut host.messages
     }
+
+    #[inline]
+    fn finish(entry: &mut Entry<Self>, engine: &mut Engine, _: &Handle) -> bool {
+        entry.confirmation.take().into_iter().for_each(|message| engine.confirm(message));
+        true
+    }
 }
 
 impl Record for Published {
     fn queues(host: &mut Dispatcher) -> &mut Queues<Self> {
         &mut host.published
+    }
+
+    fn finish(Entry { record, skipped, .. }: &mut Entry<Self>, engine: &mut Engine, _: &Handle) -> bool {
+        if *skipped > 0 {
+            engine.note_skipped(&record.publisher, record.topic(), *skipped);
+        }
+        true
     }
 }
 
@@ -50,15 +67,16 @@ impl Record for OwnedEvent {
     }
 }
 
-/// A stream of requests, messages, published records or events. It ends when the engine has stopped and its queue is
-/// empty. Like a [`Handle`], it keeps the engine running.
+/// A stream of requests, messages, published records or events. It ends when its queue is empty, and the engine has
+/// stopped or [its registration has drained](Handle::drain_registration).
+/// Like a [`Handle`], it keeps the engine running.
 ///
 /// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
 pub struct Incoming<T> {
     handle: Handle,
     // These stand for `T: Record`, which a public type cannot name.
     queues: fn(&mut Dispatcher) -> &mut Queues<T>,
-    finish: fn(&mut T, &Handle),
+    finish: fn(&mut Entry<T>, &mut Engine, &Handle) -> bool,
     close: fn(&mut State, usize, usize),
     queue: usize,
     /// This stream's key among those of its queue.
@@ -73,6 +91,11 @@ impl<T> Incoming<T> {
         let State { engine, host } = &mut *handle.lock();
         let queue = find(T::queues(host));
         let key = T::queues(host).all[queue].add_stream();
+        if !host.feeds.ending.is_empty() || T::queues(host).all[queue].is_ended {
+            T::queues(host).all[queue].is_ended = false;
+            host.end_streams(engine);
+        }
+        host.feeds.watch();
         host.resume_after_change(engine);
         Self { handle: handle.clone(), queues: T::queues, finish: T::finish, close: close::<T>, queue, key }
     }
@@ -118,21 +141,22 @@ impl<T> Incoming<T> {
         let budget = ready!(coop::poll_proceed(context));
         let mut state = self.handle.lock();
         let is_stopped = state.host.stopped.is_some();
-        let queue = self.queue(&mut state.host);
-        let Some(Entry { mut record, confirmation, .. }) = queue.pop() else {
-            if is_stopped {
-                return Poll::Ready(None);
+        loop {
+            let queue = self.queue(&mut state.host);
+            let Some(mut entry) = queue.pop() else {
+                if is_stopped || queue.is_ended {
+                    return Poll::Ready(None);
+                }
+                queue.streams[self.key] = Some(context.waker().clone());
+                return Poll::Pending;
+            };
+            let is_yielded = (self.finish)(&mut entry, &mut state.engine, &self.handle);
+            note_room(&mut state);
+            if is_yielded {
+                state.host.pace.charge(&budget, context);
+                return Poll::Ready(Some(entry.record));
             }
-            queue.streams[self.key] = Some(context.waker().clone());
-            return Poll::Pending;
-        };
-        if let Some(message) = confirmation {
-            state.engine.confirm(message);
         }
-        note_room(&mut state);
-        (self.finish)(&mut record, &self.handle);
-        state.host.pace.charge(&budget, context);
-        Poll::Ready(Some(record))
     }
 }
 

@@ -33,11 +33,14 @@
 #![deny(missing_docs, unreachable_pub)]
 
 mod answers;
+mod causes;
 mod clock;
 mod driver;
 mod error;
+mod feeds;
 mod handle;
 mod incoming;
+mod latest;
 mod lines;
 mod lock;
 mod pace;
@@ -47,6 +50,7 @@ mod queue;
 mod records;
 mod state;
 
+pub use causes::Cause;
 pub use driver::{spawn, spawn_with_sessions};
 pub use error::RequestError;
 pub use handle::{Drained, Handle};
@@ -54,6 +58,7 @@ pub use incoming::Incoming;
 pub use parts::OwnedParts;
 pub use queue::Address;
 pub use records::{Message, Published, Request, Responder};
+pub use wakeful_dns::{Name, Names};
 
 #[cfg(doctest)]
 #[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]

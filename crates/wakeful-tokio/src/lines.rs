@@ -1,14 +1,24 @@
 //! The calls that wait for a ready peer or for room. Each destination has its own line, first come, first served. A
 //! waiting call keeps its own bytes, and only the first of a line is woken to try again.
+//!
+//! A future may be woken and not polled, as in a `select!` whose other arm is busy. It then loses its place until its next poll.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::RangeInclusive;
 use std::task::Waker;
+use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
 use wakeful::{NoRoute, SendError, Target};
 
+use crate::clock;
 use crate::queue::Wakeups;
+
+/// A woken future must be polled within so many looks, which lie at least this far apart. Time alone would not do: after a
+/// thread was blocked, each task must get to run first.
+const PATIENCE: (u8, Duration) = (3, Duration::from_millis(10));
 
 /// The engine's queues have separate room for records up to this size, so those do not wait behind larger ones.
 const SMALL_BYTES_MAX: usize = 4096;
@@ -42,10 +52,26 @@ pub(crate) struct Ticket {
     number: u64,
 }
 
-#[derive(Default)]
+struct Waiter {
+    waker: Waker,
+    /// What keeps it waiting.
+    error: SendError,
+    /// For how many looks it was woken and not polled.
+    woken: Option<u8>,
+}
+
+impl Waiter {
+    fn wake(&mut self, wakeups: &mut Wakeups) {
+        self.woken.get_or_insert(0);
+        wakeups.push(self.waker.clone());
+    }
+}
+
 pub(crate) struct Lines {
-    /// Each future with the error that keeps it waiting.
-    waiting: BTreeMap<Ticket, (Waker, SendError)>,
+    waiting: BTreeMap<Ticket, Waiter>,
+    /// When to look for futures that are not polled.
+    pub(crate) due_at: Option<Instant>,
+    driver: wakeful::Waker,
     issued: u64,
     /// A line is known by a hash, so that it needs no copy of its target. The key is secret, so nobody can aim at the
     /// line of another.
@@ -53,6 +79,9 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
+    pub(crate) fn new(driver: wakeful::Waker) -> Self {
+        Self { waiting: BTreeMap::new(), due_at: None, driver, issued: 0, hasher: RandomState::new() }
+    }
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -79,29 +108,68 @@ impl Lines {
 
     /// Returns what the first of the line waits for, unless this ticket is the first.
     pub(crate) fn ahead_of(&self, ticket: Ticket) -> Option<SendError> {
-        self.waiting.range(Ticket { number: 0, ..ticket }..ticket).next().map(|(_, (_, error))| *error)
+        self.waiting.range(Ticket { number: 0, ..ticket }..ticket).next().map(|(_, first)| first.error)
     }
 
     pub(crate) fn wait(&mut self, ticket: Ticket, waker: &Waker, error: SendError) {
-        self.waiting.insert(ticket, (waker.clone(), error));
+        self.waiting.insert(ticket, Waiter { waker: waker.clone(), error, woken: None });
+        self.watch(ticket.line);
     }
 
     /// Gives up a place. If it was the first, the next one may try.
     pub(crate) fn leave(&mut self, ticket: Ticket, wakeups: &mut Wakeups) {
         if self.waiting.remove(&ticket).is_some() && self.ahead_of(ticket).is_none() {
-            let next = self.waiting.range(ticket..=Ticket { number: u64::MAX, ..ticket }).next();
-            wakeups.extend(next.map(|(_, (waker, _))| waker.clone()));
+            self.waiting.range_mut(places(ticket.line)).take(1).for_each(|(_, next)| next.wake(wakeups));
+            self.watch(ticket.line);
         }
     }
 
     /// Wakes the first of each line whose error may be over.
-    pub(crate) fn wake(&self, wakeups: &mut Wakeups, may_be_over: impl Fn(SendError) -> bool) {
-        let mut first = self.waiting.first_key_value();
-        while let Some((ticket, (waker, error))) = first {
-            if may_be_over(*error) {
-                wakeups.push(waker.clone());
+    pub(crate) fn wake(&mut self, wakeups: &mut Wakeups, may_be_over: impl Fn(SendError) -> bool) {
+        let mut after = Unbounded;
+        while let Some((&Ticket { line, .. }, first)) = self.waiting.range_mut((after, Unbounded)).next() {
+            if may_be_over(first.error) {
+                first.wake(wakeups);
+                self.watch(line);
             }
-            first = self.waiting.range((Excluded(Ticket { number: u64::MAX, ..*ticket }), Unbounded)).next();
+            after = Excluded(*places(line).end());
         }
     }
+
+    /// Makes a look due if the first of a line is woken, and holds up another.
+    fn watch(&mut self, line: u64) {
+        if self.due_at.is_none() && self.holds_up(line) {
+            self.due_at = Some(clock::now() + PATIENCE.1);
+            self.driver.wake();
+        }
+    }
+
+    fn holds_up(&self, line: u64) -> bool {
+        let mut waiters = self.waiting.range(places(line));
+        waiters.next().is_some_and(|(_, first)| first.woken.is_some()) && waiters.next().is_some()
+    }
+
+    /// Takes a look. Behind a forgotten future all are woken, so that other forgotten ones lose their places together.
+    pub(crate) fn drop_forgotten(&mut self, wakeups: &mut Wakeups) {
+        let (mut broken, mut woken) = (None, SmallVec::<[u64; 8]>::new());
+        self.waiting.retain(|&Ticket { line, .. }, waiter| {
+            waiter.woken = waiter.woken.map(|looks| looks + 1);
+            if waiter.woken >= Some(PATIENCE.0) {
+                broken = Some(line);
+                return false;
+            }
+            if broken == Some(line) {
+                waiter.wake(wakeups);
+            }
+            if waiter.woken.is_some() && woken.last() != Some(&line) {
+                woken.push(line);
+            }
+            true
+        });
+        self.due_at = woken.into_iter().any(|line| self.holds_up(line)).then(|| clock::now() + PATIENCE.1);
+    }
+}
+
+fn places(line: u64) -> RangeInclusive<Ticket> {
+    Ticket { line, number: 0 }..=Ticket { line, number: u64::MAX }
 }

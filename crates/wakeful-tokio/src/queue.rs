@@ -9,6 +9,10 @@ use smallvec::SmallVec;
 use wakeful::{ChannelName, Confirmation, ConnectionId, MeshName, Outbox, Peer, TopologyName};
 
 use crate::clock;
+use crate::latest::Latest;
+
+/// The log names a queue from which nothing was taken between so many looks.
+const IDLE_LOOKS_MAX: u8 = 3;
 
 /// The tasks to wake when the lock is free again.
 pub(crate) type Wakeups = SmallVec<[Waker; 8]>;
@@ -63,18 +67,27 @@ pub(crate) struct Entry<T> {
     pub(crate) record: T,
     pub(crate) bytes: usize,
     pub(crate) confirmation: Option<Confirmation>,
+    /// How many published records it has replaced.
+    pub(crate) skipped: u64,
 }
 
 impl<T> Entry<T> {
     pub(crate) fn new(record: T, bytes: usize) -> Self {
-        Self { record, bytes, confirmation: None }
+        Self { record, bytes, confirmation: None, skipped: 0 }
     }
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Queue<T> {
+    /// Its channel, or its mesh if it `is_node`.
+    pub(crate) name: Box<str>,
+    pub(crate) is_node: bool,
     /// What the queue holds, for the log. `None` if a program need not take it.
-    label: Option<String>,
+    pub(crate) label: Option<String>,
     records: VecDeque<Entry<T>>,
+    /// How many records have left, which is the number of the first.
+    pub(crate) popped: u64,
+    pub(crate) latest: Latest,
     bytes: usize,
     /// How many records have a confirmation.
     unconfirmed: usize,
@@ -85,6 +98,13 @@ pub(crate) struct Queue<T> {
     pub(crate) streams: Slab<Option<Waker>>,
     /// Whether no stream is expected any more.
     pub(crate) is_abandoned: bool,
+    /// Whether its streams end when it is empty, although the engine runs.
+    pub(crate) is_ended: bool,
+    /// Whether it has had a stream, and whether a look has checked that something fills it.
+    has_had_stream: bool,
+    is_checked: bool,
+    /// `popped` at the last look, and for how many looks records have waited since that changed.
+    looked: (u64, u8),
     has_warned: bool,
     pub(crate) discarded: u64,
 }
@@ -121,9 +141,36 @@ impl<T> Queue<T> {
         }
     }
 
+    /// Says once that nobody takes the records. Returns whether a later look could find that.
+    pub(crate) fn look(&mut self, is_explained: bool) -> bool {
+        let (is_waiting, (popped, looks)) = (!self.records.is_empty(), self.looked);
+        self.looked =
+            (self.popped, if is_waiting && popped == self.popped { looks.saturating_add(1) } else { 0 });
+        if let Some(label) =
+            self.label.as_ref().filter(|_| self.looked.1 >= IDLE_LOOKS_MAX && !self.has_warned)
+        {
+            self.has_warned = true;
+            if !self.streams.is_empty() {
+                log::warn!(
+                    "{label} wait, because their stream is not read: read it in a task of its own, or drop it"
+                );
+            } else if !is_explained {
+                log::warn!("{label} wait, because they have no stream: open one through the `Handle`");
+            }
+        }
+        is_waiting && !self.has_warned
+    }
+
+    pub(crate) fn end_if(&mut self, is_ended: Option<bool>, wakeups: &mut Wakeups) {
+        self.is_ended = is_ended.unwrap_or(self.is_ended);
+        if self.is_ended {
+            self.wake(wakeups);
+        }
+    }
+
     /// Returns the key of a new stream.
     pub(crate) fn add_stream(&mut self) -> usize {
-        (self.is_abandoned, self.unread_since) = (false, None);
+        (self.is_abandoned, self.unread_since, self.has_had_stream) = (false, None, true);
         self.streams.insert(None)
     }
 
@@ -140,9 +187,37 @@ impl<T> Queue<T> {
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<Entry<T>> {
         let entry = self.records.pop_front()?;
+        self.popped += 1;
         self.bytes -= entry.bytes;
         self.unconfirmed -= usize::from(entry.confirmation.is_some());
         Some(entry)
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Option<&T> {
+        self.records.get(usize::try_from(number.checked_sub(self.popped)?).ok()?).map(|entry| &entry.record)
+    }
+
+    /// Puts a record in the place of the one with this number.
+    pub(crate) fn replace(&mut self, number: u64, new: Entry<T>, outbox: &mut Outbox<'_>) {
+        let old = &mut self.records[(number - self.popped) as usize];
+        let (before, bytes) = (old.bytes, new.bytes);
+        *old = Entry { skipped: old.skipped + 1, ..new };
+        self.bytes = self.bytes - before + bytes;
+        self.make_room(
+            Bounds { records: usize::MAX, bytes: self.bounds.bytes.saturating_add(bytes) },
+            outbox,
+        );
+    }
+
+    /// Keeps the records that `is_kept` accepts. Unless it `is_thorough`, it ends at the first of those.
+    pub(crate) fn retain(&mut self, is_thorough: bool, mut is_kept: impl FnMut(&mut T) -> bool) {
+        if is_thorough {
+            self.records.retain_mut(|entry| is_kept(&mut entry.record));
+            self.bytes = self.records.iter().map(|entry| entry.bytes).sum();
+        }
+        while !is_thorough && self.records.front_mut().is_some_and(|entry| !is_kept(&mut entry.record)) {
+            self.pop();
+        }
     }
 
     /// Returns since when senders wait for confirmations that no stream will bring about.
@@ -164,8 +239,11 @@ impl<T> Queue<T> {
             if let Some(message) = entry.confirmation {
                 outbox.confirm_discarded(message);
             }
-            self.discarded += 1;
-            if let Some(label) = self.label.as_ref().filter(|_| self.discarded.is_power_of_two()) {
+            let before = self.discarded;
+            self.discarded += 1 + entry.skipped;
+            if let Some(label) =
+                self.label.as_ref().filter(|_| before.checked_ilog2() < self.discarded.checked_ilog2())
+            {
                 let why =
                     if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
                 log::warn!("{label} are discarded, because {why}: {} so far", self.discarded);
@@ -211,14 +289,22 @@ impl<T> Queues<T> {
         }
         names.insert(name.into(), self.all.len());
         self.all.push(Queue {
+            name: name.into(),
+            is_node,
             label: self.kind.map(|kind| format!("{kind} of {name:?}")),
             records: VecDeque::new(),
+            popped: 0,
+            latest: Latest::default(),
             bytes: 0,
             unconfirmed: 0,
             unread_since: None,
             bounds: self.bounds,
             streams: Slab::new(),
             is_abandoned: false,
+            is_ended: false,
+            has_had_stream: false,
+            is_checked: false,
+            looked: (0, 0),
             has_warned: false,
             discarded: 0,
         });
@@ -244,6 +330,17 @@ impl<T> Queues<T> {
 
     pub(crate) fn has_stream(&self, channel: &str) -> bool {
         self.channels.get(channel).is_some_and(|index| !self.all[*index].streams.is_empty())
+    }
+
+    pub(crate) fn has_new_stream(&self) -> bool {
+        self.all.iter().any(|queue| queue.has_had_stream && !queue.is_checked)
+    }
+
+    /// Returns the queues whose first stream has come since the last call, and still is open.
+    pub(crate) fn take_new_streams(&mut self) -> impl Iterator<Item = &Queue<T>> {
+        self.all.iter_mut().filter(|queue| queue.has_had_stream).filter_map(|queue| {
+            (!std::mem::replace(&mut queue.is_checked, true) && !queue.streams.is_empty()).then_some(&*queue)
+        })
     }
 
     pub(crate) fn discarded(&self) -> u64 {

@@ -1,6 +1,8 @@
 //! What the streams yield: requests, messages and published records.
 
-use wakeful::{ConnectionId, DeclineReason, Peer, PublisherInfo, ReplyToken, RequestStatus, SendError};
+use wakeful::{
+    ConnectionId, DeclineReason, Engine, Peer, PublisherInfo, ReplyToken, RequestStatus, SendError,
+};
 
 use crate::handle::Handle;
 use crate::parts::OwnedParts;
@@ -79,6 +81,13 @@ impl Responder {
     /// Returns the time left, and whether the caller has cancelled. Returns `None` after the end of its connection.
     pub fn status(&self) -> Option<RequestStatus> {
         self.handle.as_ref()?.lock().engine.request_status(self.token.as_ref()?)
+    }
+
+    /// Returns whether a request in its queue may still be handled. Otherwise the engine has declined it.
+    #[inline]
+    pub(crate) fn check(&mut self, engine: &mut Engine) -> bool {
+        self.token = self.token.take().and_then(|token| engine.check_request(token));
+        self.token.is_some()
     }
 
     fn answer(&mut self, answer: Result<&[&[u8]], DeclineReason>) -> Result<(), SendError> {

@@ -2,17 +2,19 @@
 
 use std::mem;
 use std::task::Waker;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
 use wakeful::{
-    Completion, ConnectionStatus, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, Report,
-    RequestId, SendError, SessionEvent, StateError, Unfinished,
+    Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, Registration, Report,
+    RequestId, SendError, SessionEvent, Snapshot, StateError, Unfinished,
 };
 
 use crate::answers::Answers;
+use crate::causes::Causes;
 use crate::clock;
 use crate::error::RequestError;
+use crate::feeds::Feeds;
 use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::parts::OwnedParts;
@@ -20,7 +22,6 @@ use crate::pauses::{Pauses, Place};
 use crate::queue::{Bounds, Entry, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
-/// Requests in a queue are beyond the engine's defences against overload, so this one is short.
 const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
 const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
 /// Nothing slows the source of published records and events, so their queues must hold a whole burst.
@@ -44,12 +45,14 @@ pub(crate) enum Call {
 
 /// What the present turn has brought for the calls that wait.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct News {
     records: u32,
     has_ended_request: bool,
     /// Room has come, or a peer has changed.
     has_change: bool,
     has_departure: bool,
+    has_drained: bool,
 }
 
 pub(crate) struct Dispatcher {
@@ -60,6 +63,8 @@ pub(crate) struct Dispatcher {
     /// The engine chooses the keys, so a fast hash is safe.
     pub(crate) calls: FxHashMap<RequestId, Call>,
     pub(crate) answers: Answers,
+    pub(crate) causes: Causes,
+    pub(crate) feeds: Feeds,
     pub(crate) lines: Lines,
     pub(crate) pace: Pace,
     pub(crate) pauses: Pauses,
@@ -86,7 +91,9 @@ impl State {
             events: Queues::new(None, BURSTS),
             calls: FxHashMap::default(),
             answers: Answers::default(),
-            lines: Lines::default(),
+            causes: Causes::default(),
+            feeds: Feeds::new(engine.waker()),
+            lines: Lines::new(engine.waker()),
             pace: Pace::new(),
             pauses: Pauses::default(),
             wakeups: Wakeups::new(),
@@ -100,7 +107,7 @@ impl State {
         Self { engine, host }
     }
 
-    /// Begins a drain, and declines the requests that have no stream.
+    /// Begins a drain, and declines the requests that no task has taken.
     pub(crate) fn drain(&mut self, mut time: Duration) {
         // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
         while self.engine.drain(clock::now() + time) == Err(StateError::DeadlinePassed) {
@@ -108,19 +115,26 @@ impl State {
         }
         self.host.is_draining = true;
         self.host.wake_lines();
-        for queue in &mut self.host.requests.all {
-            queue.is_abandoned = queue.streams.is_empty();
-        }
-        self.decline_abandoned(DeclineReason::ShuttingDown);
+        self.host.check_requests(&mut self.engine, true);
         self.host.resume_after_change(&mut self.engine);
     }
 
-    /// Returns whether a stop now could lose an answer or a message that a call has accepted.
+    /// Returns whether a stop now could lose a record that a call has accepted. Subscribers and sessions confirm nothing, so
+    /// only the end of a drain shows that they have all.
     pub(crate) fn has_undelivered(&self) -> bool {
-        let waits =
-            |it: &ConnectionStatus| it.flow.queued > 0 || (it.has_flow_control && it.delivery.pending > 0);
-        self.host.stopped.is_none()
-            && (!self.host.answers.is_empty() || self.engine.snapshot().connections.iter().any(waits))
+        if self.host.stopped.is_some() {
+            return false;
+        }
+        let Snapshot { connections, topologies, session_groups, .. } = self.engine.snapshot();
+        !self.host.answers.is_empty()
+            || connections
+                .iter()
+                .any(|it| it.flow.queued > 0 || (it.has_flow_control && it.delivery.pending > 0))
+            || topologies.iter().any(|it| {
+                matches!(it.registration, Registration::Publisher(_))
+                    && (it.ready > 0 || self.host.is_draining)
+            })
+            || session_groups.iter().any(|it| it.open > 0 && it.sent.records > 0)
     }
 
     /// Declines the requests in the abandoned queues.
@@ -136,9 +150,44 @@ impl State {
 }
 
 impl Dispatcher {
+    /// Lets the engine decline the queued requests that it would no longer take. Unless this `is_thorough`, it ends at the
+    /// first of each queue that may stay.
+    pub(crate) fn check_requests(&mut self, engine: &mut Engine, is_thorough: bool) {
+        for queue in &mut self.requests.all {
+            queue.retain(is_thorough, |request| request.responder.check(engine));
+        }
+        self.resume_after_take(engine);
+    }
+
+    /// Does the layer's timed work. Returns when there is more.
+    pub(crate) fn run_timers(&mut self, engine: &mut Engine) -> Option<Instant> {
+        let due_at = |host: &Self| host.lines.due_at.into_iter().chain(host.feeds.due_at).min();
+        let (at, now) = (due_at(self)?, clock::now());
+        if at > now {
+            return Some(at);
+        }
+        if self.lines.due_at.is_some_and(|at| at <= now) {
+            self.lines.drop_forgotten(&mut self.wakeups);
+        }
+        if self.feeds.due_at.is_some_and(|at| at <= now) {
+            self.look_at_queues(engine);
+            self.check_requests(engine, false);
+        }
+        due_at(self)
+    }
+
     /// Wakes the waiting calls for which the turn may have changed something.
     pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
-        let News { records, has_ended_request, has_change, has_departure } = mem::take(&mut self.news);
+        let News { records, has_ended_request, has_change, has_departure, has_drained } =
+            mem::take(&mut self.news);
+        self.causes.follow_names(engine);
+        // A handler of sessions may have begun the drain.
+        if has_drained || report.unfinished.is_some() {
+            self.check_requests(engine, true);
+        }
+        if has_drained {
+            self.end_streams(engine);
+        }
         if self.may_have_unread {
             self.give_up_unread(engine);
         }
@@ -250,6 +299,7 @@ impl Host for Dispatcher {
                     Entry::new(Request { peer: peer.clone(), parts, responder }, bytes),
                     &mut self.wakeups,
                 );
+                self.feeds.watch();
                 self.pause_if_full(Place::Requests(index), peer, outbox);
             }
             Event::Message { peer, channel, parts } => {
@@ -262,21 +312,24 @@ impl Host for Dispatcher {
                 }
                 let (bytes, confirmation) = (parts.size(), outbox.defer_confirmation(peer.connection()));
                 queue.push(
-                    Entry { record: Message { peer: peer.clone(), parts }, bytes, confirmation },
+                    Entry { record: Message { peer: peer.clone(), parts }, bytes, confirmation, skipped: 0 },
                     &mut self.wakeups,
                 );
+                self.feeds.watch();
                 self.pause_if_full(Place::Messages(index), peer, outbox);
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;
                 let queue = self.published.named(publisher.channel().as_str(), false);
-                queue.make_room(queue.bounds, outbox);
                 let parts = OwnedParts::copy(topic, parts.iter());
                 let bytes = parts.size();
-                queue.push(
-                    Entry::new(Published { publisher: publisher.clone(), parts }, bytes),
-                    &mut self.wakeups,
-                );
+                let entry = Entry::new(Published { publisher: publisher.clone(), parts }, bytes);
+                if publisher.keeps_latest() {
+                    queue.push_latest(entry, outbox, &mut self.wakeups);
+                } else {
+                    queue.make_room(queue.bounds, outbox);
+                    queue.push(entry, &mut self.wakeups);
+                }
             }
             Event::Completed { request, outcome } => {
                 self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
@@ -302,6 +355,11 @@ impl Host for Dispatcher {
                         self.pauses.note_lost(peer);
                         self.unconfirmed += peer.delivery().map_or(0, Delivery::unconfirmed);
                         self.answers.resume(outbox, peer.connection());
+                    }
+                    Event::Drained { registration, is_complete, .. } => {
+                        self.news.has_drained = true;
+                        let own = self.feeds.ending.iter_mut().filter(|(end, _)| end == registration);
+                        own.for_each(|(_, result)| *result = Some(is_complete));
                     }
                     Event::Stopped { unfinished } => self.stop(unfinished),
                     _ => {}

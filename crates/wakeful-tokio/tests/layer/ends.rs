@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    Config, DeclineReason, Endpoint, EngineBuilder, Lanes, LostReason, MeshName, MeshNode, OwnedEvent,
-    SendError, Transport, Unanswered, Weight,
+    Config, DeclineReason, Endpoint, EngineBuilder, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent,
+    Publisher, Registration, SendError, Subscriber, Transport, Unanswered, Weight,
 };
 use wakeful_tokio::{Drained, RequestError};
 
@@ -44,12 +44,15 @@ fn a_drain_without_time_counts_what_is_left() {
         let (server, client, work) = pair(transport);
         let (mut requests, mut messages) = (server.requests(&work), server.messages(&work));
         client.send(&work, &[b"queued"]).await.unwrap();
-        let mut call = pin!(client.request(&work, &[b"open"], LONG));
-        assert!(poll_once(call.as_mut()).await.is_pending());
+        let mut taken = pin!(client.request(&work, &[b"taken"], LONG));
+        let mut call = pin!(client.request(&work, &[b"waits"], LONG));
+        assert!(poll_once(taken.as_mut()).await.is_pending() && poll_once(call.as_mut()).await.is_pending());
+        let _open = requests.recv().await.unwrap();
         until(|| requests.queued() == 1).await;
         let drained = server.drain(Duration::ZERO).await;
         assert_eq!((drained.unfinished.replies, drained.queued), (1, 1));
-        assert_eq!(call.await, Err(RequestError::Unanswered(Unanswered::RouteLost)));
+        assert_eq!(taken.await, Err(RequestError::Unanswered(Unanswered::RouteLost)));
+        assert_eq!(call.await, Err(RequestError::Declined(DeclineReason::ShuttingDown)));
         assert!(requests.recv().await.is_none());
         assert_eq!(&messages.recv().await.unwrap().parts[0], b"queued");
 
@@ -262,5 +265,97 @@ fn a_drain_counts_the_records_that_never_reach_a_queue() {
             .await;
         let drained = server.drain(Duration::ZERO).await;
         assert_eq!((drained.queued, drained.unhandled), (1, 2));
+    });
+}
+
+#[test]
+fn each_kind_of_drain_declines_the_requests_that_no_task_has_taken() {
+    everywhere(async |transport| {
+        for kind in 0..4 {
+            let (server, client, work) = pair(transport);
+            let (requests, front) = (server.requests(&work), Registration::Server(work.clone()));
+            let ask = || client.request(&work, &[b"?"], LONG);
+            let drain = async {
+                until(|| requests.queued() == 2).await;
+                match kind {
+                    0 => assert_eq!(server.drain(LONG).await, Drained::default()),
+                    1 => assert_eq!(server.drain_registration(&front, LONG).await, Ok(true)),
+                    2 => server.with(|engine| engine.drain(None)).unwrap(),
+                    _ => server.with(|engine| engine.drain_registration(&front, None)).unwrap(),
+                }
+            };
+            let (first, second, ()) = tokio::join!(ask(), ask(), drain);
+            let declined = Err(RequestError::Declined(DeclineReason::ShuttingDown));
+            assert_eq!((&first, &second, requests.queued()), (&declined, &declined, 0));
+        }
+    });
+}
+
+#[test]
+fn a_gateway_forwards_all_that_its_front_has_confirmed_before_it_drains() {
+    everywhere(async |transport| {
+        let ((gateway, client, front), store, back) = (pair(transport), start(transport), channel("back"));
+        connect(&gateway, &back, "gateway", serve(&store, &back));
+        let (mut messages, mut stored, own) =
+            (gateway.messages(&front), store.messages(&back), gateway.clone());
+        let forwarding = tokio::spawn(async move {
+            while let Some(message) = messages.recv().await {
+                tokio::time::sleep(Duration::from_millis(if message.parts[0] == [19] { 300 } else { 1 }))
+                    .await;
+                own.send(&back, &message.parts.slices()).await.unwrap();
+            }
+        });
+        for number in 0..20 {
+            client.send(&front, &[&[number]]).await.unwrap();
+        }
+        let end = Registration::Server(front.clone());
+        assert_eq!(gateway.drain_registration(&end, LONG).await, Ok(true));
+        forwarding.await.unwrap();
+        assert!(gateway.requests(&front).recv().await.is_none());
+        for number in 0..20 {
+            assert_eq!(stored.recv().await.unwrap().parts[0], [number]);
+        }
+
+        gateway.with(|engine| engine.resume_registration(&end)).unwrap();
+        tokio::spawn(echo(gateway.requests(&front)));
+        assert_eq!(&client.request(&front, &[b"again"], LONG).await.unwrap()[0], b"again");
+        assert!(client.drain_registration(&Registration::Client(front), LONG).await.is_err());
+    });
+}
+
+#[test]
+fn the_drain_of_a_registration_ends_with_that_registration() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (messages, end) = (server.messages(&work), Registration::Server(work.clone()));
+        client.send(&work, &[b"never taken"]).await.unwrap();
+        until(|| messages.queued() == 1).await;
+        let mut drain = pin!(server.drain_registration(&end, LONG));
+        assert!(poll_once(drain.as_mut()).await.is_pending());
+        server.with(|engine| engine.unregister(&end)).unwrap();
+        assert_eq!(drain.await, Ok(false));
+    });
+}
+
+#[test]
+fn the_published_records_of_a_dropped_handle_reach_a_late_subscriber() {
+    everywhere(async |transport| {
+        let (source, mut sink, frames) =
+            (start(transport), engine(transport, Config::default()), channel("frames"));
+        let bound = source
+            .with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
+        let at = Endpoint::try_from(&bound.unwrap()).unwrap();
+        sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+        let mut inbox = Inbox::default();
+        until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+        for _ in 0..10 {
+            source.publish(&frames, b"t", &[&vec![7; 1 << 20]]).await.unwrap();
+        }
+        drop(source);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let mut records = wakeful_tokio::spawn(sink).unwrap().published(&frames);
+        for _ in 0..10 {
+            assert_eq!(records.recv().await.unwrap().parts[0].len(), 1 << 20);
+        }
     });
 }

@@ -2,6 +2,7 @@
 
 mod clock;
 mod ends;
+mod hints;
 mod lending;
 mod queues;
 mod requests;

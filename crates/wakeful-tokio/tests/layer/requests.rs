@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use wakeful::{Config, DeclineReason, SendError, Unanswered};
+use wakeful::{Config, DeclineReason, Endpoint, SendError, Server, Unanswered};
 use wakeful_tokio::RequestError;
 
 use crate::support::*;
@@ -161,4 +161,28 @@ fn a_round_trip_allocates_only_its_two_payloads() {
         rounds.find(|used| used.bytes_current == 0).expect("the heap grows without end").count_total
     };
     assert_eq!(steady(100) - steady(0), 2 * 100);
+}
+
+#[test]
+fn a_request_that_has_waited_too_long_in_its_queue_reaches_no_task() {
+    everywhere(async |transport| {
+        let (server, client, work, most) =
+            (start(transport), start(transport), channel("work"), Duration::from_millis(50));
+        let end = Server::new(work.clone(), rid("server"), any_port())
+            .skip_expired_requests()
+            .request_wait_max(most);
+        let at = Endpoint::try_from(&server.with(|engine| engine.serve(end)).unwrap()).unwrap();
+        connect(&client, &work, "client", at);
+        ready(&client).await;
+        let mut requests = server.requests(&work);
+        let mut old = pin!(client.request(&work, &[b"old"], LONG));
+        assert!(poll_once(old.as_mut()).await.is_pending());
+        until(|| {
+            requests.queued() == 1 || server.with(|engine| engine.snapshot().counters.requests_shed) == 1
+        })
+        .await;
+        tokio::time::sleep(2 * most).await;
+        assert!(poll_once(pin!(requests.recv())).await.is_pending());
+        assert_eq!(old.await, Err(RequestError::Declined(DeclineReason::CapacityExceeded)));
+    });
 }

@@ -109,3 +109,29 @@ fn a_handler_gets_the_events_of_sessions_and_a_task_answers_later() {
         assert_eq!(answered.recv().await.unwrap(), b"pong");
     });
 }
+
+#[test]
+fn the_queue_of_a_subscriber_that_keeps_the_latest_has_one_record_of_each_topic() {
+    everywhere(async |transport| {
+        let (handle, poses) = (start(transport), channel("poses"));
+        let publisher = Publisher::new(poses.clone(), any_port()).numbered();
+        let at =
+            Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
+        let subscriber = Subscriber::new(poses.clone()).numbered().keep_latest().filter(b"").publisher(at);
+        handle.with(|engine| engine.subscribe(subscriber)).unwrap();
+        event(&handle, |event| matches!(event, OwnedEvent::PublisherReady { .. }).then_some(())).await;
+        let mut records = handle.published(&poses).bounded(100, usize::MAX);
+        for number in 0..20_u8 {
+            handle.publish(&poses, b"pose", &[&[number]]).await.unwrap();
+            handle.publish(&poses, &[number], &[]).await.unwrap();
+            until(|| records.queued() == usize::from(number) + 2).await;
+        }
+        let first = records.recv().await.unwrap();
+        assert_eq!((first.topic(), &first.parts[0], records.discarded()), (&b"pose"[..], &[19][..], 0));
+        let gap = |event| {
+            if let OwnedEvent::Gap { topic, missed, .. } = event { Some((topic, missed)) } else { None }
+        };
+        assert_eq!(event(&handle, gap).await, (b"pose".to_vec(), 19));
+        assert_eq!(handle.with(|engine| engine.snapshot().counters.published_skipped), 19);
+    });
+}

@@ -170,3 +170,30 @@ async fn calls_and_streams_that_never_wait_let_other_tasks_run() {
     }
     assert!(has_run.load(Ordering::Relaxed));
 }
+
+#[test]
+fn sends_that_are_not_polled_hold_up_no_other_call() {
+    everywhere(async |transport| {
+        let (server, client, work) = (start(transport), start(transport), channel("work"));
+        server.with(Engine::prepare).unwrap();
+        connect(&client, &work, "client", serve(&server, &work));
+        let mut forgotten: Vec<_> = (0..200).map(|_| Box::pin(client.send(&work, &[b"late"]))).collect();
+        let mut request = pin!(client.request(&work, &[b"late"], LONG));
+        for send in &mut forgotten {
+            assert!(poll_once(send.as_mut()).await.is_pending());
+        }
+        assert!(poll_once(request.as_mut()).await.is_pending());
+        server.with(Engine::resume).unwrap();
+        tokio::spawn(echo(server.requests(&work)));
+
+        let (first, second) = (client.send(&work, &[b"first"]), client.send(&work, &[b"second"]));
+        assert_eq!(tokio::join!(first, second), (Ok(()), Ok(())));
+        assert_eq!(&client.request(&work, &[b"?"], LONG).await.unwrap()[0], b"?");
+        forgotten.pop().unwrap().await.unwrap();
+        assert_eq!(&request.await.unwrap()[0], b"late");
+        let mut messages = server.messages(&work);
+        for text in ["first", "second", "late"] {
+            assert_eq!(&messages.recv().await.unwrap().parts[0], text.as_bytes());
+        }
+    });
+}

@@ -1,0 +1,119 @@
+//! What the layer says when a program waits in vain, and host names.
+
+use std::io::ErrorKind;
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use wakeful::{Client, Failure, LastFailure, Registration, RejectReason, ResolveError, SendError, Transport};
+use wakeful_tokio::{Cause, Handle, Names, RequestError};
+
+use crate::support::*;
+
+struct Warnings(Mutex<Vec<String>>);
+
+static WARNINGS: Warnings = Warnings(Mutex::new(Vec::new()));
+
+impl log::Log for Warnings {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if record.target().starts_with("wakeful_tokio") {
+            self.0.lock().unwrap().push(record.args().to_string());
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// Returns the layer's warnings that contain this word, since the first call.
+fn warnings(word: &str) -> Vec<String> {
+    let _ = log::set_logger(&WARNINGS);
+    log::set_max_level(log::LevelFilter::Warn);
+    WARNINGS.0.lock().unwrap().iter().filter(|line| line.contains(word)).cloned().collect()
+}
+
+fn names(text: &str) -> Names {
+    Names::new([text.parse().unwrap()])
+}
+
+fn without_servers(name: &str) -> (Handle, Registration) {
+    let client = start(Transport::Direct);
+    client.with(|engine| engine.connect(Client::new(channel(name), rid("client")).servers_later())).unwrap();
+    (client, Registration::Client(channel(name)))
+}
+
+#[tokio::test]
+async fn a_request_without_a_peer_has_its_cause_in_the_log_and_in_the_handle() {
+    warnings("");
+    for transport in [Transport::Direct, Transport::Libzmq] {
+        let (server, gone, first) = (start(transport), start(transport), start(transport));
+        let [taken, wrong, deaf] =
+            ["taken", "wrong", "deaf"].map(|name| channel(&format!("{name}-{transport:?}")));
+        let (at, nowhere) = (serve(&server, &taken), serve(&gone, &deaf));
+        gone.drain(LONG).await;
+        connect(&first, &taken, "twin", at.clone());
+        ready(&first).await;
+        for (name, at, expected) in [
+            (taken, at.clone(), Failure::Refused(RejectReason::DuplicateConnection)),
+            (wrong, at, Failure::Refused(RejectReason::ChannelMismatch)),
+            (deaf, nowhere, Failure::Unreachable),
+        ] {
+            let client = start(transport);
+            connect(&client, &name, "twin", at.clone());
+            until(|| !client.causes(&name).is_empty()).await;
+            let [Cause::NotConnected { endpoint, failure, .. }] = &client.causes(&name)[..] else { panic!() };
+            assert_eq!((endpoint, *failure), (&at, LastFailure::Failed(expected)));
+            for _ in 0..3 {
+                let error = client.request(&name, &[b"?"], Duration::from_millis(1)).await.unwrap_err();
+                assert!(matches!(error, RequestError::NotSentInTime(SendError::RouteNotConnected(_))));
+            }
+            let lines = warnings(name.as_str());
+            assert!(lines.len() == 1 && lines[0].contains(&expected.to_string()), "{lines:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_client_follows_a_host_name_and_names_one_that_does_not_resolve() {
+    let ((client, end), server, work) =
+        (without_servers("named"), start(Transport::Direct), channel("named"));
+    let unknown = ResolveError::Unresolved { kind: ErrorKind::NotFound };
+    client.follow(&end, names("tcp://misspelt:1").resolver(move |_| Err(unknown))).unwrap();
+    until(|| !client.causes(&work).is_empty()).await;
+    assert_eq!(client.causes(&work)[0].to_string(), format!("tcp://misspelt:1: {unknown}"));
+
+    let at = serve(&server, &work);
+    tokio::spawn(echo(server.requests(&work)));
+    client.follow(&end, names("tcp://orders:1").resolver(move |_| Ok(vec![at.clone()]))).unwrap();
+    assert_eq!(&client.request(&work, &[b"?"], LONG).await.unwrap()[0], b"?");
+    assert!(client.causes(&work).is_empty());
+    for end in [Registration::Server(work), Registration::Client(channel("other"))] {
+        assert_eq!(server.follow(&end, names("tcp://orders:1")).unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_nobody_reads_a_misspelt_one_and_a_missing_one_each_get_one_warning() {
+    warnings("");
+    let scene = async |name: &str, opened: Option<&str>, remedy: &str| {
+        let (server, client, work) = (start(Transport::Direct), start(Transport::Direct), channel(name));
+        connect(&client, &work, "client", serve(&server, &work));
+        let _stream = opened.map(|name| server.requests(&channel(name)));
+        let mut call = pin!(client.request(&work, &[b"?"], LONG));
+        tokio::select! {
+            _ = &mut call => panic!("nobody answers"),
+            () = until(|| !warnings(name).is_empty()) => {}
+        }
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        let lines = warnings(name);
+        assert!(lines.len() == 1 && lines[0].contains(remedy), "{lines:?}");
+    };
+    tokio::join!(
+        scene("unread", Some("unread"), "read it in a task of its own"),
+        scene("spelling", Some("speling"), "check the name; this engine has server of spelling"),
+        scene("streamless", None, "open one"),
+    );
+}
