@@ -17,11 +17,18 @@ use crate::inbox::Receiver;
 use crate::shared::Shared;
 use crate::state::{BUDGET, State, now};
 use crate::values::RequestId;
+use crate::waiters::Want;
 
 /// A turn that directly follows a wait has nothing to add.
 const FRESH: Duration = Duration::from_micros(100);
 
 /// An engine whose calls block. With `thread=True` it also runs while the program does other things.
+/// Any number of threads may use it.
+///
+/// Settings: `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
+/// `published_records_max`, `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
+/// `window_bytes_max`, `window_budget_bytes`, `spin_time_max`, `receiving_time_max`, `strict_budget`,
+/// `reserve_connections`, `seed`.
 #[pyclass(frozen, extends = BaseEngine, subclass, module = "wakeful")]
 pub(crate) struct Engine(Arc<Shared>);
 
@@ -41,7 +48,7 @@ impl Engine {
         let (shared, end) = (&self.0, time_out(timeout)?.map(|timeout| now() + timeout));
         loop {
             let left = end.map(|end| end.saturating_duration_since(now()));
-            shared.step(py, left, |state| state.inbox.len() > 0 || shared.is_woken.load(SeqCst))?;
+            shared.step(py, left, Want::EventOrWake)?;
             if shared.is_closed() {
                 return Ok(false);
             }
@@ -56,16 +63,16 @@ impl Engine {
     fn turn(this: Bound<'_, Self>) -> PyResult<Events> {
         let turned = this.get().0.with(|state| {
             let is_fresh = state.inbox.len() > 0 && now().saturating_duration_since(state.turned_at) < FRESH;
-            if is_fresh { Ok(()) } else { state.turn(Some(BUDGET)) }.map(|()| state.inbox.len())
+            if is_fresh { Ok(()) } else { state.turn(Some(BUDGET)) }.map(|()| state.inbox.end())
         });
-        let left = Some(turned?.map_err(errors::io)?);
+        let end = turned?.map_err(errors::io)?;
         this.get().0.log(this.py())?;
-        Ok(Events { engine: this.unbind(), left })
+        Ok(Events { engine: this.unbind(), end })
     }
 
     /// Waits for each event, until the engine has stopped.
     fn __iter__(this: Py<Self>) -> PyResult<Events> {
-        this.get().0.check().map(|()| Events { engine: this, left: None })
+        this.get().0.check().map(|()| Events { engine: this, end: u64::MAX })
     }
 
     /// Sends a message. Waits for a ready peer and for room.
@@ -84,11 +91,10 @@ impl Engine {
         parts: &Bound<'py, PyTuple>,
         timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        self.0.check_may_wait()?;
         let (py, request) = (to.py(), self.start(to, parts, timeout, Receiver::Caller)?);
         let place = |state: &State| state.inbox.answers.iter().position(|(answered, _)| *answered == request);
         loop {
-            let stepped = self.0.step(py, None, |state| place(state).is_some());
+            let stepped = self.0.step(py, None, Want::Answer(request));
             match stepped.and_then(|()| {
                 self.0.with(|state| place(state).map(|at| state.inbox.answers.swap_remove(at)))
             }) {
@@ -170,24 +176,23 @@ impl Engine {
             let tried = self.0.with(|state| match attempt(state, &wait)? {
                 Ok(sent) => Ok(Ok(sent)),
                 Err(error) => {
-                    state.inbox.has_changed = false;
-                    call.patience(state, error, &mut wait).map(Err)
+                    call.patience(state, error, &mut wait).map(|left| Err((left, state.inbox.changes)))
                 }
             });
             match tried?? {
                 Ok(sent) => return Ok(sent),
-                Err(left) => self.0.step(py, left, |state| state.inbox.has_changed)?,
+                Err((left, seen)) => self.0.step(py, left, Want::Change(seen))?,
             }
         }
     }
 }
 
 /// Takes events out of the engine one by one. So those that a loop has not reached stay there.
-#[pyclass(module = "wakeful._native")]
+#[pyclass(frozen, module = "wakeful._native")]
 pub(crate) struct Events {
     engine: Py<Engine>,
-    /// How many are left, if the iteration does not wait.
-    left: Option<usize>,
+    /// The number of the first event that is not part of it. It waits for events if there is none.
+    end: u64,
 }
 
 #[pymethods]
@@ -197,18 +202,16 @@ impl Events {
     }
 
     fn __next__<'py>(this: &Bound<'py, Self>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let (py, mut events) = (this.py(), this.try_borrow_mut().map_err(|_| errors::in_use())?);
-        let Self { engine, left } = &mut *events;
+        let (py, Self { engine, end }) = (this.py(), this.get());
         let shared = &engine.get().0;
-        while *left != Some(0) && !shared.is_closed() {
-            if let Some(event) = engine::take(py, shared)? {
-                *left = left.map(|left| left - 1);
+        while !shared.is_closed() {
+            if let Some(event) = engine::take(py, shared, *end)? {
                 return Ok(Some(event));
             }
-            if left.is_some() || shared.with(|state| state.inbox.is_stopped && state.inbox.len() == 0)? {
+            if *end < u64::MAX || shared.with(|state| state.inbox.is_stopped && state.inbox.len() == 0)? {
                 break;
             }
-            shared.step(py, None, |state| state.inbox.len() > 0)?;
+            shared.step(py, None, Want::Event)?;
         }
         Ok(None)
     }

@@ -157,9 +157,17 @@ impl<'a, 'py> Call<'a, 'py> {
             Destination::Target(MeshChannel(mesh, _) | MeshKeyed(mesh, ..) | Node(mesh, _)) => mesh.as_str(),
             Destination::Target(_) => return errors::send(error),
         };
-        let cause =
+        let is_called = |end: &w::Registration| match end {
+            w::Registration::Client(channel) => channel.as_str() == name,
+            w::Registration::MeshNode(mesh) => mesh.as_str() == name,
+            _ => false,
+        };
+        let names =
+            state.names.iter().filter(|(end, _)| is_called(end)).flat_map(|(_, names)| names.unresolved());
+        let failure =
             state.inbox.failures.get(name).map(|failure| format!("; the latest attempt, to {failure}"));
-        errors::NoRouteError::new_err(format!("{name}: {error}{}", cause.unwrap_or_default()))
+        let causes: String = names.map(|(host, why)| format!("; {host}: {why}")).chain(failure).collect();
+        errors::NoRouteError::new_err(format!("{name}: {error}{causes}"))
     }
 }
 

@@ -63,7 +63,7 @@ impl Linger {
 
     /// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
     pub(crate) fn finish(&self, mut state: State) -> (u64, Vec<Line>) {
-        state.engine.stop(&mut state.inbox);
+        state.stop();
         let untaken = self.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
         let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
         let (unhandled, dropped) = (counters.unhandled, counters.published_dropped);

@@ -13,7 +13,7 @@ use wakeful::{self as w, Registration};
 
 use crate::arguments::{self, Options, Parts, choose, parse, read, time_out};
 use crate::calls::{self, Call, Wait};
-use crate::inbox::Receiver;
+use crate::inbox::{Addressee, Receiver};
 use crate::register::{self, adopt, named, not_for};
 use crate::shared::Shared;
 use crate::state::{BUDGET, REST, State, now};
@@ -52,11 +52,15 @@ impl Drop for BaseEngine {
     }
 }
 
-/// Takes the oldest event out of the inbox.
+/// Takes the oldest event out of the inbox, if its number is below `end`.
 #[inline]
-pub(crate) fn take<'py>(py: Python<'py>, shared: &Arc<Shared>) -> PyResult<Option<Bound<'py, PyAny>>> {
+pub(crate) fn take<'py>(
+    py: Python<'py>,
+    shared: &Arc<Shared>,
+    end: u64,
+) -> PyResult<Option<Bound<'py, PyAny>>> {
     let pop = |state: &mut State| {
-        let item = state.inbox.take(&mut state.engine);
+        let item = state.inbox.take(&mut state.engine, &state.unsent, end);
         state.regulate();
         item
     };
@@ -91,8 +95,7 @@ impl BaseEngine {
     ) -> PyResult<()> {
         self.0.manage(py, |state| {
             change(&mut state.engine).map_err(errors::state)?;
-            state.unsent.flush(&mut state.engine.outbox());
-            state.may_have_backlog |= state.unsent.is_strict;
+            state.follow_drain();
             Ok(())
         })
     }
@@ -113,6 +116,9 @@ impl BaseEngine {
     }
 
     /// Serves a channel. Returns the endpoint, with the actual port.
+    ///
+    /// Settings: `rid`, `secret`, `tls`, `message_bytes_max`, `window_bytes_max`, `queue_bytes_max`, `weight`,
+    /// `request_wait_max`, `require_flow_control`, `skip_expired_requests`, `advertised`.
     #[pyo3(signature = (channel, bind, **options))]
     fn serve(
         &self,
@@ -130,6 +136,9 @@ impl BaseEngine {
     }
 
     /// Becomes a client of a channel, with one or more servers.
+    ///
+    /// Settings: `rid`, `secret`, `tls`, `message_bytes_max`, `window_bytes_max`, `queue_bytes_max`, `balancing`,
+    /// `keep_key_order`.
     #[pyo3(signature = (channel, servers, **options))]
     fn connect(
         &self,
@@ -146,6 +155,10 @@ impl BaseEngine {
     }
 
     /// Joins a RouteMesh. Returns the two endpoints if the node listens. Other nodes dial the first.
+    ///
+    /// Settings: `rid`, `secret`, `tls`, `message_bytes_max`, `window_bytes_max`, `queue_bytes_max`, `weight`,
+    /// `request_wait_max`, `require_flow_control`, `skip_expired_requests`, `balancing`, `keep_key_order`,
+    /// `listen`, `advertised`, `peers`, `serves`.
     #[pyo3(signature = (mesh, **options))]
     fn join(
         &self,
@@ -163,6 +176,9 @@ impl BaseEngine {
     }
 
     /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
+    ///
+    /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters_max`,
+    /// `subscribers_max`, `report_subscribers`.
     #[pyo3(signature = (channel, bind, **options))]
     fn bind_publisher(
         &self,
@@ -176,6 +192,9 @@ impl BaseEngine {
     }
 
     /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.
+    ///
+    /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters`,
+    /// `message_bytes_max`.
     #[pyo3(signature = (channel, publishers, **options))]
     fn subscribe(
         &self,
@@ -193,6 +212,11 @@ impl BaseEngine {
     }
 
     /// Accepts sessions. Returns the endpoint, with the actual port.
+    ///
+    /// Settings: `tls`, `payload_bytes_max`, `queue_bytes_max`, `unsent_bytes_max`, `bytes_per_second_min`,
+    /// `handshake_time_max`, `frame_time_max`, `write_time_max`, `heartbeat`, `sessions_max`,
+    /// `sessions_per_address_max`, `queue_budget_bytes`, `input_budget_bytes`, `subprotocols`, `login_time_max`,
+    /// `idle_time_max`, `proxy_protocol`, `tcp_health_checks`.
     #[pyo3(signature = (channel, bind, **options))]
     fn listen_sessions(
         &self,
@@ -206,6 +230,9 @@ impl BaseEngine {
     }
 
     /// Keeps one session to a listener. A host name is looked up once, in this call.
+    ///
+    /// Settings: `tls`, `payload_bytes_max`, `queue_bytes_max`, `unsent_bytes_max`, `bytes_per_second_min`,
+    /// `handshake_time_max`, `frame_time_max`, `write_time_max`, `heartbeat`, `path`.
     #[pyo3(signature = (channel, endpoint, **options))]
     fn dial_session(
         &self,
@@ -218,9 +245,10 @@ impl BaseEngine {
             return Err(errors::argument("endpoint", "it ends with its port: give the rest as `path`"));
         }
         w::check_name(endpoint).map_err(|error| errors::argument("endpoint", error))?;
-        let found = py.detach(|| w::resolve(endpoint)).map_err(errors::io)?;
+        let found =
+            py.detach(|| w::resolve(endpoint)).map_err(|error| errors::unresolved(endpoint, error))?;
         let first = found.into_iter().min_by_key(w::Endpoint::is_ipv6);
-        let first = first.ok_or_else(|| errors::io("the name has no address"))?;
+        let first = first.ok_or_else(|| errors::unresolved(endpoint, "the name has no address"))?;
         let dialler = register::dialler(channel, first, Options::new(options)?)?;
         self.register(py, |engine| engine.dial_session(dialler))
     }
@@ -229,11 +257,22 @@ impl BaseEngine {
     fn unregister(&self, py: Python<'_>, role: &str, name: &str) -> PyResult<()> {
         let Some(end) = named(role, name)? else {
             let channel = parse("name", name)?;
-            return self.register(py, |engine| engine.unregister_sessions(&channel));
+            return self.0.manage(py, |State { engine, inbox, unsent, .. }| {
+                inbox.decline_requests(engine, unsent, |to| to == Addressee::Sessions(&channel));
+                engine.unregister_sessions(&channel).map_err(errors::register)
+            });
+        };
+        let served = match end.clone() {
+            Registration::Server(channel) => Some(w::TopologyName::ClientServer(channel)),
+            Registration::MeshNode(mesh) => Some(w::TopologyName::RouteMesh(mesh)),
+            _ => None,
         };
         self.0.manage(py, |state| {
+            let is_served = |to: Addressee<'_>| Some(to) == served.as_ref().map(Addressee::Topology);
+            state.inbox.decline_requests(&mut state.engine, &mut state.unsent, is_served);
+            state.regulate();
             state.engine.unregister(&end).map_err(errors::register)?;
-            state.followers.remove(&end);
+            state.names.remove(&end);
             state.inbox.pausable.retain(|other| *other != end);
             Ok(())
         })
@@ -346,7 +385,7 @@ impl BaseEngine {
         self.enter(py, w::Engine::resume)
     }
 
-    /// Finishes accepted work, and takes no new. With a time-out, the engine then stops.
+    /// Finishes accepted work, and takes no new. Requests that the program has not taken are declined. With a time-out, the engine then stops.
     #[pyo3(signature = (timeout = 5.0))]
     #[pyo3(text_signature = "($self, timeout=5.0)")]
     fn drain(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
@@ -374,9 +413,12 @@ impl BaseEngine {
         timeout: Option<f64>,
     ) -> PyResult<()> {
         let (end, channel, deadline) = (named(role, name)?, parse("name", name)?, deadline(timeout)?);
-        self.register(py, |engine| match end {
-            Some(end) => engine.drain_registration(&end, deadline),
-            None => engine.drain_sessions(&channel, deadline),
+        self.0.manage(py, |state| {
+            let drained = match end {
+                Some(end) => state.engine.drain_registration(&end, deadline),
+                None => state.engine.drain_sessions(&channel, deadline),
+            };
+            drained.map(|()| state.follow_drain()).map_err(errors::register)
         })
     }
 
@@ -385,8 +427,7 @@ impl BaseEngine {
         self.0.check()?;
         py.detach(|| {
             self.0.with(|state| {
-                state.settle();
-                state.engine.stop(&mut state.inbox);
+                state.stop();
                 logs::collect(&mut state.lines);
                 state.ring();
             })
@@ -494,7 +535,7 @@ impl BaseEngine {
 
     #[pyo3(name = "_take")]
     fn take_event<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        take(py, &self.0)
+        take(py, &self.0, u64::MAX)
     }
 
     #[getter(_is_stopped)]

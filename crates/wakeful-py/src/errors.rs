@@ -7,7 +7,7 @@ use wakeful as w;
 
 import_exception!(wakeful.errors, ArgumentError);
 import_exception!(wakeful.errors, ClosedError);
-import_exception!(wakeful.errors, ConcurrentUseError);
+
 import_exception!(wakeful.errors, DeclinedError);
 import_exception!(wakeful.errors, ForkedError);
 import_exception!(wakeful.errors, IoError);
@@ -26,8 +26,45 @@ pub(crate) fn argument(name: &str, why: impl Display) -> PyErr {
     ArgumentError::new_err(format!("{name}: {why}"))
 }
 
-pub(crate) fn io(error: impl Display) -> PyErr {
-    IoError::new_err(error.to_string())
+pub(crate) fn io(error: impl Into<Os>) -> PyErr {
+    let Os(text, errno) = error.into();
+    IoError::new_err((text, errno))
+}
+
+pub(crate) fn unresolved(name: &str, why: impl Display) -> PyErr {
+    IoError::new_err(format!("{name}: {why}"))
+}
+
+/// The text of an error of the system, and its `errno`: a number, or a name in Python's module of that name.
+pub(crate) struct Os(String, Option<Errno>);
+
+#[derive(pyo3::IntoPyObject)]
+enum Errno {
+    Number(i32),
+    Name(&'static str),
+}
+
+impl From<std::io::Error> for Os {
+    fn from(error: std::io::Error) -> Self {
+        Self(error.to_string(), error.raw_os_error().map(Errno::Number))
+    }
+}
+
+impl From<w::IoError> for Os {
+    fn from(error: w::IoError) -> Self {
+        let name = match error {
+            w::IoError::System { errno } => return Self(error.to_string(), Some(Errno::Number(errno))),
+            w::IoError::AddressInUse => Some("EADDRINUSE"),
+            w::IoError::AddressUnavailable => Some("EADDRNOTAVAIL"),
+            w::IoError::PermissionDenied => Some("EACCES"),
+            w::IoError::NoSuchPath => Some("ENOENT"),
+            w::IoError::TooManySockets => Some("EMFILE"),
+            w::IoError::OutOfMemory => Some("ENOMEM"),
+            w::IoError::Unsupported => Some("EPROTONOSUPPORT"),
+            _ => None,
+        };
+        Self(error.to_string(), name.map(Errno::Name))
+    }
 }
 
 pub(crate) fn state(error: impl Display) -> PyErr {
@@ -37,7 +74,8 @@ pub(crate) fn state(error: impl Display) -> PyErr {
 pub(crate) fn start(error: w::StartError) -> PyErr {
     match error {
         w::StartError::Config(error) => ArgumentError::new_err(error.to_string()),
-        error => io(error),
+        w::StartError::Io(cause) => io(Os(error.to_string(), Os::from(cause).1)),
+        error => io(Os(error.to_string(), None)),
     }
 }
 
@@ -45,7 +83,7 @@ pub(crate) fn register(error: w::RegisterError) -> PyErr {
     let text =
         error.to_string().replace("`Transport::Direct`, `--transport direct`", "`transport=\"direct\"`");
     match error {
-        w::RegisterError::Io { .. } => IoError::new_err(text),
+        w::RegisterError::Io { error, .. } => io(Os(text, Os::from(error).1)),
         w::RegisterError::Setting(_) | w::RegisterError::MessageLimit { .. } => ArgumentError::new_err(text),
         _ => RegisterError::new_err(text),
     }
@@ -67,10 +105,4 @@ pub(crate) fn unanswered(why: w::Unanswered) -> PyErr {
         w::Unanswered::TimedOut => RequestTimeoutError::new_err(why.name()),
         _ => UnansweredError::new_err(why.name()),
     }
-}
-
-pub(crate) fn in_use() -> PyErr {
-    ConcurrentUseError::new_err(
-        "another thread waits in the engine: beside it, only calls that need not wait are possible",
-    )
 }

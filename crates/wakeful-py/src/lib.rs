@@ -20,6 +20,7 @@ mod register;
 mod shared;
 mod state;
 mod values;
+mod waiters;
 
 #[pyo3::pymodule(gil_used = true)]
 mod _native {

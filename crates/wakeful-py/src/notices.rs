@@ -32,12 +32,12 @@ impl Notice {
         events.bind(py).call_method1(self.0, PyTuple::new(py, self.1)?)
     }
 
+    pub(crate) fn gap(publisher: &w::PublisherInfo, topic: &[u8], missed: u64) -> Self {
+        from("Gap", publisher, vec![Field::Bytes(topic.to_vec()), Field::Count(missed)])
+    }
+
     /// Returns the notice of an event that carries no record.
     pub(crate) fn of(event: &Event<'_>) -> Option<Self> {
-        let from = |class, publisher: &w::PublisherInfo, more: Vec<Field>| {
-            let source = [text(publisher.channel()), text(publisher.endpoint())];
-            Self(class, source.into_iter().chain(more).collect())
-        };
         Some(match *event {
             Event::Ready { peer } => Self("Ready", vec![who(peer)]),
             Event::StateChanged { peer, state } => Self("StateChanged", vec![who(peer), text(&state)]),
@@ -65,9 +65,7 @@ impl Notice {
             Event::PublisherLost { publisher, reason } => {
                 from("PublisherLost", publisher, vec![text(reason.name())])
             }
-            Event::Gap { publisher, topic, missed, .. } => {
-                from("Gap", publisher, vec![Field::Bytes(topic.to_vec()), Field::Count(missed)])
-            }
+            Event::Gap { publisher, topic, missed, .. } => Self::gap(publisher, topic, missed),
             Event::Subscribers { channel, count, .. } => {
                 Self("Subscribers", vec![text(channel), Field::Count(count as u64)])
             }
@@ -107,6 +105,11 @@ impl Notice {
             _ => return None,
         })
     }
+}
+
+fn from(class: &'static str, publisher: &w::PublisherInfo, more: Vec<Field>) -> Notice {
+    let source = [text(publisher.channel()), text(publisher.endpoint())];
+    Notice(class, source.into_iter().chain(more).collect())
 }
 
 fn text(value: &(impl ToString + ?Sized)) -> Field {

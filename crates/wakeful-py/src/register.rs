@@ -96,7 +96,7 @@ pub(crate) fn node(mesh: w::MeshName, options: Options<'_>) -> PyResult<w::MeshN
 
 macro_rules! apply_to_fanout {
     ($options:ident, $end:ident) => {
-        apply!($options, $end: secret, tls, queue_records_max; numbered);
+        apply!($options, $end: secret, tls, queue_records_max; numbered, keep_latest);
         if let Some((bytes, record_bytes)) = $options.take("queue_bytes_max")? {
             $end = $end.queue_bytes_max(bytes, record_bytes);
         }
@@ -189,7 +189,7 @@ pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Na
 
 /// Replaces what a registration dials. Host names are followed by threads of their own.
 pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) -> PyResult<()> {
-    let State { engine, followers, .. } = state;
+    let State { engine, names: followers, .. } = state;
     let addresses: Result<Vec<w::Endpoint>, _> = remotes.iter().map(|name| name.as_str().parse()).collect();
     if let Ok(addresses) = addresses {
         match end {
@@ -209,12 +209,9 @@ pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) ->
     if let Some(follower) = followers.get_mut(end) {
         return follower.set_names(names).map_err(errors::io);
     }
-    let follower = match end.clone() {
-        Registration::Client(name) => Follower::client(engine, name, names),
-        Registration::Subscriber(name) => Follower::subscriber(engine, name, names),
-        Registration::MeshNode(name) => Follower::mesh(engine, name, names),
-        _ => return Err(not_for("listening end")),
-    };
-    followers.insert(end.clone(), follower.map_err(errors::io)?);
+    if matches!(end, Registration::Server(_) | Registration::Publisher(_)) {
+        return Err(not_for("listening end"));
+    }
+    followers.insert(end.clone(), Follower::of(engine, end, names).map_err(errors::io)?);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Who may use an engine now: the lock, the checks for a close, a fork and a second wait, and the engine's own thread.
+//! Who may use an engine now: the lock, the checks for a close and a fork, the threads that wait, and the engine's own thread.
 //!
 //! No Python code runs while the lock is held. So a signal handler, a finalizer or a handler of `logging` may make calls.
 
@@ -15,6 +15,7 @@ use wakeful as w;
 
 use crate::closing::Linger;
 use crate::state::{self, REST, State};
+use crate::waiters::Want;
 use crate::{errors, logs};
 
 /// The engine's own thread takes over when the program has made no call for so long.
@@ -26,7 +27,10 @@ const LEVELS_APART: Duration = Duration::from_secs(1);
 /// The engine's own thread asks so often whether a backlog is gone, because the answer walks all connections.
 const BACKLOGS_APART: Duration = Duration::from_millis(100);
 
-/// The parts of `Shared::usage`: any number of calls, and one wait.
+/// Without `thread=True`, it waits so long for the next confirmation of a sent message.
+const CONFIRMATIONS_APART_MAX: Duration = Duration::from_secs(15);
+
+/// The parts of `Shared::usage`: any number of calls, and the wait of the leader.
 const CALLING: u32 = 1;
 const WAITING: u32 = 1 << 31;
 
@@ -73,6 +77,8 @@ pub(crate) struct Shared {
     calls: AtomicU32,
     is_closed: AtomicBool,
     pub(crate) is_woken: AtomicBool,
+    /// The threads that sleep beside the leader. It is locked only under the GIL.
+    sleepers: Mutex<Vec<Thread>>,
     this: Weak<Self>,
     thread: OnceLock<Thread>,
     /// Whether the thread always stands in. Otherwise it does only while `may_have_backlog`.
@@ -109,6 +115,7 @@ impl Shared {
             calls: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
+            sleepers: Mutex::default(),
             this: Weak::clone(this),
             thread: OnceLock::new(),
             has_thread,
@@ -156,17 +163,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Refuses a call that would wait while another thread does.
     #[inline]
-    pub(crate) fn check_may_wait(&self) -> PyResult<()> {
-        self.check()?;
-        if self.usage.load(SeqCst) & WAITING == 0 { Ok(()) } else { Err(errors::in_use()) }
+    fn has_leader(&self) -> bool {
+        self.usage.load(SeqCst) & WAITING != 0
     }
 
-    /// The GIL keeps a second wait from beginning between the check and the count.
     #[inline]
     fn begin(&self, usage: u32) -> PyResult<Use<'_>> {
-        if usage == WAITING { self.check_may_wait() } else { self.check() }?;
+        self.check()?;
         self.usage.fetch_add(usage, SeqCst);
         self.calls.store(self.calls.load(Relaxed).wrapping_add(1), Relaxed);
         Ok(Use(self, usage))
@@ -219,27 +223,54 @@ impl Shared {
         result
     }
 
-    /// Waits without the GIL until there is work, and does it. Returns at once if `is_done`, which closes the gap in
-    /// which the engine's own thread may have done that work. Then runs Python's signal handlers.
-    pub(crate) fn step(
-        &self,
-        py: Python<'_>,
-        timeout: Option<Duration>,
-        is_done: impl FnOnce(&State) -> bool + Send,
-    ) -> PyResult<()> {
+    /// Waits without the GIL until there is work, and does it, unless another thread does. Returns at once if the wish is met,
+    /// which closes the gap in which another thread may have done that work. Then runs Python's signal handlers.
+    pub(crate) fn step(&self, py: Python<'_>, timeout: Option<Duration>, want: Want) -> PyResult<()> {
         let timeout = timeout.map_or(SLICE, |timeout| timeout.min(SLICE));
-        let usage = self.begin(WAITING)?;
+        // The GIL keeps a second leader from beginning between the check and the count.
+        let stepped =
+            if self.has_leader() { self.follow(py, timeout, want) } else { self.lead(py, timeout, want) };
+        if !self.has_leader() {
+            lock(&self.sleepers).iter().take(1).for_each(Thread::unpark);
+        }
+        stepped?;
+        self.log(py)?;
+        py.check_signals()
+    }
+
+    fn is_woken_for(&self, want: Want) -> bool {
+        self.is_closed() || matches!(want, Want::EventOrWake) && self.is_woken.load(SeqCst)
+    }
+
+    #[inline]
+    fn lead(&self, py: Python<'_>, timeout: Duration, want: Want) -> PyResult<()> {
+        let _use = self.begin(WAITING)?;
         let stepped = py.detach(|| match self.take_over().as_deref_mut() {
             // The call of another thread goes first: it holds the GIL while it waits for the lock.
-            Some(state) if !is_done(state) && !self.is_closed() && self.usage.load(SeqCst) == WAITING => {
+            Some(state)
+                if !want.is_met(&state.inbox)
+                    && !self.is_woken_for(want)
+                    && self.usage.load(SeqCst) == WAITING =>
+            {
                 state.step(Some(timeout))
             }
             _ => Ok(()),
         });
-        drop(usage);
-        stepped.map_err(errors::io)?;
-        self.log(py)?;
-        py.check_signals()
+        stepped.map_err(errors::io)
+    }
+
+    /// Sleeps beside the leader. Each use of the lock would end the leader's wait, so this takes it only once.
+    #[cold]
+    fn follow(&self, py: Python<'_>, timeout: Duration, want: Want) -> PyResult<()> {
+        let add = |state: &mut State| (!want.is_met(&state.inbox)).then(|| state.followers.add(want));
+        let (Some(follower), end) = (self.with(add)?, state::now() + timeout) else { return Ok(()) };
+        lock(&self.sleepers).push(follower.thread.clone());
+        while self.has_leader() && !follower.is_met.load(SeqCst) && !self.is_woken_for(want) {
+            let Some(left) = end.checked_duration_since(state::now()) else { break };
+            py.detach(|| thread::park_timeout(left));
+        }
+        lock(&self.sleepers).retain(|thread| thread.id() != follower.thread.id());
+        Ok(())
     }
 
     /// Hands the waiting lines to `logging`.
@@ -266,6 +297,7 @@ impl Shared {
         self.check()?;
         self.is_woken.store(true, SeqCst);
         self.waker.wake();
+        lock(&self.sleepers).iter().for_each(Thread::unpark);
         Ok(())
     }
 
@@ -284,6 +316,7 @@ impl Shared {
     pub(crate) fn begin_close(&self) {
         self.is_closed.store(true, SeqCst);
         self.unpark();
+        lock(&self.sleepers).iter().for_each(Thread::unpark);
     }
 
     /// Waits for the backlog, stops the engine, and frees all that it holds. Any thread may call this. Returns the
@@ -333,7 +366,7 @@ impl Shared {
 
     /// The engine's own thread. It runs the loop whenever the program does not, so a busy program pays for no handover.
     fn stand_in(&self) {
-        let mut asks_at = state::now();
+        let mut watch = Watch { asks_at: state::now(), seen: (0, 0), moved_at: state::now() };
         while !self.is_closed() {
             if !self.has_thread && !self.may_have_backlog.load(SeqCst) {
                 thread::park();
@@ -350,20 +383,17 @@ impl Shared {
             }
             self.is_parked.store(false, SeqCst);
             if self.calls.load(Relaxed) == calls {
-                self.run_while_idle(&mut asks_at);
+                self.run_while_idle(&mut watch);
             }
         }
     }
 
-    fn run_while_idle(&self, asks_at: &mut Instant) {
+    fn run_while_idle(&self, watch: &mut Watch) {
         let Ok(mut guard) = self.state.try_lock() else { return };
         let Some(state) = guard.as_deref_mut() else { return };
         while self.usage.load(SeqCst) == 0 && !self.is_closed() {
-            if !self.has_thread && state::now() >= *asks_at {
-                *asks_at = state::now() + BACKLOGS_APART;
-                if state.backlog().queued == 0 {
-                    return self.may_have_backlog.store(false, SeqCst);
-                }
+            if !self.has_thread && watch.is_over(state) {
+                return self.may_have_backlog.store(false, SeqCst);
             }
             let is_resting = state.inbox.wants_rest();
             if is_resting && state::now().saturating_duration_since(state.turned_at) < REST {
@@ -378,6 +408,31 @@ impl Shared {
                 state.ring();
             }
         }
+    }
+}
+
+/// What the thread of a plain engine knows of the backlog.
+struct Watch {
+    asks_at: Instant,
+    /// The messages that await their confirmation, and the program's calls. And when that last changed.
+    seen: (u64, u64),
+    moved_at: Instant,
+}
+
+impl Watch {
+    /// Returns whether nothing waits to be sent, and no confirmation is likely to come.
+    fn is_over(&mut self, state: &mut State) -> bool {
+        let now = state::now();
+        if now < self.asks_at {
+            return false;
+        }
+        let backlog = state.backlog();
+        let seen = (backlog.pending, state.calls);
+        if std::mem::replace(&mut self.seen, seen) != seen {
+            self.moved_at = now;
+        }
+        self.asks_at = now + BACKLOGS_APART;
+        backlog.queued == 0 && (backlog.pending == 0 || now - self.moved_at >= CONFIRMATIONS_APART_MAX)
     }
 }
 

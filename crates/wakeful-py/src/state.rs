@@ -7,11 +7,12 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use wakeful as w;
-use wakeful_dns::{Follower, Notice};
+use wakeful_dns::Follower;
 
 use crate::answers::Unsent;
 use crate::inbox::Inbox;
 use crate::logs;
+use crate::waiters::Followers;
 
 /// Calls that follow each other within this time are a burst.
 const BURST_GAP: Duration = Duration::from_micros(20);
@@ -36,7 +37,7 @@ pub(crate) struct Backlog {
     /// A sum of bytes and records that have not left. It only tells whether there are any, and whether they move.
     pub(crate) queued: u64,
     /// The messages whose confirmation can still come.
-    pending: u64,
+    pub(crate) pending: u64,
 }
 
 pub(crate) struct State {
@@ -45,7 +46,8 @@ pub(crate) struct State {
     pub(crate) unsent: Unsent,
     /// The tokens of requests that Python has dropped without an answer.
     abandoned: Receiver<w::ReplyToken>,
-    pub(crate) followers: HashMap<w::Registration, Follower>,
+    pub(crate) names: HashMap<w::Registration, Follower>,
+    pub(crate) followers: Followers,
     pub(crate) lines: Vec<logs::Line>,
     /// When the levels of `logging` were last read.
     pub(crate) levelled_at: Instant,
@@ -61,6 +63,8 @@ pub(crate) struct State {
     pub(crate) turned_at: Instant,
     called_at: Instant,
     burst: u32,
+    /// How many calls have sent a record, or have tried to.
+    pub(crate) calls: u64,
 }
 
 impl State {
@@ -76,7 +80,8 @@ impl State {
             inbox,
             unsent: Unsent::new(is_strict),
             abandoned,
-            followers: HashMap::new(),
+            names: HashMap::new(),
+            followers: Followers::default(),
             lines: Vec::new(),
             levelled_at: now,
             may_have_logged: false,
@@ -87,6 +92,7 @@ impl State {
             turned_at: now,
             called_at: now,
             burst: 0,
+            calls: 0,
         }
     }
 
@@ -107,7 +113,9 @@ impl State {
         // These follow the poll, which may have used up the wake-up that announced them.
         self.follow_names();
         self.settle();
+        self.inbox.changes += u64::from(self.inbox.has_changed);
         self.inbox.has_changed |= had_changed;
+        self.followers.wake(&self.inbox);
         (self.turned_at, self.burst, self.may_have_logged) = (now(), 0, true);
         logs::collect(&mut self.lines);
         report.polled()
@@ -121,6 +129,23 @@ impl State {
         for token in self.abandoned.try_iter() {
             self.unsent.decline(&mut self.engine, token, w::DeclineReason::InternalFailure);
         }
+    }
+
+    /// Lets the engine decline the waiting requests that a drain concerns, and sends all that the drain has to say.
+    pub(crate) fn follow_drain(&mut self) {
+        self.inbox.retain_requests(|token, _| self.engine.check_request(token));
+        self.regulate();
+        self.unsent.flush(&mut self.engine.outbox());
+        self.may_have_backlog |= self.unsent.is_strict;
+    }
+
+    /// Stops the engine. The requests that the program has not taken are declined first.
+    pub(crate) fn stop(&mut self) {
+        self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
+        self.settle();
+        self.engine.stop(&mut self.inbox);
+        self.inbox.changes += 1;
+        self.followers.wake(&self.inbox);
     }
 
     /// Flushes, and returns what is left.
@@ -139,17 +164,8 @@ impl State {
     }
 
     fn follow_names(&mut self) {
-        for (end, follower) in &mut self.followers {
-            for notice in follower.apply(&mut self.engine) {
-                let (level, what) = match notice {
-                    Notice::Resolved { .. } => (log::Level::Info, "a host name has resolved"),
-                    Notice::Unresolved { .. } => (log::Level::Warn, "a host name does not resolve"),
-                    _ => (log::Level::Warn, "the engine has refused the endpoints of a host name"),
-                };
-                log::log!(target: "wakeful::names", level, "{end}: {what}");
-                // Only a line of `Debug` may name a peer.
-                log::debug!(target: "wakeful::names", "{notice}");
-            }
+        for (end, follower) in &mut self.names {
+            follower.apply(&mut self.engine).iter().for_each(|notice| notice.log(end));
         }
     }
 
@@ -184,7 +200,7 @@ impl State {
         self.keep_alive(now);
         let is_near = now.saturating_duration_since(self.called_at) < BURST_GAP;
         self.burst = if is_near { self.burst.saturating_add(1) } else { 1 };
-        self.called_at = now;
+        (self.called_at, self.calls) = (now, self.calls + 1);
         self.may_have_backlog |= may_pile_up || self.burst > BURST_CALLS || self.unsent.is_strict;
         self.burst > BURST_CALLS
     }

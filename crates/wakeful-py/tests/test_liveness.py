@@ -1,5 +1,7 @@
-"""The one test that waits for a verdict. Its cases run side by side."""
+"""The one test that waits for verdicts. Its cases run side by side."""
 
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from kit import ANY, Make, line, program, until
@@ -23,10 +25,34 @@ SERVER = """
             time.sleep(0.02)
 """
 
+SENDER = """
+    import time
+    engine = w.Engine(transport="direct")
+    engine.connect("jobs", sys.argv[1])
+    for _ in range(120):
+        engine.send("jobs", b"job")
+    time.sleep(60)
+"""
+
+
+def work(server: w.Engine, seconds: float) -> int:
+    """Takes a job every few `seconds`, until the sender is lost or 120 have come. Returns their number."""
+    jobs = 0
+    for event in server:
+        jobs += isinstance(event, w.Message)
+        if isinstance(event, w.Lost) or jobs == 120:
+            break
+        time.sleep(seconds)
+    return jobs
+
 
 def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> None:
     clients = {case: make(thread=True) for case in ("plain", "thread", "slow")}
     with ExitStack() as stack:
+        # A sender that computes stays alive while its jobs are confirmed, one by one.
+        worker = make(inbox_records_max=4)
+        stack.enter_context(program(SENDER, worker.serve("jobs", ANY)))
+        jobs = stack.enter_context(ThreadPoolExecutor()).submit(work, worker, 0.17)
         servers = {case: stack.enter_context(program(SERVER % ANY, case)) for case in clients}
         for case, client in clients.items():
             client.connect("orders", line(servers[case]))
@@ -38,3 +64,4 @@ def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> N
         for client in clients.values():
             assert client.request("orders", b"", timeout=60).data == b"alive"
             assert not any(isinstance(event, w.Lost) for event in client.turn())
+        assert jobs.result() == 120

@@ -1,15 +1,19 @@
 """Bad arguments, exceptions, signals, threads, forks and exits."""
 
+import errno
 import logging
 import math
+import re
 import signal
 import textwrap
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, cast
 
+import numpy
 import pytest
 from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
 
@@ -122,32 +126,6 @@ def test_use_after_a_close_raises(make: Make) -> None:
         with pytest.raises(w.ClosedError):
             call()
     assert server.closed and until(client, w.RequestFailed).error.reason == "routeLost"
-
-
-@pytest.mark.parametrize("thread", [False, True])
-def test_a_wait_lets_other_threads_run_but_not_wait(make: Make, thread: bool) -> None:
-    engine = make(thread=thread)
-
-    def iterate() -> None:
-        while not engine.closed:
-            try:
-                list(engine)
-            except (w.ConcurrentUseError, w.ClosedError):
-                pass
-
-    def is_refused() -> bool:
-        try:
-            engine.wait(0)
-        except w.ConcurrentUseError:
-            return True
-        return False
-
-    waiter = threading.Thread(target=iterate, daemon=True)
-    waiter.start()
-    eventually(is_refused)
-    engine.close()
-    waiter.join(PATIENCE)
-    assert not waiter.is_alive()
 
 
 @pytest.mark.parametrize("thread", [False, True])
@@ -306,3 +284,46 @@ def test_an_engine_closes_when_it_and_its_iterator_are_dropped(make: Make) -> No
     assert isinstance(next(events), w.Ready)
     del events
     assert until(server, w.Lost).reason == "orderly"
+
+
+def test_the_exception_names_a_host_that_does_not_resolve(make: Make) -> None:
+    # The resolver refuses a label of over 63 bytes without asking anybody.
+    engine, name = make(), f"tcp://{'x' * 64}.invalid:1"
+    engine.connect("orders", name)
+
+    def text() -> str:
+        with pytest.raises(w.NoRouteError) as raised:
+            engine.send("orders", b"", timeout=0.05)
+        return str(raised.value)
+
+    eventually(lambda: name in text())
+    with pytest.raises(w.IoError, match=name):
+        engine.dial_session("panel", name)
+
+
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+def test_an_error_of_the_system_has_its_errno(make: Make, transport: str) -> None:
+    engine = make(transport=transport)
+    with pytest.raises(w.IoError, match="already in use$") as raised:
+        engine.serve("other", engine.serve("orders", ANY))
+    assert (raised.value.errno, w.IoError(errno.EIO, "as OSError").errno) == (errno.EADDRINUSE, errno.EIO)
+
+
+def test_help_lists_the_settings_that_the_stubs_have() -> None:
+    stubs = Path(w.__file__).with_name("_native.pyi").read_text()
+    settings: dict[str, set[str]] = {}
+    for name, bases, body in re.findall(r"class (_\w+)\((.*)total=False\):\n((?:    .*\n)+)", stubs):
+        settings[name] = set(re.findall(r"    (\w+):", body)).union(
+            *map(settings.__getitem__, re.findall(r"_\w+", bases))
+        )
+    calls = re.findall(r"def (\w+)\(.*Unpack\[(\w+)\]", stubs)
+    assert len(calls) == 9
+    for call, options in calls:
+        text = (w.Engine if call == "__new__" else getattr(w.Engine, call)).__doc__
+        assert set(re.findall(r"`(\w+)`", str(text).split("Settings:")[1])) == settings[options]
+
+
+def test_an_array_is_a_payload(make: Make) -> None:
+    server, client = pair(make)
+    client.send("orders", numpy.arange(4, dtype=numpy.uint8))
+    assert until(server, w.Message).data == bytes(range(4))

@@ -11,9 +11,9 @@ from ._native import BaseEngine, Packet, Reply, RequestId, Session, Wait
 from .errors import ClosedError, ConcurrentUseError
 
 if TYPE_CHECKING:
-    from typing_extensions import Buffer, Self, Unpack
+    from typing_extensions import Self, Unpack
 
-    from ._native import _EngineOptions, _To
+    from ._native import _EngineOptions, _Payload, _To
     from .events import Event
 
 # A task that never has to wait lets the other tasks run after these seconds.
@@ -38,7 +38,10 @@ class _Line(OrderedDict[object, "asyncio.Future[None]"]):
 
 
 class AsyncEngine(BaseEngine):
-    """An engine of the running event loop. With `thread=True` it also runs while that loop is blocked."""
+    """An engine of the running event loop. With `thread=True` it also runs while that loop is blocked.
+
+    It takes the settings of `Engine`.
+    """
 
     def __init__(self, **options: Unpack[_EngineOptions]) -> None:
         try:
@@ -56,7 +59,7 @@ class AsyncEngine(BaseEngine):
         self._loop.add_reader(self._bell, self._turn)
 
     @overload
-    async def send(self, to: _To, /, *parts: Buffer, timeout: float | None = None) -> None: ...
+    async def send(self, to: _To, /, *parts: _Payload, timeout: float | None = None) -> None: ...
     @overload
     async def send(self, to: Session, packet: Packet, /, *, timeout: float | None = None) -> None: ...
     async def send(self, to: Any, /, *parts: Any, timeout: float | None = None) -> None:
@@ -68,7 +71,7 @@ class AsyncEngine(BaseEngine):
             await self._insist(to, parts, False, result)
 
     @overload
-    async def request(self, to: _To, /, *parts: Buffer, timeout: float = 10.0) -> Reply: ...
+    async def request(self, to: _To, /, *parts: _Payload, timeout: float = 10.0) -> Reply: ...
     @overload
     async def request(self, to: Session, packet: Packet, /, *, timeout: float = 10.0) -> Packet: ...
     async def request(self, to: Any, /, *parts: Any, timeout: float = 10.0) -> Any:

@@ -1,5 +1,6 @@
 """The exceptions of wakeful. An argument of the wrong type raises `TypeError`."""
 
+import errno
 import json
 
 
@@ -12,7 +13,16 @@ class ArgumentError(Error, ValueError):
 
 
 class IoError(Error, OSError):
-    """The system has refused something, for example an address that is in use."""
+    """The system has refused something, for example an address that is in use. `errno` is its code, if it has one."""
+
+    def __init__(self, *args: object) -> None:
+        # The native module gives its text and a code. `OSError` would put the code before the text.
+        match args:
+            case [str(text), int() | str() | None as code]:
+                super().__init__(text)
+                self.errno = getattr(errno, code, None) if isinstance(code, str) else code
+            case _:
+                super().__init__(*args)
 
 
 class RegisterError(Error):
@@ -32,7 +42,7 @@ class ForkedError(ClosedError):
 
 
 class ConcurrentUseError(Error, RuntimeError):
-    """Another thread waits in the engine, or it belongs to another event loop. Nothing has changed."""
+    """An `AsyncEngine` belongs to another event loop. Nothing has changed."""
 
 
 class SendError(Error):

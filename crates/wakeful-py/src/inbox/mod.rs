@@ -3,6 +3,9 @@
 //! Each kind of event has a load of its own, so one kind never takes the room of another. When a load is full, its
 //! senders are slowed. What cannot be slowed may grow to a ceiling, and is then refused or counted.
 
+mod latest;
+
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -44,12 +47,23 @@ enum Kind {
 pub(crate) enum Item {
     Message(Arc<Origin>, Copied, Option<w::Confirmation>),
     Request(Arc<Origin>, Copied, w::ReplyToken),
-    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Copied),
+    /// The number is a gap that the program must see first.
+    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Copied, u64),
     SessionPacket(&'static str, Arc<w::Session>, Packet),
     SessionRequest(Arc<w::Session>, Packet, w::ReplyToken),
     Ended(w::RequestId, Outcome),
     Notice(Notice),
-    Dropped { published: u64, other: u64 },
+    Dropped {
+        published: u64,
+        other: u64,
+    },
+}
+
+/// Where a waiting request has come in.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Addressee<'a> {
+    Topology(&'a w::TopologyName),
+    Sessions(&'a w::ChannelName),
 }
 
 /// How a request of this engine has ended.
@@ -75,6 +89,10 @@ pub(crate) struct Inbox {
     bound: Load,
     process: Process,
     items: VecDeque<(Item, Kind, usize)>,
+    /// How many items have left, which is the number of the first.
+    popped: u64,
+    /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
+    latest: HashMap<u64, u64>,
     loads: [Load; 6],
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
@@ -93,6 +111,8 @@ pub(crate) struct Inbox {
     pub(crate) answers: Vec<(w::RequestId, Outcome)>,
     /// Whether a refused call could have another result now.
     pub(crate) has_changed: bool,
+    /// How many turns have found that.
+    pub(crate) changes: u64,
     pub(crate) wants_place: bool,
     /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
     pub(crate) wants_writable: bool,
@@ -108,6 +128,11 @@ impl Inbox {
 
     pub(crate) fn len(&self) -> usize {
         self.items.len()
+    }
+
+    /// Returns the number that the next event gets.
+    pub(crate) fn end(&self) -> u64 {
+        self.popped + self.items.len() as u64
     }
 
     pub(crate) fn ceiling_bytes(&self) -> usize {
@@ -172,34 +197,90 @@ impl Inbox {
         self.items.push_back((item, kind, bytes));
     }
 
-    /// Takes the oldest event for the program. Only now is a message confirmed to its sender.
+    /// Takes the oldest event for the program. Only now is a message confirmed to its sender, and the engine checks a request again.
     #[inline]
-    pub(crate) fn take(&mut self, engine: &mut w::Engine) -> Option<Item> {
-        if let Some((Item::Message(.., confirmation), ..)) = self.items.front_mut() {
-            confirmation.take().into_iter().for_each(|message| engine.confirm(message));
+    pub(crate) fn take(&mut self, engine: &mut w::Engine, unsent: &Unsent, end: u64) -> Option<Item> {
+        while self.popped < end {
+            match &mut self.items.front_mut()?.0 {
+                Item::Message(.., confirmation) => {
+                    confirmation.take().into_iter().for_each(|message| engine.confirm(message));
+                }
+                Item::Published(publisher, topic, _, missed @ 1..) => {
+                    return Some(Item::Notice(Notice::gap(publisher, topic, std::mem::take(missed))));
+                }
+                Item::Request(..) | Item::SessionRequest(..) => {
+                    let item = self.pop()?.with_token(|token, _| engine.check_request(token));
+                    if item.is_some() {
+                        return item;
+                    }
+                    unsent.flush(&mut engine.outbox());
+                    continue;
+                }
+                _ => {}
+            }
+            return self.pop();
         }
-        self.pop()
+        None
+    }
+
+    /// Passes the token of each waiting request through `check`, with its channel or mesh. Forgets those that do not come back.
+    pub(crate) fn retain_requests(
+        &mut self,
+        mut check: impl FnMut(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
+    ) {
+        for (item, kind, bytes) in std::mem::take(&mut self.items) {
+            let session =
+                if let Item::SessionRequest(session, ..) = &item { Some(session.id()) } else { None };
+            match item.with_token(&mut check) {
+                Some(item) => self.items.push_back((item, kind, bytes)),
+                None => self.unload(kind, bytes, session),
+            }
+        }
+
+        self.latest.clear();
+    }
+
+    /// Declines the waiting requests for which `is_chosen`, because the engine or a registration ends.
+    pub(crate) fn decline_requests(
+        &mut self,
+        engine: &mut w::Engine,
+        unsent: &mut Unsent,
+        is_chosen: impl Fn(Addressee<'_>) -> bool,
+    ) {
+        self.retain_requests(|token, addressee| {
+            if !is_chosen(addressee) {
+                return Some(token);
+            }
+            unsent.decline(engine, token, w::DeclineReason::ShuttingDown);
+            None
+        });
+    }
+
+    #[inline]
+    fn unload(&mut self, kind: Kind, bytes: usize, session: Option<w::SessionId>) {
+        let load = &mut self.loads[kind as usize];
+        (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
+        if let Some(Entry::Occupied(mut known)) = session.map(|session| self.sessions.entry(session)) {
+            known.get_mut().1 -= 1;
+            if known.get().1 == 0 {
+                known.remove();
+            }
+        }
     }
 
     #[inline]
     fn pop(&mut self) -> Option<Item> {
         let (mut item, kind, bytes) = self.items.pop_front()?;
-        let load = &mut self.loads[kind as usize];
-        (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
-        match &mut item {
+        let session = match &mut item {
             Item::Dropped { published, other } => {
                 (*published, *other) = self.dropped.take().unwrap_or_default();
+                None
             }
-            Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => {
-                if let Some((_, count)) = self.sessions.get_mut(&session.id()) {
-                    *count -= 1;
-                    if *count == 0 {
-                        self.sessions.remove(&session.id());
-                    }
-                }
-            }
-            _ => {}
-        }
+            Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => Some(session.id()),
+            _ => None,
+        };
+        self.popped += 1;
+        self.unload(kind, bytes, session);
         Some(item)
     }
 
@@ -249,16 +330,28 @@ impl Inbox {
         (Arc::clone(origin), if is_server { Kind::Pushed } else { Kind::Served })
     }
 
-    fn published(&mut self, publisher: &w::PublisherInfo, topic: &[u8], parts: w::Parts<'_>) {
+    fn published(
+        &mut self,
+        publisher: &w::PublisherInfo,
+        topic: &[u8],
+        parts: w::Parts<'_>,
+        outbox: &mut Outbox<'_>,
+    ) {
+        if self.replace(publisher, topic, parts, outbox) {
+            return;
+        }
         if self.reaches(Kind::Published, CEILING) {
             return self.count_dropped(1, 0);
+        }
+        if publisher.keeps_latest() {
+            self.index_next(publisher, topic);
         }
         let known = self.last_publisher.take().filter(|last| **last == *publisher);
         let publisher =
             Arc::clone(self.last_publisher.insert(known.unwrap_or_else(|| Arc::new(publisher.clone()))));
         let copied = Copied::of(parts);
         let bytes = topic.len() + copied.bytes();
-        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied), Kind::Published, bytes);
+        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied, 0), Kind::Published, bytes);
     }
 
     /// Counts a packet of a session. At the ceiling, a session with at least the mean number of packets gets no place.
@@ -315,6 +408,8 @@ impl Inbox {
                 self.failures.insert(topology.as_str().into(), format!("{endpoint}: {failure}"));
             }
             Event::Ready { peer } => drop(self.failures.remove(peer.topology().as_str())),
+            // No record of a later connection may get ahead of this event.
+            Event::PublisherLost { .. } => self.latest.clear(),
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }
@@ -383,7 +478,8 @@ impl w::Host for Inbox {
                     _ => Outcome::Declined(w::DeclineReason::ProtocolError),
                 },
             ),
-            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts),
+            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts, outbox),
+            Event::Gap { publisher, topic, missed, .. } if self.join_gap(publisher, topic, missed) => {}
             Event::Session(event) => self.on_session_event(event, outbox),
             event => self.notice(&event),
         }
@@ -407,6 +503,24 @@ impl Outcome {
 }
 
 impl Item {
+    /// Passes the token of a request through `check`.
+    #[inline]
+    fn with_token(
+        self,
+        check: impl FnOnce(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
+    ) -> Option<Self> {
+        Some(match self {
+            Self::Request(origin, copied, token) => {
+                let token = check(token, Addressee::Topology(origin.peer.topology()))?;
+                Self::Request(origin, copied, token)
+            }
+            Self::SessionRequest(session, packet, token) => {
+                let token = check(token, Addressee::Sessions(session.channel()))?;
+                Self::SessionRequest(session, packet, token)
+            }
+            other => other,
+        })
+    }
     #[inline]
     pub(crate) fn into_python<'py>(
         self,
@@ -421,7 +535,7 @@ impl Item {
                 let duty = Duty::new(shared, token);
                 return Request { origin, content: copied.to_python(py)?, duty }.into_bound_py_any(py);
             }
-            Self::Published(publisher, topic, copied) => {
+            Self::Published(publisher, topic, copied, _) => {
                 return Published { publisher, topic, content: copied.to_python(py)? }.into_bound_py_any(py);
             }
             Self::SessionRequest(session, packet, token) => {

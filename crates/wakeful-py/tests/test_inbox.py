@@ -1,0 +1,75 @@
+"""The engine's rules hold for what waits in the inbox."""
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from kit import ANY, PATIENCE, Make, count, eventually, until
+
+import wakeful as w
+
+ENDS: dict[str, Callable[[w.Engine], object]] = {
+    "drain": lambda server: server.drain(0),
+    "registration": lambda server: server.drain_registration("server", "orders"),
+    "unregister": lambda server: server.unregister("server", "orders"),
+    "stop": lambda server: server.stop(),
+    "close": lambda server: server.close(),
+    "hasty close": lambda server: server.close(0),
+}
+
+
+def with_requests(make: Make, transport: str = "direct", **options: Any) -> tuple[w.Engine, w.Engine]:
+    """Returns a server with three requests in its inbox, and their client."""
+    server, client = make(thread=True, transport=transport), make(thread=True)
+    client.connect("orders", server.serve("orders", ANY, **options))
+    for _ in range(3):
+        client.submit("orders", b"", timeout=PATIENCE)
+    eventually(lambda: count(server, "wakeful_replies_owed") == 3)
+    return server, client
+
+
+def reasons(client: w.Engine) -> set[str]:
+    errors = [until(client, w.RequestFailed).error for _ in range(3)]
+    return {error.reason for error in errors if isinstance(error, w.DeclinedError)}
+
+
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+@pytest.mark.parametrize("end", ENDS)
+def test_each_end_declines_the_requests_in_the_inbox(make: Make, transport: str, end: str) -> None:
+    server, client = with_requests(make, transport)
+    ENDS[end](server)
+    assert reasons(client) == {"ShuttingDown"}
+    assert server.closed or not any(isinstance(event, w.Request) for event in server.turn())
+
+
+def test_a_request_that_has_waited_too_long_in_the_inbox_is_declined(make: Make) -> None:
+    server, client = with_requests(make, request_wait_max=1)
+    time.sleep(1.1)
+    assert not any(isinstance(event, w.Request) for event in server.turn())
+    assert reasons(client) == {"CapacityExceeded"}
+
+
+def test_a_drain_fails_the_request_of_a_session_in_the_inbox(make: Make) -> None:
+    server, client = make(thread=True), make(thread=True)
+    client.dial_session("panel", server.listen_sessions("panels", ANY))
+    session = until(client, w.SessionOpened).session
+    client.submit(session, w.Packet("ask", b""), timeout=PATIENCE)
+    eventually(lambda: count(server, "wakeful_session_received_packets_total") == 1)
+    server.drain_registration("listener", "panels")
+    assert until(client, w.RequestFailed).error.reason == "ShuttingDown"
+
+
+@pytest.mark.parametrize("numbered", [False, True])
+def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, numbered: bool) -> None:
+    camera, viewer = make(thread=True), make(thread=True)
+    at = camera.bind_publisher("frames", ANY, numbered=numbered, keep_latest=True, report_subscribers=True)
+    viewer.subscribe("frames", at, numbered=numbered, keep_latest=True)
+    until(camera, w.Subscribers)
+    camera.publish("frames", b"other", b"x")
+    for number in range(20):
+        camera.publish("frames", b"front", bytes([number]))
+        eventually(lambda: count(viewer, "wakeful_published_skipped_total") == number)  # noqa: B023
+    events = [event for event in viewer.turn() if isinstance(event, w.Published | w.Gap)]
+    seen = [(event.topic, event.missed if isinstance(event, w.Gap) else event.data) for event in events]
+    assert seen == [(b"other", b"x"), *[(b"front", 19)] * numbered, (b"front", bytes([19]))]
