@@ -554,6 +554,7 @@ impl Engine {
     }
 
     /// Polls, and logs the first of several failures in a row.
+    #[inline(always)]
     fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let polled = self.core.io.wait(timeout);
         match polled {

@@ -353,9 +353,10 @@ impl Socket {
     /// Reads or writes. The system tells of a reset only once, so this notes it.
     #[inline(always)]
     fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
-        transfer(|| {
-            call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
-        })
+        transfer(
+            #[inline(always)]
+            || call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset),
+        )
     }
 }
 

@@ -142,18 +142,22 @@ impl Io {
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<Woken, IoError> {
         let Self { shared: Shared { poller, acceptors, .. }, lanes, tcp_wakeups } = self;
         let mut woken = if poller.has_more() { Woken::Input } else { Woken::Nothing };
-        let polled = poller.wait(timeout, |event| {
-            let is_input = match (tcp::Wakeup::of(event), &mut *lanes) {
-                (Some(wakeup), _) => {
-                    tcp_wakeups.push(wakeup);
-                    true
-                }
-                _ if acceptors.woken(event.token()) => false,
-                (None, Lanes::Libzmq(lanes)) => lanes.woken(event.token()),
-                (None, Lanes::Direct(lanes)) => lanes.woken(event),
-            };
-            woken = if is_input && woken != Woken::Other { Woken::Input } else { Woken::Other };
-        });
+        let polled = poller.wait(
+            timeout,
+            #[inline(always)]
+            |event| {
+                let is_input = match (tcp::Wakeup::of(event), &mut *lanes) {
+                    (Some(wakeup), _) => {
+                        tcp_wakeups.push(wakeup);
+                        true
+                    }
+                    _ if acceptors.woken(event.token()) => false,
+                    (None, Lanes::Libzmq(lanes)) => lanes.woken(event.token()),
+                    (None, Lanes::Direct(lanes)) => lanes.woken(event),
+                };
+                woken = if is_input && woken != Woken::Other { Woken::Input } else { Woken::Other };
+            },
+        );
         match lanes {
             Lanes::Libzmq(lanes) => lanes.polled(),
             Lanes::Direct(lanes) => lanes.is_blind = polled.is_err(),

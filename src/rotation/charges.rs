@@ -18,7 +18,7 @@ impl<R> Rotation<R> {
     /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
     /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
     /// charges no time yet.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
         if let Some(key) = self.lent.take() {
             self.remove_lent(key);
@@ -28,7 +28,7 @@ impl<R> Rotation<R> {
     }
 
     /// Ends one step within a pack. [`done`](Self::done) ends the last one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn step(&mut self, now: impl FnOnce() -> RealTime) {
         let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
         // A lane's service ends with a clock reading, so that no peer is charged for another lane.

@@ -10,7 +10,7 @@ use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionId;
-use crate::state::sessions::{Link, Origin, Sessions};
+use crate::state::sessions::Sessions;
 use crate::wire::session::{self, Codec, Frame, Kind, Packet};
 use crate::wire::{DeclineReason, HostState, Outcome};
 
@@ -250,15 +250,16 @@ fn send_error(
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: bool) -> Result<(), SendError> {
     packet.check_metadata()?;
     let bytes = packet.payload().len();
-    let is_usual = |(link, origin): &(&mut Link, &mut Origin)| {
-        link.output.is_empty()
-            && !link.is_ending()
-            && !link.output.wants_ping()
-            && bytes <= origin.limits.payload_bytes_max as usize
-    };
-    match core.sessions.open(key).filter(is_usual) {
-        Some((_, origin)) => origin.totals.sent.count(bytes),
-        None => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
+    match core.sessions.open(key) {
+        Some((link, origin))
+            if link.output.is_empty()
+                && !link.is_ending()
+                && !link.output.wants_ping()
+                && bytes <= origin.limits.payload_bytes_max as usize =>
+        {
+            origin.totals.sent.count(bytes)
+        }
+        _ => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
     }
     output::queue(core, key, kind, packet);
     Ok(())

@@ -1,5 +1,6 @@
 //! The bytes on their way to a session's socket.
 
+use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
 use crate::io::{self, Inbound, Quota};
@@ -312,27 +313,13 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     if link.output.is_empty() {
         return;
     }
-    let quota = core.io.shared.quota();
-    while !link.output.is_empty() {
-        if !core.io.shared.allows(quota) {
-            if !std::mem::replace(&mut link.is_unflushed, true) {
-                core.sessions.unflushed.push(key);
-            }
-            break;
-        }
-        let Some(written) = write(link, None, &mut core.io.shared) else {
-            note_broken(link, &mut core.rotation, &mut core.io.shared.pool);
-            break;
-        };
-        if written == 0 {
-            link.stuck_since.get_or_insert(core.watch.moment().watched);
-            if link.stream.has_output() {
-                link.output.pin_first();
-            }
-            break;
-        }
-        link.stuck_since = None;
-        link.output.consume(written, core.io.pool());
+    let (quota, now) = (core.io.shared.quota(), core.watch.moment().watched);
+    // Most queues need one write, and a loop around it would cost them a tenth more.
+    let waits_for_step = write_front(link, &mut core.io.shared, &mut core.rotation, now)
+        && !link.output.is_empty()
+        && write_more(link, (&mut core.io.shared, quota), &mut core.rotation, now);
+    if waits_for_step && !std::mem::replace(&mut link.is_unflushed, true) {
+        core.sessions.unflushed.push(key);
     }
     if link.lingers_until.is_some()
         || link.wants_room
@@ -341,6 +328,47 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     {
         note_flushed(core, key);
     }
+}
+
+/// Writes once. Returns whether the socket has taken anything.
+#[inline(always)]
+fn write_front(
+    link: &mut Link,
+    io: &mut io::Shared,
+    rotation: &mut Rotation<Inbound>,
+    now: WatchTime,
+) -> bool {
+    match write(link, None, io) {
+        None => note_broken(link, rotation, &mut io.pool),
+        Some(0) => {
+            link.stuck_since.get_or_insert(now);
+            if link.stream.has_output() {
+                link.output.pin_first();
+            }
+        }
+        Some(written) => {
+            link.stuck_since = None;
+            link.output.consume(written, &mut io.pool);
+            return true;
+        }
+    }
+    false
+}
+
+/// Writes on while the quota lasts. Returns whether only the quota has ended that.
+#[inline(never)]
+fn write_more(
+    link: &mut Link,
+    (io, quota): (&mut io::Shared, Quota),
+    rotation: &mut Rotation<Inbound>,
+    now: WatchTime,
+) -> bool {
+    while !link.output.is_empty() && io.allows(quota) {
+        if !write_front(link, io, rotation, now) {
+            return false;
+        }
+    }
+    !link.output.is_empty()
 }
 
 /// Drops the queue after a failed write. The last input may name the reason, so the reader ends the session.
