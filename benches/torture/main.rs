@@ -1,13 +1,15 @@
 //! Does any mix of sizes, paces and ends break the engine, or hide a loss? A seed draws a scene: a topology, a scheme,
 //! the settings of a few processes, and what happens to them. The processes are real, so a seed repeats the draws of the
-//! driver, but not the timing. Each eleventh seed plays a gateway in overload instead.
+//! driver, but not the timing. Each eleventh seed plays a gateway in overload instead, and each
+//! thirteenth plays programs on the layers.
 //!
 //! | flag | default | meaning |
 //! |---|---|---|
 //! | `--seconds N` | 60 | no scene or round begins later |
 //! | `--seed N` | 1 | of the first scene; each further scene has the next one |
-//! | `--step N` | 1 | the distance between seeds: 0 repeats one scene, and 5 keeps to one topology |
+//! | `--step N` | 1 | the distance between seeds: 0 repeats one scene, 5 keeps to one topology, and 13 to the layers |
 //! | `--at-once N` | 4 | scenes that run at the same time, up to 250; it bounds the load |
+//! | `--python PATH` | none | an interpreter that has the package; Python then plays beside tokio |
 //! | `--failures N` | 1 | the run ends after so many |
 //!
 //! Without `--seconds`, `cargo test` plays one brief scene of each topology. `player.rs` describes the lines between the
@@ -17,6 +19,7 @@
 mod gateway;
 mod host;
 mod judge;
+mod layers;
 mod player;
 mod process;
 mod record;
@@ -36,6 +39,9 @@ fn main() -> ExitCode {
     if option::<String>("--role").is_some() {
         player::play();
     }
+    if let Some(numbers) = option::<String>("--program") {
+        layers::play_program(&numbers);
+    }
     let seconds = option("--seconds").or(is_full().then_some(60));
     let until = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let (first, step) = (option("--seed").unwrap_or(1), option("--step").unwrap_or(1));
@@ -44,7 +50,9 @@ fn main() -> ExitCode {
     let [scenes, records, failures] = [0; 3].map(AtomicU64::new);
     let work = |stage: u8| loop {
         let seed = first + step * scenes.fetch_add(1, Relaxed);
-        let (outcome, story) = if seed % 11 == 0 {
+        let (outcome, story) = if seed % 13 == 0 {
+            (layers::play(seed).map(|handled| _ = records.fetch_add(handled, Relaxed)), String::new())
+        } else if seed % 11 == 0 {
             (gateway::play(seed), String::new())
         } else {
             let mut scene = Scene::draw(seed, stage, until);
