@@ -132,7 +132,6 @@ impl Follower {
     }
 
     /// Returns the names whose last look-up has failed, as of the last [`apply`](Self::apply).
-
     pub fn unresolved(&self) -> impl Iterator<Item = (&Name, ResolveError)> {
         self.names.entries.iter().filter_map(|entry| Some((&entry.name, entry.failure?)))
     }

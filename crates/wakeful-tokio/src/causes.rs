@@ -55,7 +55,9 @@ impl Causes {
     pub(crate) fn follow_names(&mut self, engine: &mut Engine) {
         self.followers.retain(|end, follower| {
             let notices = follower.apply(engine);
-            notices.iter().for_each(|notice| notice.log(end));
+            for notice in &notices {
+                notice.log(end);
+            }
             !notices.iter().any(|notice| matches!(notice, Notice::Refused(error) if is_unregistered(error)))
         });
     }

@@ -407,7 +407,9 @@ impl Publisher {
                     dropped = self.store.records(old);
                     self.store.release(old, &mut shared.pool);
                 } else {
-                    latest.iter_mut().for_each(|latest| latest.add(self.store.get(stored), queue.len()));
+                    if let Some(latest) = latest {
+                        latest.add(self.store.get(stored), queue.len());
+                    }
                     // Bytes were written only if the queue was empty. It then has room for the whole batch.
                     (*at, dropped) = (*at + mem::take(&mut written), 0);
                     queue.push_back(stored);

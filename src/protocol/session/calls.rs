@@ -257,7 +257,7 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
                 && !link.output.wants_ping()
                 && bytes <= origin.limits.payload_bytes_max as usize =>
         {
-            origin.totals.sent.count(bytes)
+            origin.totals.sent.count(bytes);
         }
         _ => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
     }
