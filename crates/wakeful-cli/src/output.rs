@@ -53,10 +53,25 @@ pub fn print(bytes: &[u8]) -> Result<(), Failed> {
 
 /// Prints, and calls `waiting` between the pieces and while the reader takes nothing.
 pub fn print_while(bytes: &[u8], waiting: impl FnMut()) -> Result<(), Failed> {
-    static IS_FILE: LazyLock<bool> = LazyLock::new(|| {
-        fstat(io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile)
-    });
+    static IS_FILE: LazyLock<bool> = LazyLock::new(|| is_of_type(FileType::RegularFile));
     write(io::stdout().as_fd(), *IS_FILE, bytes, waiting)
+}
+
+/// Waits until the reader of a pipe has taken all, but for a second at most. No line can be replaced once it is there.
+pub fn await_reader() {
+    static IS_PIPE: LazyLock<bool> = LazyLock::new(|| is_of_type(FileType::Fifo));
+    let (output, begun) = (io::stdout(), Instant::now());
+    while *IS_PIPE
+        && rustix::io::ioctl_fionread(&output).is_ok_and(|bytes| bytes > 0)
+        && begun.elapsed() < PATIENCE
+        && signals::caught().is_none()
+    {
+        std::thread::sleep(Duration::from_micros(100).max(begun.elapsed() / 8));
+    }
+}
+
+fn is_of_type(kind: FileType) -> bool {
+    fstat(io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == kind)
 }
 
 pub fn line(text: &str) -> Result<(), Failed> {

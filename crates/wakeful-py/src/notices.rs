@@ -32,6 +32,17 @@ impl Notice {
         events.bind(py).call_method1(self.0, PyTuple::new(py, self.1)?)
     }
 
+    pub(crate) fn unresolved(end: &w::Registration, name: &wakeful_dns::Name, why: w::ResolveError) -> Self {
+        let topology = match end {
+            w::Registration::MeshNode(mesh) => mesh.as_str(),
+            w::Registration::Server(channel)
+            | w::Registration::Client(channel)
+            | w::Registration::Publisher(channel)
+            | w::Registration::Subscriber(channel) => channel.as_str(),
+        };
+        Self("Failed", vec![text(topology), text(name), text("unresolved"), text(&why)])
+    }
+
     pub(crate) fn gap(publisher: &w::PublisherInfo, topic: &[u8], missed: u64) -> Self {
         from("Gap", publisher, vec![Field::Bytes(topic.to_vec()), Field::Count(missed)])
     }

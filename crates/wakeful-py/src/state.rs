@@ -12,6 +12,7 @@ use wakeful_dns::Follower;
 use crate::answers::Unsent;
 use crate::inbox::Inbox;
 use crate::logs;
+use crate::notices::Notice;
 use crate::waiters::Followers;
 
 /// Calls that follow each other within this time are a burst.
@@ -24,6 +25,8 @@ const TURN_GAP: Duration = Duration::from_millis(5);
 pub(crate) const REST: Duration = Duration::from_millis(100);
 /// The time for receiving what has piled up.
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
+/// The same, if the program would otherwise take a record that a newer one should replace.
+const CATCH_UP: Duration = Duration::from_millis(20);
 
 #[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
 #[inline]
@@ -48,6 +51,8 @@ pub(crate) struct State {
     abandoned: Receiver<w::ReplyToken>,
     pub(crate) names: HashMap<w::Registration, Follower>,
     pub(crate) followers: Followers,
+    /// The publishers that keep the latest, and so drop records on purpose.
+    pub(crate) replacing: Vec<w::Registration>,
     pub(crate) lines: Vec<logs::Line>,
     /// When the levels of `logging` were last read.
     pub(crate) levelled_at: Instant,
@@ -82,6 +87,7 @@ impl State {
             abandoned,
             names: HashMap::new(),
             followers: Followers::default(),
+            replacing: Vec::new(),
             lines: Vec::new(),
             levelled_at: now,
             may_have_logged: false,
@@ -165,7 +171,12 @@ impl State {
 
     fn follow_names(&mut self) {
         for (end, follower) in &mut self.names {
-            follower.apply(&mut self.engine).iter().for_each(|notice| notice.log(end));
+            for notice in follower.apply(&mut self.engine) {
+                notice.log(end);
+                if let wakeful_dns::Notice::Unresolved { name, error, .. } = notice {
+                    self.inbox.unresolved(Notice::unresolved(end, &name, error));
+                }
+            }
         }
     }
 
@@ -187,7 +198,7 @@ impl State {
         let gap = if self.inbox.len() == 0 { TURN_GAP } else { REST };
         if now.saturating_duration_since(self.turned_at) >= gap {
             // The next wait reports a failed poller.
-            let _ = self.turn(None);
+            let _ = self.turn(self.inbox.has_latest().then_some(CATCH_UP));
             self.ring();
         }
     }

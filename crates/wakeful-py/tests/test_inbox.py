@@ -73,3 +73,24 @@ def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, number
     events = [event for event in viewer.turn() if isinstance(event, w.Published | w.Gap)]
     seen = [(event.topic, event.missed if isinstance(event, w.Gap) else event.data) for event in events]
     assert seen == [(b"other", b"x"), *[(b"front", 19)] * numbered, (b"front", bytes([19]))]
+
+
+def test_a_plain_engine_catches_up_before_it_yields_a_record_that_has_waited(make: Make) -> None:
+    camera, viewer = make(thread=True), make()
+    viewer.subscribe("poses", camera.bind_publisher("poses", ANY, numbered=True), numbered=True, keep_latest=True)
+    until(viewer, w.PublisherReady)
+    events = (event for event in viewer if isinstance(event, w.Published))
+    for topic in range(50):
+        camera.publish("poses", bytes([topic]), b"old")
+    camera.flush()
+    assert next(events).data == b"old"
+    for number in range(400):
+        camera.publish("poses", bytes([number % 50]), b"new" if number >= 350 else b"older")
+    camera.flush()
+
+    def is_new() -> bool:
+        time.sleep(0.11)
+        return next(events).data == b"new"
+
+    # One turn for each record would take thirty of them to get there.
+    assert any(is_new() for _ in range(8))

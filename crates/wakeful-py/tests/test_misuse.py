@@ -297,6 +297,9 @@ def test_the_exception_names_a_host_that_does_not_resolve(make: Make) -> None:
         return str(raised.value)
 
     eventually(lambda: name in text())
+    engine.subscribe("poses", name)
+    failures = [until(engine, w.Failed) for _ in range(2)]
+    assert [(failed.topology, failed.endpoint) for failed in failures] == [("orders", name), ("poses", name)]
     with pytest.raises(w.IoError, match=name):
         engine.dial_session("panel", name)
 

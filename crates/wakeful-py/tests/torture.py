@@ -23,6 +23,11 @@ def say(word: str, what: object) -> None:
     os.write(2, f"{word} {what}\n".encode())
 
 
+def fail(failure: threading.ExceptHookArgs) -> None:
+    say("fault", repr(failure.exc_value))
+    os._exit(1)
+
+
 def options() -> dict[str, Any]:
     transport = dice.choice(["direct", "libzmq"])
     sizes = {"window_bytes_max": 64 << 10, "queue_frames_max": 4, "inbox_records_max": dice.randint(1, 64)}
@@ -94,7 +99,7 @@ def with_threads() -> int:
                     engine.send(to, *parts, timeout=timeout)
 
     reader = threading.Thread(target=lambda: list(map(handle, engine)))
-    threading.excepthook = lambda failure: (say("fault", repr(failure.exc_value)), os._exit(1))
+    threading.excepthook = fail
     reader.start()
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(call, range(6)))

@@ -151,9 +151,7 @@ impl<T> Queue<T> {
         {
             self.has_warned = true;
             if !self.streams.is_empty() {
-                log::warn!(
-                    "{label} wait, because their stream is not read: read it in a task of its own, or drop it"
-                );
+                log::warn!("{label} wait, because their stream is not read: read it in a task of its own");
             } else if !is_explained {
                 log::warn!("{label} wait, because they have no stream: open one through the `Handle`");
             }

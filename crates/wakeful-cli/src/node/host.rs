@@ -17,7 +17,7 @@ use crate::node::hints::Hints;
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
-use crate::output::say;
+use crate::output::{self, say};
 use crate::tls::TlsFlags;
 
 /// The longest sleep of the loop. A command or a signal waits no longer than this.
@@ -284,6 +284,9 @@ impl Node {
             Event::Published { publisher, topic, parts } => {
                 let Some(parts) = self.take(parts) else { return };
                 self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts });
+                if publisher.keeps_latest() {
+                    output::await_reader();
+                }
             }
             Event::Gap { publisher, topic, missed, .. } => {
                 lines.publisher(publisher, Line::Gap { topic: Topic::of(topic), missed });

@@ -51,7 +51,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """An attempt to connect has failed. Attempts go on, and each reason comes once in an outage."""
+    """An attempt to connect, or to resolve a name, has failed. Attempts go on. Each reason comes once in an outage."""
 
     topology: str
     endpoint: str

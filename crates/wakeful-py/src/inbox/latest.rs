@@ -40,7 +40,7 @@ impl Inbox {
         let Some((copied, _, bytes)) = self.waiting(publisher, topic) else { return false };
         *copied = Copied::of(parts);
         let (before, after) = (std::mem::replace(bytes, topic.len() + copied.bytes()), *bytes);
-        let load = &mut self.loads[Kind::Published as usize];
+        let load = &mut self.loads[Kind::Latest as usize];
         load.bytes = load.bytes - before + after;
         outbox.note_skipped(publisher, topic, 1);
         true
@@ -55,7 +55,7 @@ impl Inbox {
 
     /// Notes that the next item is the record of this topic.
     pub(super) fn index_next(&mut self, publisher: &w::PublisherInfo, topic: &[u8]) {
-        if self.latest.len() > 2 * self.loads[Kind::Published as usize].records + 16 {
+        if self.latest.len() > 2 * self.loads[Kind::Latest as usize].records + 16 {
             self.latest.retain(|_, number| *number >= self.popped);
         }
         self.latest.insert(self.key(publisher, topic), self.end());

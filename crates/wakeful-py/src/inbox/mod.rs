@@ -38,6 +38,8 @@ enum Kind {
     /// Messages for clients. Their replies share the connection, so a pause holds those too.
     Pushed,
     Published,
+    /// Published records that newer ones replace. More turns add none, so they never crowd the inbox.
+    Latest,
     Session,
     Notice,
     /// What only the program's own calls cause.
@@ -93,7 +95,7 @@ pub(crate) struct Inbox {
     popped: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
     latest: HashMap<u64, u64>,
-    loads: [Load; 6],
+    loads: [Load; 7],
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
     /// Whether the servers and nodes, and whether the clients, are paused.
@@ -154,6 +156,23 @@ impl Inbox {
     /// Returns whether turns should be rare. That is the only way to slow sessions, and it delays replies.
     pub(crate) fn wants_rest(&self) -> bool {
         self.reaches(Kind::Session, 1) && self.pending.is_empty()
+    }
+
+    /// Returns whether a record waits that a newer one could replace.
+    pub(crate) fn has_latest(&self) -> bool {
+        self.loads[Kind::Latest as usize].records > 0
+    }
+
+    /// Tells the program of a host name that does not resolve.
+    pub(crate) fn unresolved(&mut self, notice: Notice) {
+        if !self.has_too_many_notices() {
+            self.push(Item::Notice(notice), Kind::Notice, 0);
+        }
+    }
+
+    /// A small bound on records must not cost the news of peers.
+    fn has_too_many_notices(&self) -> bool {
+        self.loads[Kind::Notice as usize].records >= self.bound.records.max(1024).saturating_mul(CEILING)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -340,7 +359,8 @@ impl Inbox {
         if self.replace(publisher, topic, parts, outbox) {
             return;
         }
-        if self.reaches(Kind::Published, CEILING) {
+        let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
+        if self.reaches(kind, CEILING) {
             return self.count_dropped(1, 0);
         }
         if publisher.keeps_latest() {
@@ -351,7 +371,7 @@ impl Inbox {
             Arc::clone(self.last_publisher.insert(known.unwrap_or_else(|| Arc::new(publisher.clone()))));
         let copied = Copied::of(parts);
         let bytes = topic.len() + copied.bytes();
-        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied, 0), Kind::Published, bytes);
+        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied, 0), kind, bytes);
     }
 
     /// Counts a packet of a session. At the ceiling, a session with at least the mean number of packets gets no place.
@@ -414,10 +434,7 @@ impl Inbox {
             _ => {}
         }
         let Some(notice) = Notice::of(event) else { return };
-        // A small bound on records must not cost the news of peers.
-        let is_full =
-            self.loads[Kind::Notice as usize].records >= self.bound.records.max(1024).saturating_mul(CEILING);
-        if is_full && !matches!(event, Event::Stopped { .. }) {
+        if self.has_too_many_notices() && !matches!(event, Event::Stopped { .. }) {
             self.count_dropped(0, 1);
         } else {
             self.push(Item::Notice(notice), Kind::Notice, 0);
