@@ -1,9 +1,12 @@
 //! Tests `node publisher` and `node subscriber` through their flags, output lines and signals.
 
+use std::io::{BufRead, BufReader};
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful_testkit::s;
+use wakeful_testkit::{ms, s};
 
+use super::call::{Call, command};
 use super::process::{Node, at_ms};
 use super::wakes_once;
 
@@ -187,10 +190,12 @@ fn a_subscriber_frozen_during_a_flood_delays_no_other_and_loses_no_publisher() {
 }
 
 #[test]
-fn a_subscriber_that_keeps_the_latest_skips_what_its_output_has_no_time_for() {
-    let flags = "--numbered --keep-latest --transport direct";
-    let (_publisher, endpoint) = Node::publisher(&format!("--publish t=1 --flood {flags}"));
-    let mut subscriber = Node::subscriber(&[&endpoint], &format!("--subscribe t {flags}"));
-    assert!(subscriber.next("gap")["missed"].as_u64() > Some(0));
-    assert_eq!(subscriber.next("published")["parts"], json!(["1"]));
+fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_time_for() {
+    let (_publisher, at) = Node::publisher("--publish t=1 --every 2 --numbered --keep-latest");
+    let flags = format!("subscriber --channel ticks --connect {at} --subscribe t --numbered --keep-latest");
+    let mut call = Call::spawn(&mut command(&flags));
+    // A larger buffer would take lines ahead of their time.
+    let lines = BufReader::with_capacity(1, call.child().stdout.take().unwrap()).lines();
+    let mut slowly = lines.take(50).inspect(|_| std::thread::sleep(ms(20)));
+    assert!(slowly.any(|line| line.unwrap().contains(r#""event":"gap""#)));
 }
