@@ -218,6 +218,11 @@ impl Engine {
         self.register(|core| registration::unregister(core, end))
     }
 
+    /// Returns whether this engine has the registration. After a stop it has none.
+    pub fn is_registered(&self, end: &Registration) -> bool {
+        self.core.registered(end).is_ok()
+    }
+
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never sleeps. Call it
     /// when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///

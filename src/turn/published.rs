@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use super::LONG_GAP;
+use crate::clock::{Moment, nanos};
 use crate::host::{Event, Host, Outbox};
 use crate::io::{Inbound, LaneId, Reading, Received, Records, Rest};
 use crate::protocol::closing::scan;
@@ -63,13 +65,15 @@ fn serve_latest<H: Host + ?Sized>(
     records: &mut Records,
     host: &mut H,
 ) {
-    let (now, until) = (core.watch.moment().now, core.rotation.now().plus(core.config.share_time_max));
+    let Moment { now, gap_nanos, .. } = core.watch.moment();
+    // After a long gap, catching up may take the whole turn. Such a host has no use for a short one.
+    let until = (gap_nanos < nanos(LONG_GAP)).then(|| core.rotation.now().plus(core.config.share_time_max));
     let mut has_caught_up = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
         if latest.is_some_and(|it| !it.is_empty() && (has_caught_up || it.must_flush(now))) {
             deliver_latest(core, index, records, host);
-        } else if core.rotation.now() >= until {
+        } else if until.is_some_and(|until| core.rotation.now() >= until) {
             core.rotation.passed_over();
         } else {
             has_caught_up = false;

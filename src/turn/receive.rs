@@ -1,7 +1,6 @@
 //! The receive phase of a turn: one rotation over the lanes with input. Here a record reaches the host.
 
-use std::time::Duration;
-
+use super::LONG_GAP;
 use crate::clock::{RealTime, nanos};
 
 use crate::host::{Completion, Event, Host, Outbox, Slot, Unclaimed};
@@ -22,9 +21,6 @@ use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, LaneEntry, Traffic};
 use crate::wire::credit::cost;
 use crate::wire::{Command, Name, Outcome, Record, pack};
-
-/// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request.
-const LONG_GAP: Duration = Duration::from_millis(10);
 
 struct ToHost<'a, H: ?Sized>(&'a mut H);
 

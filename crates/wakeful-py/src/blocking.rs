@@ -14,10 +14,10 @@ use crate::calls::{self, Call, Wait};
 use crate::engine::{self, BaseEngine};
 use crate::errors;
 use crate::inbox::Receiver;
-use crate::shared::Shared;
+use crate::shared::{Shared, lock};
 use crate::state::{BUDGET, State, now};
 use crate::values::RequestId;
-use crate::waiters::Want;
+use crate::waiters::{Destination, Want};
 
 /// A turn that directly follows a wait has nothing to add.
 const FRESH: Duration = Duration::from_micros(100);
@@ -79,7 +79,7 @@ impl Engine {
     #[pyo3(signature = (to, /, *parts, timeout = None))]
     fn send(&self, to: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>, timeout: Option<f64>) -> PyResult<()> {
         let call = Call::read(to, parts)?;
-        self.insist(to.py(), &call, time_out(timeout)?, |state, _| call.send(state))
+        self.insist((to, false), &call, time_out(timeout)?, |state, _| call.send(state))
     }
 
     /// Sends a request, and waits for its reply.
@@ -157,7 +157,7 @@ impl Engine {
         receiver: Receiver,
     ) -> PyResult<w::RequestId> {
         let (call, timeout) = (Call::read(to, parts)?, request_time(time_out(timeout)?)?);
-        self.insist(to.py(), &call, Some(timeout), |state, wait| {
+        self.insist((to, true), &call, Some(timeout), |state, wait| {
             call.request(state, wait.left().unwrap_or(timeout), receiver)
         })
     }
@@ -166,23 +166,45 @@ impl Engine {
     #[inline]
     fn insist<T>(
         &self,
-        py: Python<'_>,
+        (to, is_request): (&Bound<'_, PyAny>, bool),
         call: &Call<'_, '_>,
         timeout: Option<Duration>,
         attempt: impl Fn(&mut State, &Wait) -> PyResult<Result<T, w::SendError>>,
     ) -> PyResult<T> {
-        let mut wait = Wait::new(timeout);
+        let (mut wait, mut place) = (Wait::new(timeout), None);
+        let destination = || to.hash().map(|hash| (hash, is_request));
         loop {
-            let tried = self.0.with(|state| match attempt(state, &wait)? {
-                Ok(sent) => Ok(Ok(sent)),
-                Err(error) => {
-                    call.patience(state, error, &mut wait).map(|left| Err((left, state.inbox.changes)))
+            let is_alone = lock(&self.0.line).is_empty();
+            let ahead = if is_alone { None } else { destination().map(|to| lock(&self.0.line).ahead(to))? };
+            let tried = self.0.with(|state| {
+                match ahead.map_or_else(|| attempt(state, &wait), |error| Ok(Err(error)))? {
+                    Ok(sent) => Ok(Ok(sent)),
+                    Err(error) => call
+                        .patience(state, error, &mut wait)
+                        .map(|left| Err((error, left, state.inbox.changes))),
                 }
             });
-            match tried?? {
+            let (error, left, seen) = match tried?? {
                 Ok(sent) => return Ok(sent),
-                Err((left, seen)) => self.0.step(py, left, Want::Change(seen))?,
+                Err(refused) => refused,
+            };
+            let destination = destination()?;
+            if lock(&self.0.line).wait(destination, error) {
+                place.get_or_insert_with(|| Place(&self.0, destination));
             }
+            self.0.step(to.py(), left, Want::Change(seen))?;
+        }
+    }
+}
+
+/// A call's place in the line. When it is dropped, the next call may try.
+struct Place<'a>(&'a Shared, Destination);
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        if lock(&self.0.line).leave(self.1) {
+            // In a closed engine, all calls end anyway.
+            let _ = self.0.with(State::note_change);
         }
     }
 }

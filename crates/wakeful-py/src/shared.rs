@@ -15,7 +15,7 @@ use wakeful as w;
 
 use crate::closing::Linger;
 use crate::state::{self, REST, State};
-use crate::waiters::Want;
+use crate::waiters::{Line, Want};
 use crate::{errors, logs};
 
 /// The engine's own thread takes over when the program has made no call for so long.
@@ -79,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) is_woken: AtomicBool,
     /// The threads that sleep beside the leader. It is locked only under the GIL.
     sleepers: Mutex<Vec<Thread>>,
+    /// The same holds for this.
+    pub(crate) line: Mutex<Line>,
     this: Weak<Self>,
     thread: OnceLock<Thread>,
     /// Whether the thread always stands in. Otherwise it does only while `may_have_backlog`.
@@ -116,6 +118,7 @@ impl Shared {
             is_closed: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             sleepers: Mutex::default(),
+            line: Mutex::default(),
             this: Weak::clone(this),
             thread: OnceLock::new(),
             has_thread,

@@ -150,6 +150,11 @@ impl State {
         self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
         self.settle();
         self.engine.stop(&mut self.inbox);
+        self.note_change();
+    }
+
+    /// Lets the threads whose calls were refused try again.
+    pub(crate) fn note_change(&mut self) {
         self.inbox.changes += 1;
         self.followers.wake(&self.inbox);
     }

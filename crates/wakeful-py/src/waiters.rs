@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
-use std::thread::{self, Thread};
+use std::thread::{self, Thread, ThreadId};
 
 use wakeful as w;
 
@@ -61,5 +61,41 @@ impl Followers {
             }
             !is_met
         });
+    }
+}
+
+/// The refused calls of all threads, the longest wait first. Without a line, the thread that wakes first would take all room.
+#[derive(Default)]
+pub(crate) struct Line(Vec<(Destination, ThreadId, w::SendError)>);
+
+/// The hash of a call's target, and whether it is a request.
+pub(crate) type Destination = (isize, bool);
+
+impl Line {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns what keeps the first call to a destination waiting, unless that is of this thread. A signal handler must not
+    /// wait for the call that it has interrupted.
+    pub(crate) fn ahead(&self, to: Destination) -> Option<w::SendError> {
+        let (_, first, error) = self.0.iter().find(|(other, ..)| *other == to)?;
+        (*first != thread::current().id()).then_some(*error)
+    }
+
+    /// Notes a refusal. Returns whether this thread is new in the line.
+    pub(crate) fn wait(&mut self, to: Destination, error: w::SendError) -> bool {
+        let own = thread::current().id();
+        let place = self.0.iter_mut().find(|(other, thread, _)| (*other, *thread) == (to, own));
+        let is_new = place.map(|(.., known)| *known = error).is_none();
+        self.0.extend(is_new.then_some((to, own, error)));
+        is_new
+    }
+
+    /// Returns whether another call waits for the same destination.
+    pub(crate) fn leave(&mut self, to: Destination) -> bool {
+        self.0.retain(|(other, thread, _)| (*other, *thread) != (to, thread::current().id()));
+        self.0.iter().any(|(other, ..)| *other == to)
     }
 }

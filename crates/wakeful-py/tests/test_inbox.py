@@ -69,7 +69,8 @@ def test_the_inbox_keeps_only_the_newest_record_of_each_topic(make: Make, number
     camera.publish("frames", b"other", b"x")
     for number in range(20):
         camera.publish("frames", b"front", bytes([number]))
-        eventually(lambda: count(viewer, "wakeful_published_skipped_total") == number)  # noqa: B023
+        eventually(lambda: count(viewer, "wakeful_received_records_total") == number + 2)  # noqa: B023
+    assert count(viewer, "wakeful_published_skipped_total") == 19
     events = [event for event in viewer.turn() if isinstance(event, w.Published | w.Gap)]
     seen = [(event.topic, event.missed if isinstance(event, w.Gap) else event.data) for event in events]
     assert seen == [(b"other", b"x"), *[(b"front", 19)] * numbered, (b"front", bytes([19]))]
@@ -94,3 +95,46 @@ def test_a_plain_engine_catches_up_before_it_yields_a_record_that_has_waited(mak
 
     # One turn for each record would take thirty of them to get there.
     assert any(is_new() for _ in range(8))
+
+
+def feed(make: Make, **options: Any) -> tuple[w.Engine, Callable[[bytes, bytes], None]]:
+    """Returns a viewer, and a call that publishes a record and waits until the viewer's engine has it."""
+    camera, viewer = make(thread=True), make(thread=True, **options)
+    viewer.subscribe("frames", camera.bind_publisher("frames", ANY, numbered=True), numbered=True, keep_latest=True)
+    until(viewer, w.PublisherReady)
+
+    def publish(topic: bytes, data: bytes) -> None:
+        before = count(viewer, "wakeful_received_records_total")
+        camera.publish("frames", topic, data)
+        eventually(lambda: count(viewer, "wakeful_received_records_total") > before)
+
+    return viewer, publish
+
+
+def test_a_record_follows_its_gap_although_newer_ones_keep_coming(make: Make) -> None:
+    viewer, publish = feed(make)
+    events = iter(viewer)
+    for data in (b"1", b"2"):
+        publish(b"t", data)
+    assert isinstance(next(events), w.Gap)
+    publish(b"t", b"3")
+    assert [event.data for event in viewer.turn() if isinstance(event, w.Published)] == [b"2", b"3"]
+
+
+def test_the_loss_of_one_publisher_leaves_the_records_of_another_replaceable(make: Make) -> None:
+    (viewer, publish), other = feed(make), make(thread=True)
+    viewer.subscribe("other", other.bind_publisher("other", ANY, numbered=True), numbered=True)
+    until(viewer, w.PublisherReady)
+    publish(b"t", b"old")
+    other.close()
+    eventually(lambda: count(viewer, "wakeful_connections_lost_total") == 1)
+    publish(b"t", b"new")
+    assert [event.data for event in viewer.turn() if isinstance(event, w.Published)] == [b"new"]
+
+
+def test_records_that_grow_as_they_replace_each_other_keep_to_the_ceiling(make: Make) -> None:
+    viewer, publish = feed(make, inbox_bytes_max=1000)
+    for data in (b"", bytes(30_000)):
+        for topic in range(10):
+            publish(bytes([topic]), data)
+    assert sum(len(event.data) for event in viewer.turn() if isinstance(event, w.Published)) == 90_000

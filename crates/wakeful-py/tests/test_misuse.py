@@ -3,6 +3,7 @@
 import errno
 import logging
 import math
+import pickle
 import re
 import signal
 import textwrap
@@ -310,6 +311,7 @@ def test_an_error_of_the_system_has_its_errno(make: Make, transport: str) -> Non
     with pytest.raises(w.IoError, match="already in use$") as raised:
         engine.serve("other", engine.serve("orders", ANY))
     assert (raised.value.errno, w.IoError(errno.EIO, "as OSError").errno) == (errno.EADDRINUSE, errno.EIO)
+    assert pickle.loads(pickle.dumps(raised.value)).errno == errno.EADDRINUSE
 
 
 def test_help_lists_the_settings_that_the_stubs_have() -> None:

@@ -67,3 +67,22 @@ def test_threads_share_the_events_of_one_iteration(make: Make, thread: bool) -> 
     server.stop()
     eventually(lambda: not any(worker.is_alive() for worker in workers))
     assert sorted(taken) == [bytes([number]) for number in range(100)]
+
+
+def test_threads_that_wait_for_room_take_turns(make: Make, thread: bool) -> None:
+    server, client = make(inbox_records_max=1, window_bytes_max=65536), make(thread=thread, queue_frames_max=4)
+    client.connect("orders", server.serve("orders", ANY))
+    senders: list[int] = []
+
+    def take(event: w.Event) -> None:
+        if isinstance(event, w.Message):
+            senders.append(event.data[0])
+            time.sleep(0.002)
+
+    def send(number: int) -> None:
+        while len(senders) < 300:
+            client.send("orders", bytes([number]) * 20_000, timeout=PATIENCE)
+
+    with running(server, take), ThreadPoolExecutor(6) as pool:
+        list(pool.map(send, range(6)))
+    assert min(senders[100:300].count(number) for number in range(6)) >= 10

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use wakeful::{Endpoint, Engine, LastFailure, Registration, ResolveError, RouteState, Target, TopologyName};
-use wakeful_dns::{Follower, Name, Notice};
+use wakeful_dns::{Follower, Name};
 
 use crate::clock;
 
@@ -53,13 +53,9 @@ impl Causes {
     /// Passes new answers of the resolver to the engine.
     #[inline]
     pub(crate) fn follow_names(&mut self, engine: &mut Engine) {
-        self.followers.retain(|end, follower| {
-            let notices = follower.apply(engine);
-            for notice in &notices {
-                notice.log(end);
-            }
-            !notices.iter().any(|notice| matches!(notice, Notice::Refused(error) if is_unregistered(error)))
-        });
+        for (end, follower) in &mut self.followers {
+            follower.apply(engine).iter().for_each(|notice| notice.log(end));
+        }
     }
 
     pub(crate) fn of(&self, to: Target<'_>, engine: &Engine) -> Vec<Cause> {
@@ -89,13 +85,6 @@ impl Causes {
         };
         log::warn!("{end}: a request found no peer in its time: {cause}; `Handle::causes` has the details");
     }
-}
-
-fn is_unregistered(error: &wakeful::RegisterError) -> bool {
-    matches!(
-        error,
-        wakeful::RegisterError::UnknownChannel { .. } | wakeful::RegisterError::UnknownMesh { .. }
-    )
 }
 
 fn dialler_of(to: Target<'_>) -> Option<(Registration, TopologyName)> {

@@ -235,6 +235,7 @@ impl Handle {
             state.host.wake_lines();
             let result = call(&mut state.engine);
             state.host.check_requests(&mut state.engine, false);
+            state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));
             result
         })
     }
@@ -248,14 +249,14 @@ impl Handle {
 
     /// Lets a client, a subscriber or a mesh node dial host names, in place of all its endpoints. Threads look them up every 5 s.
     /// A second call replaces the names. [`Client::servers_later`](wakeful::Client::servers_later) registers a client without
-    /// endpoints.
+    /// endpoints. It goes on until a call of [`with`](Self::with) returns without that registration.
     ///
     /// # Errors
     ///
     /// `InvalidInput` if the engine has no such registration, or it dials nothing. The system's error if no thread can start.
     pub fn follow(&self, end: &Registration, names: Names) -> io::Result<()> {
         let State { engine, host } = &mut *self.lock();
-        if !engine.snapshot().topologies.iter().any(|it| it.registration == *end) {
+        if !engine.is_registered(end) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("this engine has no {end}")));
         }
         match host.causes.followers.entry(end.clone()) {
@@ -268,7 +269,8 @@ impl Handle {
 
     /// Drains one server or mesh node for good, as [`Engine::drain_registration`] does, and then ends its streams of requests
     /// and messages. The engine may still make calls, so a gateway can join the tasks of its front before it drains. Other tasks
-    /// must go on reading the streams. Dropping the future does not end the drain.
+    /// must go on reading the streams. Dropping the future does not end the drain. A client of the same channel shares the
+    /// stream of messages, which ends all the same.
     ///
     /// Returns whether all messages were taken and all requests answered within `time`.
     ///

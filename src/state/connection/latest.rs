@@ -27,8 +27,8 @@ pub(crate) struct Latest {
     topics_max: usize,
     /// When the first record since the last delivery was read.
     read_since: Option<ClockTime>,
-    /// Whether nothing is read until all records are delivered.
-    is_flushing: bool,
+    /// Since when records are delivered although the socket has more. That takes no longer than the reading.
+    flushing_since: Option<ClockTime>,
 }
 
 impl Latest {
@@ -38,7 +38,7 @@ impl Latest {
             waiting: VecDeque::new(),
             topics_max: topics_max as usize,
             read_since: None,
-            is_flushing: false,
+            flushing_since: None,
         }
     }
 
@@ -48,9 +48,12 @@ impl Latest {
 
     /// Returns whether the records must go to the host before more is read.
     pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
-        self.is_flushing |= self.waiting.len() >= self.topics_max
-            || self.read_since.is_some_and(|since| now.since(since) >= READING_MAX);
-        self.is_flushing
+        let is_over = |since: ClockTime| now.since(since) >= READING_MAX;
+        self.flushing_since = self
+            .flushing_since
+            .filter(|since| !is_over(*since))
+            .or(self.read_since.filter(|since| is_over(*since)).map(|_| now));
+        self.flushing_since.is_some() || self.waiting.len() > self.topics_max
     }
 
     /// Notes so many `records` of a topic. Returns the place for the last of them, and how many records that replaces.
@@ -73,7 +76,8 @@ impl Latest {
     /// Takes the next topic off the list.
     pub(crate) fn next(&mut self) -> Option<(Arc<[u8]>, &mut Topic)> {
         let name = self.waiting.pop_front()?;
-        (self.read_since, self.is_flushing) = (None, self.is_flushing && !self.waiting.is_empty());
+        (self.read_since, self.flushing_since) =
+            (None, self.flushing_since.filter(|_| !self.waiting.is_empty()));
         let topic = self.topics.get_mut(&name)?;
         topic.is_waiting = false;
         Some((name, topic))

@@ -152,3 +152,13 @@ fn a_queue_of_the_host_can_report_what_it_skips() {
         assert_eq!(sink.engine.snapshot().counters.published_skipped, 3);
     }
 }
+
+#[test]
+fn as_many_topics_as_the_bound_are_still_skipped() {
+    // The bound would also be that of libzmq's queue.
+    transport::pin(Transport::Direct);
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(3));
+    (0..6).for_each(|number| publish(&mut source, &format!("t{}", number % 3), &number.to_string()));
+    arrive();
+    hear(&mut sink, &["t0=3", "t1=4", "t2=5"]);
+}

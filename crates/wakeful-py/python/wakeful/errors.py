@@ -24,6 +24,9 @@ class IoError(Error, OSError):
             case _:
                 super().__init__(*args)
 
+    def __reduce__(self) -> str | tuple[object, ...]:
+        return (type(self), (str(self), self.errno), vars(self)) if len(self.args) == 1 else super().__reduce__()
+
 
 class RegisterError(Error):
     """A registration, or a change of one, is refused. Nothing has changed."""

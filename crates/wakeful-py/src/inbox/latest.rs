@@ -8,7 +8,7 @@ use super::{Inbox, Item, Kind};
 use crate::events::Copied;
 
 impl Inbox {
-    fn key(&self, publisher: &w::PublisherInfo, topic: &[u8]) -> u64 {
+    pub(super) fn key(&self, publisher: &w::PublisherInfo, topic: &[u8]) -> u64 {
         self.latest.hasher().hash_one((publisher.channel().as_str(), publisher.endpoint().as_str(), topic))
     }
 
@@ -37,7 +37,11 @@ impl Inbox {
         parts: w::Parts<'_>,
         outbox: &mut Outbox<'_>,
     ) -> bool {
+        let is_full = self.loads[Kind::Latest as usize].bytes >= self.ceiling_bytes();
         let Some((copied, _, bytes)) = self.waiting(publisher, topic) else { return false };
+        if is_full && topic.len() + parts.iter().map(<[u8]>::len).sum::<usize>() > *bytes {
+            return false;
+        }
         *copied = Copied::of(parts);
         let (before, after) = (std::mem::replace(bytes, topic.len() + copied.bytes()), *bytes);
         let load = &mut self.loads[Kind::Latest as usize];

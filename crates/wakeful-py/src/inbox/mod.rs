@@ -225,7 +225,14 @@ impl Inbox {
                     confirmation.take().into_iter().for_each(|message| engine.confirm(message));
                 }
                 Item::Published(publisher, topic, _, missed @ 1..) => {
-                    return Some(Item::Notice(Notice::gap(publisher, topic, std::mem::take(missed))));
+                    let gap = Notice::gap(publisher, topic, std::mem::take(missed));
+                    // The record must follow its gap. If it could still be replaced, another gap would come first.
+                    let (publisher, topic) = (Arc::clone(publisher), topic.clone());
+                    let key = self.key(&publisher, &topic);
+                    if self.latest.get(&key) == Some(&self.popped) {
+                        self.latest.remove(&key);
+                    }
+                    return Some(Item::Notice(gap));
                 }
                 Item::Request(..) | Item::SessionRequest(..) => {
                     let item = self.pop()?.with_token(|token, _| engine.check_request(token));
@@ -429,7 +436,10 @@ impl Inbox {
             }
             Event::Ready { peer } => drop(self.failures.remove(peer.topology().as_str())),
             // No record of a later connection may get ahead of this event.
-            Event::PublisherLost { .. } => self.latest.clear(),
+            Event::PublisherLost { publisher, .. } => self.latest.retain(|_, number| {
+                let item = number.checked_sub(self.popped).and_then(|at| self.items.get(at as usize));
+                matches!(item, Some((Item::Published(from, ..), ..)) if **from != **publisher)
+            }),
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }

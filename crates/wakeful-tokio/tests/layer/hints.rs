@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use wakeful::{Client, Failure, LastFailure, Registration, RejectReason, ResolveError, SendError, Transport};
@@ -90,6 +90,17 @@ async fn a_client_follows_a_host_name_and_names_one_that_does_not_resolve() {
     client.follow(&end, names("tcp://orders:1").resolver(move |_| Ok(vec![at.clone()]))).unwrap();
     assert_eq!(&client.request(&work, &[b"?"], LONG).await.unwrap()[0], b"?");
     assert!(client.causes(&work).is_empty());
+    let alive = Arc::new(());
+    let (resolver, watched) = (Arc::clone(&alive), Arc::downgrade(&alive));
+    client
+        .follow(
+            &end,
+            names("tcp://orders:1")
+                .resolver(move |_| Err(unknown).inspect_err(|_| _ = Arc::clone(&resolver))),
+        )
+        .unwrap();
+    client.with(|engine| engine.unregister(&end)).unwrap();
+    until(|| watched.strong_count() == 1).await;
     for end in [Registration::Server(work), Registration::Client(channel("other"))] {
         assert_eq!(server.follow(&end, names("tcp://orders:1")).unwrap_err().kind(), ErrorKind::InvalidInput);
     }
