@@ -28,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) anchors: Anchors,
     /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
     pub(crate) step_bytes: usize,
+    /// The published records that newer ones have replaced in the queues of publishers.
+    pub(crate) replaced: u64,
     /// Whether a beacon waits for its writes. A subscriber's step then completes a message, because only that shows that its
     /// publisher lives.
     pub(crate) has_beacon: bool,
@@ -43,6 +45,7 @@ impl Shared {
             pool: Pool::default(),
             anchors: Anchors::default(),
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
+            replaced: 0,
             has_beacon: false,
             written: 0,
         })

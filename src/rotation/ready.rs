@@ -81,6 +81,15 @@ impl<R> Rotation<R> {
         if is_awaited { answer } else { work }
     }
 
+    /// Returns whether a lane is ready besides the one that is being served, which is the last of its ring.
+    pub(crate) fn has_other_ready(&self) -> bool {
+        let own = self.serving.as_ref().map(|serving| serving.lane);
+        [self.ready.work.head(), self.ready.answers.head()]
+            .into_iter()
+            .flatten()
+            .any(|head| Some(head) != own)
+    }
+
     /// Notes that the host awaits an answer of this peer, which has a lane of its own.
     #[inline(always)]
     pub(crate) fn await_answer(&mut self, peer: AccountKey) {

@@ -53,6 +53,7 @@ impl Snapshot {
             (core.unfinished().requests, core.unfinished().replies, core.io.contexts());
         (self.counters, self.window_budget_free) = (core.stats.counters, core.receiving.budget.free());
         self.counters.published_dropped = core.io.dropped();
+        self.counters.published_replaced = core.io.shared.replaced;
         self.left_out = LeftOut::default();
         refill(&mut self.last_stalls, watch.recent_stalls().map(|stall| stall_status(stall, now)));
         refill(&mut self.losses, core.stats.losses.iter().rev().map(|loss| loss_status(loss, now)));

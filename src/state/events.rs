@@ -215,6 +215,8 @@ pub struct Counters {
     pub turns_overdue: u64,
     /// Published records that a newer one of their topic has replaced at a subscriber with `keep_latest`.
     pub published_skipped: u64,
+    /// The part of `published_dropped` that newer records have replaced at a publisher with `keep_latest`.
+    pub published_replaced: u64,
 }
 
 impl Counters {

@@ -66,14 +66,17 @@ fn serve_latest<H: Host + ?Sized>(
     host: &mut H,
 ) {
     let Moment { now, gap_nanos, .. } = core.watch.moment();
-    // After a long gap, catching up may take the whole turn. Such a host has no use for a short one.
-    let until = (gap_nanos < nanos(LONG_GAP)).then(|| core.rotation.now().plus(core.config.share_time_max));
+    let until = core.rotation.now().plus(core.config.share_time_max);
+    // A host that has had a long gap has no use for a short turn. So catching up may take the time that no other lane wants.
+    let is_over = |core: &Core| {
+        core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
+    };
     let mut has_caught_up = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
         if latest.is_some_and(|it| !it.is_empty() && (has_caught_up || it.must_flush(now))) {
             deliver_latest(core, index, records, host);
-        } else if until.is_some_and(|until| core.rotation.now() >= until) {
+        } else if is_over(core) {
             core.rotation.passed_over();
         } else {
             has_caught_up = false;

@@ -22,6 +22,9 @@ use crate::waiters::{Destination, Want};
 /// A turn that directly follows a wait has nothing to add.
 const FRESH: Duration = Duration::from_micros(100);
 
+/// A call is tried after so long even if others are ahead of it. The first may be in a signal handler that waits for this one.
+const HELD_MAX: Duration = Duration::from_millis(250);
+
 /// An engine whose calls block. With `thread=True` it also runs while the program does other things.
 /// Any number of threads may use it.
 ///
@@ -171,25 +174,35 @@ impl Engine {
         timeout: Option<Duration>,
         attempt: impl Fn(&mut State, &Wait) -> PyResult<Result<T, w::SendError>>,
     ) -> PyResult<T> {
-        let (mut wait, mut place) = (Wait::new(timeout), None);
+        let (mut wait, mut place, mut held_since) = (Wait::new(timeout), None, None);
         let destination = || to.hash().map(|hash| (hash, is_request));
         loop {
-            let is_alone = lock(&self.0.line).is_empty();
-            let ahead = if is_alone { None } else { destination().map(|to| lock(&self.0.line).ahead(to))? };
+            // Only the engine refuses a call, because only then does `Writable` follow.
+            let may_be_held = !lock(&self.0.line).is_empty()
+                && wait.left() != Some(Duration::ZERO)
+                && held_since.is_none_or(|since| now() < since + HELD_MAX);
+            let is_held = may_be_held && destination().map(|to| lock(&self.0.line).holds_back(to))?;
+            held_since = is_held.then(|| held_since.unwrap_or_else(now));
             let tried = self.0.with(|state| {
-                match ahead.map_or_else(|| attempt(state, &wait), |error| Ok(Err(error)))? {
-                    Ok(sent) => Ok(Ok(sent)),
-                    Err(error) => call
-                        .patience(state, error, &mut wait)
-                        .map(|left| Err((error, left, state.inbox.changes))),
+                if is_held {
+                    return Ok(Err((true, wait.begin(), state.inbox.changes)));
                 }
+                let error = match attempt(state, &wait)? {
+                    Ok(sent) => return Ok(Ok(sent)),
+                    Err(error) => error,
+                };
+                let wants_room = matches!(error, w::SendError::WouldBlock | w::SendError::TooManyRequests);
+                call.patience(state, error, &mut wait)
+                    .map(|left| Err((wants_room, left, state.inbox.changes)))
             });
-            let (error, left, seen) = match tried?? {
+            let (wants_room, left, seen) = match tried?? {
                 Ok(sent) => return Ok(sent),
                 Err(refused) => refused,
             };
             let destination = destination()?;
-            if lock(&self.0.line).wait(destination, error) {
+            if !wants_room {
+                place = None;
+            } else if lock(&self.0.line).wait(destination, !is_held) {
                 place.get_or_insert_with(|| Place(&self.0, destination));
             }
             self.0.step(to.py(), left, Want::Change(seen))?;

@@ -189,6 +189,12 @@ impl Wait {
         Self { timeout, begun: None, unrouted: None, seconds: None }
     }
 
+    /// Starts the time, unless it runs. Returns what is left.
+    pub(crate) fn begin(&mut self) -> Option<Duration> {
+        self.begun.get_or_insert_with(now);
+        self.left()
+    }
+
     pub(crate) fn left(&self) -> Option<Duration> {
         Some(self.timeout?.saturating_sub(self.begun.map_or(Duration::ZERO, |begun| now() - begun)))
     }

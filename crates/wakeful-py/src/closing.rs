@@ -65,11 +65,9 @@ impl Linger {
     pub(crate) fn finish(&self, mut state: State) -> (u64, Vec<Line>) {
         state.stop();
         let untaken = self.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
-        let (unconfirmed, w::Snapshot { counters, topologies, .. }) =
-            (state.inbox.unconfirmed, state.engine.snapshot());
-        let replacing = topologies.iter().filter(|it| state.replacing.contains(&it.registration));
-        let replaced: u64 = replacing.filter_map(|it| it.dropped).sum();
-        let (unhandled, dropped) = (counters.unhandled, counters.published_dropped.saturating_sub(replaced));
+        let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
+        let (unhandled, dropped) =
+            (counters.unhandled, counters.published_dropped.saturating_sub(counters.published_replaced));
         let mut lines = std::mem::take(&mut state.lines);
         drop(state);
         logs::collect(&mut lines);

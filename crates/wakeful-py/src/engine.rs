@@ -187,17 +187,8 @@ impl BaseEngine {
         bind: &str,
         options: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<String> {
-        let (end, keeps_latest) = (
-            Registration::Publisher(parse("channel", channel)?),
-            Options::new(options)?.take("keep_latest")?,
-        );
         let publisher = register::publisher(channel, bind, Options::new(options)?)?;
-        self.0.manage(py, |state| {
-            let bound = state.engine.bind_publisher(publisher).map_err(errors::register)?;
-            state.replacing.retain(|other| *other != end);
-            state.replacing.extend((keeps_latest == Some(true)).then_some(end));
-            Ok(bound.to_string())
-        })
+        Ok(self.register(py, |engine| engine.bind_publisher(publisher))?.to_string())
     }
 
     /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.

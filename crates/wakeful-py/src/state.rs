@@ -51,8 +51,6 @@ pub(crate) struct State {
     abandoned: Receiver<w::ReplyToken>,
     pub(crate) names: HashMap<w::Registration, Follower>,
     pub(crate) followers: Followers,
-    /// The publishers that keep the latest, and so drop records on purpose.
-    pub(crate) replacing: Vec<w::Registration>,
     pub(crate) lines: Vec<logs::Line>,
     /// When the levels of `logging` were last read.
     pub(crate) levelled_at: Instant,
@@ -87,7 +85,7 @@ impl State {
             abandoned,
             names: HashMap::new(),
             followers: Followers::default(),
-            replacing: Vec::new(),
+
             lines: Vec::new(),
             levelled_at: now,
             may_have_logged: false,

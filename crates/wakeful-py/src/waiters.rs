@@ -64,12 +64,19 @@ impl Followers {
     }
 }
 
-/// The refused calls of all threads, the longest wait first. Without a line, the thread that wakes first would take all room.
+/// The calls of all threads that wait for room, the longest wait first. Without a line, the thread that wakes first would take it all.
 #[derive(Default)]
-pub(crate) struct Line(Vec<(Destination, ThreadId, w::SendError)>);
+pub(crate) struct Line(Vec<Place>);
 
 /// The hash of a call's target, and whether it is a request.
 pub(crate) type Destination = (isize, bool);
+
+struct Place {
+    to: Destination,
+    thread: ThreadId,
+    /// Whether the engine has refused it. Otherwise only the line has held it back.
+    is_refused: bool,
+}
 
 impl Line {
     #[inline]
@@ -77,25 +84,28 @@ impl Line {
         self.0.is_empty()
     }
 
-    /// Returns what keeps the first call to a destination waiting, unless that is of this thread. A signal handler must not
-    /// wait for the call that it has interrupted.
-    pub(crate) fn ahead(&self, to: Destination) -> Option<w::SendError> {
-        let (_, first, error) = self.0.iter().find(|(other, ..)| *other == to)?;
-        (*first != thread::current().id()).then_some(*error)
+    /// Returns whether another thread's call goes first. A new call passes those that were only held back, or the line would never
+    /// dissolve.
+    pub(crate) fn holds_back(&self, to: Destination) -> bool {
+        let mut places = self.0.iter().filter(|place| place.to == to);
+        match places.clone().position(|place| place.thread == thread::current().id()) {
+            Some(ahead) => ahead > 0,
+            None => places.any(|place| place.is_refused),
+        }
     }
 
-    /// Notes a refusal. Returns whether this thread is new in the line.
-    pub(crate) fn wait(&mut self, to: Destination, error: w::SendError) -> bool {
-        let own = thread::current().id();
-        let place = self.0.iter_mut().find(|(other, thread, _)| (*other, *thread) == (to, own));
-        let is_new = place.map(|(.., known)| *known = error).is_none();
-        self.0.extend(is_new.then_some((to, own, error)));
+    /// Returns whether this thread is new in the line.
+    pub(crate) fn wait(&mut self, to: Destination, is_refused: bool) -> bool {
+        let thread = thread::current().id();
+        let own = self.0.iter_mut().find(|place| (place.to, place.thread) == (to, thread));
+        let is_new = own.map(|place| place.is_refused |= is_refused).is_none();
+        self.0.extend(is_new.then_some(Place { to, thread, is_refused }));
         is_new
     }
 
     /// Returns whether another call waits for the same destination.
     pub(crate) fn leave(&mut self, to: Destination) -> bool {
-        self.0.retain(|(other, thread, _)| (*other, *thread) != (to, thread::current().id()));
-        self.0.iter().any(|(other, ..)| *other == to)
+        self.0.retain(|place| (place.to, place.thread) != (to, thread::current().id()));
+        self.0.iter().any(|place| place.to == to)
     }
 }

@@ -86,3 +86,19 @@ def test_threads_that_wait_for_room_take_turns(make: Make, thread: bool) -> None
     with running(server, take), ThreadPoolExecutor(6) as pool:
         list(pool.map(send, range(6)))
     assert min(senders[100:300].count(number) for number in range(6)) >= 10
+
+
+def test_threads_that_have_waited_for_a_peer_refuse_no_later_call(make: Make, thread: bool) -> None:
+    server, client = make(thread=True), make(thread=thread)
+    server.prepare()
+    client.connect("orders", server.serve("orders", ANY))
+
+    def send(_: int) -> None:
+        client.send("orders", b"waits", timeout=PATIENCE)
+        for _ in range(20):
+            client.send("orders", b"at once", timeout=0)
+
+    with ThreadPoolExecutor(8) as pool:
+        sent = pool.map(send, range(8))
+        server.resume()
+        assert len(list(sent)) == 8

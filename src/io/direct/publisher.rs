@@ -405,6 +405,7 @@ impl Publisher {
                 if let Some(place) = place {
                     let old = mem::replace(&mut queue[place], stored);
                     dropped = self.store.records(old);
+                    shared.replaced += u64::from(dropped);
                     self.store.release(old, &mut shared.pool);
                 } else {
                     if let Some(latest) = latest {

@@ -116,6 +116,7 @@ fn a_publisher_keeps_one_record_of_each_topic_for_a_subscriber_that_stands_still
             seen == last
         });
         let dropped = source.engine.snapshot().counters.published_dropped;
+        assert_eq!(source.engine.snapshot().counters.published_replaced, dropped);
         assert!(dropped > 1_000 && records + dropped == 2_000, "{records} {dropped}");
         assert_eq!(sink.engine.snapshot().counters.published_missed, dropped * u64::from(is_numbered));
     }
