@@ -14,7 +14,7 @@ use crate::state::events::{Counters, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::Policy;
 use crate::wire::calls::{GivenUp, time_left};
-use crate::wire::{Correlation, DeclineReason, HostState};
+use crate::wire::{Correlation, DeclineReason};
 
 /// A connection lists this many withdrawn requests more than it has pending ones, before it renumbers those.
 const RECENT_WITHDRAWALS: usize = 64;
@@ -175,8 +175,7 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let ((owner, asked), (_, correlation)) = (core.replies.asked(token)?, core.replies.peek(token)?);
     let (index, now) = (ConnectionIx::of_number(owner), core.clock_now());
     let connection = core.table.get(index)?;
-    let state = core.state_in(connection.topology);
-    let reason = if state.is_leaving() || state == HostState::Stopped {
+    let reason = if core.state_in(connection.topology).is_shutting_down() {
         core.stats.counters.work_refused += 1;
         DeclineReason::ShuttingDown
     } else {

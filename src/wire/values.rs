@@ -140,6 +140,11 @@ impl HostState {
     pub(crate) const fn is_leaving(self) -> bool {
         matches!(self, Self::Relocating | Self::Draining)
     }
+
+    /// Returns whether a request is declined as `ShuttingDown` in this state.
+    pub(crate) const fn is_shutting_down(self) -> bool {
+        self.is_leaving() || matches!(self, Self::Stopped)
+    }
 }
 
 impl fmt::Display for HostState {

@@ -123,8 +123,7 @@ impl<'a, 'py> Call<'a, 'py> {
     ) -> PyResult<Option<Duration>> {
         let is_fixed =
             matches!(self.0, Form::Packet(..) | Form::Record(Destination::Target(w::Target::Peer(_)), _));
-        let (unrouted, left) = (wait.unrouted.take(), wait.left());
-        wait.begun.get_or_insert_with(now);
+        let (unrouted, left) = (wait.unrouted.take(), wait.begin());
         let left = match error {
             SendError::WouldBlock | SendError::TooManyRequests => left,
             SendError::RouteNotConnected(_) if !is_fixed => {
@@ -191,8 +190,9 @@ impl Wait {
 
     /// Starts the time, unless it runs. Returns what is left.
     pub(crate) fn begin(&mut self) -> Option<Duration> {
+        let left = self.left();
         self.begun.get_or_insert_with(now);
-        self.left()
+        left
     }
 
     pub(crate) fn left(&self) -> Option<Duration> {

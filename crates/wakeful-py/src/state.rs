@@ -177,7 +177,7 @@ impl State {
             for notice in follower.apply(&mut self.engine) {
                 notice.log(end);
                 if let wakeful_dns::Notice::Unresolved { name, error, .. } = notice {
-                    self.inbox.unresolved(Notice::unresolved(end, &name, error));
+                    self.inbox.push_notice(Notice::unresolved(end, &name, error));
                 }
             }
         }

@@ -14,7 +14,7 @@ use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::peer::{Confirmation, ConnectionId, Peer, PublisherInfo, Receipt};
 use crate::state::topology::routing::Target;
-use crate::wire::{DeclineReason, HostState, Outcome};
+use crate::wire::{DeclineReason, Outcome};
 
 calls!(
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
@@ -131,10 +131,11 @@ calls!(
         let is_wanted = deadlines::check(core, &token)
             .or_else(|| session::calls::check(core, &token))
             .unwrap_or_else(|| {
-                core.stats.counters.requests_expired += u64::from(token.skips_expired);
-                !(token.skips_expired
-                    || core.host.state.is_leaving()
-                    || core.host.state == HostState::Stopped)
+                // Its caller is gone, so there is nobody to tell.
+                let is_refused = core.host.state.is_shutting_down();
+                core.stats.counters.work_refused += u64::from(is_refused);
+                core.stats.counters.requests_expired += u64::from(token.skips_expired && !is_refused);
+                !(is_refused || token.skips_expired)
             });
         is_wanted.then_some(token)
     }

@@ -377,8 +377,8 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
         core.topologies.get_mut(connection.topology).note_loss();
     }
     if let Some((correlation, ..)) = record.request() {
-        let is_leaving = state.is_leaving() || state == HostState::Stopped;
-        let reason = if is_leaving { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable };
+        let reason =
+            if state.is_shutting_down() { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable };
         calls::decline(core, owner, correlation, reason);
     }
     true

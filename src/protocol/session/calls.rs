@@ -12,7 +12,7 @@ use crate::state::Core;
 use crate::state::session_view::SessionId;
 use crate::state::sessions::Sessions;
 use crate::wire::session::{self, Codec, Frame, Kind, Packet};
-use crate::wire::{DeclineReason, HostState, Outcome};
+use crate::wire::{DeclineReason, Outcome};
 
 /// A session's requests go on beyond a full queue until they and their answers have cost so many bytes. Otherwise a host that
 /// keeps the queue full with pushes would never get them.
@@ -161,7 +161,7 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
 pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let (key, sequence) = asked(&core.sessions, token).ok()?;
     let state = core.sessions.origins.get(core.sessions.links.get(key)?.origin)?.state(core.host.state);
-    let is_refused = state.is_leaving() || state == HostState::Stopped;
+    let is_refused = state.is_shutting_down();
     if is_refused {
         core.schedule.note_change();
         core.stats.counters.work_refused += 1;

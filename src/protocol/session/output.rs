@@ -314,7 +314,7 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
         return;
     }
     let (quota, now) = (core.io.shared.quota(), core.watch.moment().watched);
-    // Most queues need one write, and a loop around it would cost them a tenth more.
+    // Most queues need one write, so that stays outside the loop.
     let waits_for_step = write_front(link, &mut core.io.shared, &mut core.rotation, now)
         && !link.output.is_empty()
         && write_more(link, (&mut core.io.shared, quota), &mut core.rotation, now);

@@ -69,6 +69,11 @@ fn the_queued_request_of_a_lost_caller_is_handled_unless_expired_ones_are_skippe
         assert_eq!(token.is_some(), is_handled);
         server.engine.stop(&mut server.inbox);
         assert_eq!(token.and_then(|token| server.engine.check_request(token)), None);
+        let counters = server.engine.snapshot().counters;
+        assert_eq!(
+            (counters.work_refused, counters.requests_expired),
+            (is_handled.into(), (!is_handled).into())
+        );
     }
 }
 

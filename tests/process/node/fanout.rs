@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful_testkit::{ms, s};
+use wakeful_testkit::s;
 
 use super::call::{Call, command};
 use super::process::{Node, at_ms};
@@ -196,6 +196,7 @@ fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_t
     let mut call = Call::spawn(&mut command(&flags));
     // A larger buffer would take lines ahead of their time.
     let lines = BufReader::with_capacity(1, call.child().stdout.take().unwrap()).lines();
-    let mut slowly = lines.take(50).inspect(|_| std::thread::sleep(ms(20)));
+    let mut pace = Node::subscriber(&[&at], "--subscribe t --numbered");
+    let mut slowly = lines.take(50).inspect(|_| (0..10).for_each(|_| drop(pace.next("published"))));
     assert!(slowly.any(|line| line.unwrap().contains(r#""event":"gap""#)));
 }

@@ -163,16 +163,14 @@ impl Inbox {
         self.loads[Kind::Latest as usize].records > 0
     }
 
-    /// Tells the program of a host name that does not resolve.
-    pub(crate) fn unresolved(&mut self, notice: Notice) {
-        if !self.has_too_many_notices() {
+    /// Adds a notice, or counts it at the ceiling. A small bound on records must not cost the news of peers.
+    pub(crate) fn push_notice(&mut self, notice: Notice) {
+        let ceiling = self.bound.records.max(1024).saturating_mul(CEILING);
+        if self.loads[Kind::Notice as usize].records < ceiling || self.is_stopped {
             self.push(Item::Notice(notice), Kind::Notice, 0);
+        } else {
+            self.count_dropped(0, 1);
         }
-    }
-
-    /// A small bound on records must not cost the news of peers.
-    fn has_too_many_notices(&self) -> bool {
-        self.loads[Kind::Notice as usize].records >= self.bound.records.max(1024).saturating_mul(CEILING)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -443,11 +441,8 @@ impl Inbox {
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }
-        let Some(notice) = Notice::of(event) else { return };
-        if self.has_too_many_notices() && !matches!(event, Event::Stopped { .. }) {
-            self.count_dropped(0, 1);
-        } else {
-            self.push(Item::Notice(notice), Kind::Notice, 0);
+        if let Some(notice) = Notice::of(event) {
+            self.push_notice(notice);
         }
     }
 
