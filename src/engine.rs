@@ -25,7 +25,7 @@ use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
 use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
-use crate::snapshot::{Reach, Snapshot, Sockets};
+use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
 use crate::turn::{self, Budget, DueReason, NextDue, Report};
 
@@ -480,6 +480,11 @@ impl Engine {
     /// ```
     pub fn snapshot_into(&self, snapshot: &mut Snapshot) {
         snapshot.take(&self.core, self.core.config.snapshot_entries_max as usize);
+    }
+
+    /// Returns the entries of [`Snapshot::intents`], without its bound on their number. It allocates nothing.
+    pub fn intents(&self) -> impl Iterator<Item = IntentStatus> {
+        IntentStatus::all(&self.core)
     }
 
     /// Returns whom a record of this topic would reach now. Returns `None` on libzmq, which does not tell, and

@@ -68,10 +68,22 @@ pub(crate) enum About {
     Record,
     /// STREAM sessions.
     Session,
+    /// Peers that look like plain ZeroMQ sockets.
+    Plain,
+    /// This host's own certificates and authorities.
+    Tls,
 }
 
-const ALL: [About; 6] =
-    [About::Connection, About::Intent, About::Topology, About::Host, About::Record, About::Session];
+const ALL: [About; 8] = [
+    About::Connection,
+    About::Intent,
+    About::Topology,
+    About::Host,
+    About::Record,
+    About::Session,
+    About::Plain,
+    About::Tls,
+];
 
 impl About {
     const fn target(self) -> &'static str {
@@ -82,6 +94,8 @@ impl About {
             Self::Host => "wakeful::host",
             Self::Record => "wakeful::record",
             Self::Session => "wakeful::session",
+            Self::Plain => "wakeful::plain",
+            Self::Tls => "wakeful::tls",
         }
     }
 }

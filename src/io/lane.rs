@@ -164,7 +164,10 @@ pub(crate) enum Handshake {
     Mechanism,
     /// The other side closed the connection, or the handshake timed out. A wrong key looks the same.
     CutOff,
-    /// The other side is a ZeroMQ socket of a type that does not fit. libzmq reports this only as a disconnect.
+    /// An accepted connection has closed without a byte, as a health check does. libzmq reports that as `CutOff`.
+    NotBegun,
+    /// The other side is a ZeroMQ socket of a type that does not fit. libzmq reports this only as a disconnect, as it does
+    /// for a foreign protocol.
     WrongType,
     /// The other side sent something that is not a ZeroMQ handshake.
     Broken,

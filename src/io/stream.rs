@@ -305,6 +305,11 @@ impl Stream {
         self.tls.as_ref().is_some_and(|tls| tls.is_shaking())
     }
 
+    /// Returns whether the peer has closed without a byte of the handshake of TLS.
+    pub(crate) fn has_ended_before_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.failure().is_some() && !tls.has_heard())
+    }
+
     pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some()
     }

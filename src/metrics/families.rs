@@ -67,6 +67,10 @@ const fn in_unit(metric: Metric, unit: &'static str) -> Metric {
     Metric { unit: Some(unit), ..metric }
 }
 
+const fn expiry(name: &'static str) -> Metric {
+    in_unit(gauge(name, "When its own certificate expires, in Unix time"), "seconds")
+}
+
 const fn spans(name: &'static str, help: &'static str) -> Metric {
     Metric { name, help, unit: Some("seconds"), kind: MetricKind::Histogram }
 }
@@ -485,6 +489,12 @@ pub(super) static FAMILIES: &[Family] = &[
         |end| !matches!(end, Registration::Client(_) | Registration::Subscriber(_)),
         |row, emit| kinds(emit, "reason", row.totals.tls_refused.iter()),
     ),
+    topology(expiry("wakeful_tls_expiry_timestamp_seconds"), every, |row, emit| {
+        row.totals.tls_expiry.into_iter().for_each(|at| count(emit, at));
+    }),
+    sessions(expiry("wakeful_session_tls_expiry_timestamp_seconds"), |group, emit| {
+        group.tls_expiry.into_iter().for_each(|at| count(emit, at));
+    }),
     sessions(gauge("wakeful_sessions_open", "Open sessions"), |group, emit| number(emit, group.open)),
     sessions(counter("wakeful_sessions_opened", "Sessions that were opened"), |group, emit| {
         count(emit, group.opened);

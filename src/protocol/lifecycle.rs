@@ -14,6 +14,7 @@ use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
 use crate::logs::About;
 use crate::name::{Rid, TopologyName};
+use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::phase::{End, HalfClosed, Phase};
 use crate::state::connection::{Connection, PeerHandlers, Side};
@@ -83,8 +84,13 @@ pub(crate) fn connected(core: &mut Core, index: ConnectionIx) {
     }
     connection.enter(Phase::HelloSent);
     // Fanout has no handshake, so a publisher gets no hello.
-    if core.topologies.get(connection.topology).body.is_some() {
+    let (topology, needs_identity) = (connection.topology, connection.bound_as.is_some());
+    if core.topologies.get(topology).body.is_some() {
         send_control(core, index, Control::Greeting);
+    }
+    // A plain ROUTER lacks the identity by which a mesh node addresses its hello.
+    if needs_identity && core.table.get(index).is_some_and(Connection::has_ended) {
+        plain::suspect(core, topology, Symptom::WrongType);
     }
 }
 
@@ -501,7 +507,10 @@ pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Silence) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.check = None;
-    let is_ready = connection.is_ready();
+    let (is_ready, topology) = (connection.is_ready(), connection.topology);
+    if connection.source.is_some() && !connection.has_beacon && connection.run.is_none() {
+        plain::suspect(core, topology, Symptom::Silence);
+    }
     reject(core, index, RejectReason::NotAdmitted);
     let reason = if is_ready { LostReason::Silence(silence) } else { LostReason::NeverReady };
     end(core, index, End::Lost(reason));

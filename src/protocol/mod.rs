@@ -3,6 +3,7 @@
 //! `tests/source_rules/main.rs` keeps the files in an order: a file imports only from files before it.
 
 pub(crate) mod calls;
+pub(crate) mod certificates;
 pub(crate) mod closing;
 pub(crate) mod deadlines;
 pub(crate) mod fanout;
@@ -11,6 +12,7 @@ pub(crate) mod handshake;
 pub(crate) mod last_call;
 pub(crate) mod lifecycle;
 pub(crate) mod notices;
+mod plain;
 pub(crate) mod receiving;
 pub(crate) mod session;
 pub(crate) mod tasks;

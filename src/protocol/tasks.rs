@@ -13,7 +13,7 @@ use super::handshake::authentication;
 use super::receiving::intake;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
-use super::{deadlines, flushing, session, timers};
+use super::{certificates, deadlines, flushing, session, timers};
 use crate::clock::ClockTime;
 use crate::io::{Owner, TlsStep};
 use crate::liveness::Why;
@@ -205,6 +205,8 @@ fn timed(tasks: &mut impl Visit) {
     let is_late = |core: &Core| core.timers.has_late_handshake(core.watch.moment().watched);
     tasks.task(Pace::Usual, is_late, handshakes_at, timers::end_handshake);
     tasks.task(Pace::Usual, |core| core.timers.has_reminder(now(core)), |_| None, timers::remind);
+    let needs_review = |core: &Core| core.timers.review_at.is_some_and(|at| at <= now(core));
+    tasks.task(Pace::Usual, needs_review, |_| None, certificates::review_all);
     tasks.task(
         Pace::Dials,
         |core| core.timers.retry_at().is_some_and(|at| at <= now(core)),

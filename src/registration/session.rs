@@ -12,6 +12,7 @@ use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::logs::{About, Level, anonymous};
 use crate::name::ChannelName;
+use crate::protocol::certificates;
 use crate::protocol::session::{accepting, scan};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
@@ -320,6 +321,9 @@ fn add(
     let mut totals = SessionTotals::default();
     totals.tls_failed.is_under_tls = tls.is_some();
     core.log(About::Topology, Level::Info, anonymous!("sessions {}: registered", channel));
+    if let Some(tls) = &tls {
+        certificates::review_new(core, &channel, tls);
+    }
     let key = core.sessions.origins.insert(Origin {
         channel,
         scheme,
@@ -351,6 +355,7 @@ pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Resul
         keys.push(key);
     }
     keys.first().ok_or(RegisterError::WithoutTls)?;
+    certificates::review_new(core, channel, &tls);
     for (key, tls) in keys.into_iter().zip(std::iter::repeat(tls)) {
         core.sessions.origins[key.index()].tls = Some(tls);
     }

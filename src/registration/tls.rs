@@ -6,8 +6,8 @@ use crate::config::Tuning;
 use crate::error::RegisterError;
 use crate::io::Io;
 use crate::protocol::handshake::authentication;
-use crate::protocol::lifecycle;
 use crate::protocol::session::securing;
+use crate::protocol::{certificates, lifecycle};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
@@ -78,8 +78,10 @@ pub(super) fn apply(core: &mut Core, index: TopologyIx, secured: Option<Secured>
     for lane in topology.end.listening().into_iter().flatten().filter_map(|lane| core.table.lane(lane)) {
         core.io.secure(lane.id, &secured.settings, tls::Side::Listener);
     }
-    topology.tls = Some(secured);
+    let (name, settings) = (topology.name.clone(), secured.settings.clone());
+    (topology.tls, topology.totals.tls_expiry) = (Some(secured), settings.expiry());
     (topology.totals.tls_failed.is_under_tls, topology.totals.tls_refused.is_under_tls) = (true, true);
+    certificates::review_new(core, &name, &settings);
 }
 
 /// Replaces the settings of one topology. They no longer follow the engine's.

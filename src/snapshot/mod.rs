@@ -238,6 +238,10 @@ pub struct IntentStatus {
     /// The clock time until the earliest next attempt; zero if it is due. `None` during an attempt or a
     /// connection, and if no attempt is planned.
     pub next_attempt: Option<Duration>,
+    /// Whether ZeroMQ's own handshake is complete, and the connection has not ended. It need not be ready yet.
+    pub is_connected: bool,
+    /// The state of the peer's host; `None` without an admitted connection, and for a publisher.
+    pub host_state: Option<HostState>,
 }
 
 /// The way in which an attempt or a connection ended. An orderly end and a passed deadline are different

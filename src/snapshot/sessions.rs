@@ -11,6 +11,7 @@ use crate::state::Core;
 use crate::state::session_view::{Session, SessionEnd};
 use crate::state::sessions::{Role, Stage};
 use crate::state::stats::totals::{Tally, TlsTally};
+use crate::tls::Tls;
 
 /// A listener or a dialler of sessions, with its counts since it was registered.
 #[derive(Debug, Clone)]
@@ -42,6 +43,7 @@ pub struct SessionGroupStatus {
     pub input_memory: u64,
     pub(crate) closed: Tally<{ SessionEnd::NAMES.len() }>,
     pub(crate) tls_failed: TlsTally,
+    pub(crate) tls_expiry: Option<u64>,
 }
 
 /// An open session.
@@ -83,6 +85,7 @@ impl Snapshot {
                 input_memory: if let Role::Listener(port) = &origin.role { port.input_memory } else { 0 },
                 closed: totals.closed.clone(),
                 tls_failed: totals.tls_failed.clone(),
+                tls_expiry: origin.tls.as_ref().and_then(Tls::expiry),
             }
         }));
         self.sessions.clear();

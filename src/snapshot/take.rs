@@ -25,7 +25,6 @@ use crate::state::ids::TopologyIx;
 use crate::state::peer::{Peer, PublisherInfo};
 use crate::state::stats::traffic::Measured;
 use crate::state::table::Table;
-use crate::state::topology::Topologies;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::AdmissionBody;
 use crate::wire::{HostState, PairLane};
@@ -163,7 +162,7 @@ impl Snapshot {
             if self.intents.len() == limit {
                 self.left_out.intents += 1;
             } else {
-                self.intents.push(intent_status(&core.topologies, &core.watch, intent, state));
+                self.intents.push(intent_status(core, intent, state));
             }
         }
     }
@@ -271,8 +270,21 @@ fn intent_state(table: &Table, intent: &Intent) -> RouteState {
     }
 }
 
-fn intent_status(topologies: &Topologies, watch: &Watch, intent: &Intent, state: RouteState) -> IntentStatus {
-    let now = watch.moment().now;
+impl IntentStatus {
+    pub(crate) fn all(core: &Core) -> impl Iterator<Item = Self> {
+        let wanted = core.table.intents().filter(|(_, intent)| intent.phase != IntentPhase::Retired);
+        wanted.map(|(_, intent)| intent_status(core, intent, intent_state(&core.table, intent)))
+    }
+}
+
+fn intent_status(core: &Core, intent: &Intent, state: RouteState) -> IntentStatus {
+    let now = core.watch.moment().now;
+    let connection = match intent.phase {
+        IntentPhase::Connected { connection } | IntentPhase::Covered { connection } => {
+            core.table.get(connection)
+        }
+        _ => None,
+    };
     let last_failure = intent.last_end.and_then(|end| match end {
         End::Failed(failure) => Some(LastFailure::Failed(failure)),
         End::Lost(reason) => Some(LastFailure::Lost(reason)),
@@ -282,7 +294,7 @@ fn intent_status(topologies: &Topologies, watch: &Watch, intent: &Intent, state:
     // failures then no longer count.
     let outage = if state == RouteState::Ready { &Outage::default() } else { &intent.outage };
     IntentStatus {
-        topology: topologies.get(intent.topology).name.clone(),
+        topology: core.topologies.get(intent.topology).name.clone(),
         endpoint: intent.endpoint.clone(),
         state,
         attempts_failed: outage.attempts,
@@ -293,6 +305,8 @@ fn intent_status(topologies: &Topologies, watch: &Watch, intent: &Intent, state:
         },
         last_failure,
         last_failure_ago: last_failure.map(|_| now.since(intent.last_end_at)),
+        is_connected: connection.is_some_and(|it| it.phase() != Phase::Dialling && !it.has_ended()),
+        host_state: connection.filter(|it| it.stands() && it.peer.is_some()).map(|it| it.peer_state),
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) struct Timers {
     handshakes: VecDeque<(WatchTime, ConnectionId)>,
     /// In the order in which the reminders fall due: all have the same interval.
     reminders: VecDeque<(ClockTime, ConnectionId)>,
+    /// When one of the host's own certificates may need a warning.
+    pub(crate) review_at: Option<ClockTime>,
 }
 
 impl Timers {

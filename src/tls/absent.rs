@@ -3,8 +3,9 @@
 use std::convert::Infallible;
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{Side, TlsFailure, Wire};
+use super::{Side, TlsFailure, Warning, Wire};
 
 /// The field is private, so the compiler does not warn of the code that handles one.
 #[derive(Debug, Clone)]
@@ -29,6 +30,8 @@ macro_rules! absent {
 
 absent!(Tls {
     fn has_certificate() -> bool;
+    fn expiry() -> Option<u64>;
+    fn review(impl FnMut(Warning)) -> Option<Duration>;
     fn lacks_authorities(bool) -> bool;
     fn allows_rid(Option<&PeerCertificate>, &[u8]) -> bool;
     fn trusts(&PeerCertificate) -> bool;
@@ -41,6 +44,7 @@ absent!(Layer {
     fn write(&mut impl Wire, &[IoSlice<'_>]) -> Option<usize>;
     fn unsent() -> usize;
     fn end_writing(&mut impl Wire) -> ();
+    fn has_heard() -> bool;
     fn is_shaking() -> bool;
     fn was_asked() -> bool;
     fn has_output() -> bool;

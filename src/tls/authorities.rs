@@ -2,6 +2,7 @@
 //! must not know a connection.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -12,12 +13,12 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::KeyUsage;
 
 use super::certificate::PeerCertificate;
 use super::error::TlsError;
-use super::pem;
+use super::name::Expected;
 use super::x509::{Fields, Trusted};
+use super::{Warning, pem};
 
 const FILE: &str = "authorities";
 /// Bounds on the certificates that a peer sends besides its own. webpki tries every order of those with one subject.
@@ -32,6 +33,9 @@ pub(super) struct Authorities {
     has_hints: bool,
     of_diallers: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// The kind of key of an authority that cannot be used. A bundle may have one that nobody needs.
+    unsupported: Option<&'static str>,
+    is_reviewed: AtomicBool,
 }
 
 impl Authorities {
@@ -45,10 +49,26 @@ impl Authorities {
         let has_hints =
             trusted.roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
         let algorithms = provider.signature_verification_algorithms;
+        let unsupported =
+            trusted.unsupported(algorithms.all).map_err(|key| TlsError::UnsupportedAuthority { key })?;
         let of_diallers =
             WebPkiClientVerifier::builder_with_provider(trusted.roots.clone(), provider).build();
         let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
-        Ok(Self { trusted, has_hints, of_diallers, algorithms })
+        Ok(Self {
+            trusted,
+            has_hints,
+            of_diallers,
+            algorithms,
+            unsupported,
+            is_reviewed: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns its warning, but only once.
+    pub(super) fn review(&self) -> Option<Warning> {
+        self.unsupported
+            .filter(|_| !self.is_reviewed.swap(true, Ordering::Relaxed))
+            .map(Warning::UnsupportedAuthority)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -101,30 +121,7 @@ impl Authorities {
         } else {
             self.of_diallers.verify_client_cert(own, others, now).map(drop)
         };
-        let usage = if is_of_listener { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
-        if verified.is_ok() && !self.trusted.entitle(own, others, usage, self.algorithms.all, now) {
-            return Err(CertificateError::UnknownIssuer.into());
-        }
-        let Err(Error::InvalidCertificate(error)) = &verified else { return verified };
-        match error {
-            // `openssl req -x509` marks a self-signed certificate as an authority. webpki reports that only of one
-            // that is valid now. This very certificate must be trusted.
-            CertificateError::Other(other)
-                if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
-            {
-                match Fields::of(own).filter(|_| self.trusted.has(own)) {
-                    Some(fields) if fields.is_meant_for(is_of_listener) => Ok(()),
-                    Some(_) => Err(CertificateError::InvalidPurpose.into()),
-                    None => Err(CertificateError::UnknownIssuer.into()),
-                }
-            }
-            // The issuer has the name of one of these authorities, but another key.
-            CertificateError::BadSignature
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-                Err(CertificateError::UnknownIssuer.into())
-            }
-            _ => verified,
-        }
+        self.trusted.judge(verified, (own, others), is_of_listener, self.algorithms.all, now)
     }
 }
 
@@ -139,6 +136,8 @@ fn is_tangled(others: &[CertificateDer<'_>]) -> bool {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) authorities: Arc<Authorities>,
+    /// What a listener must show in place of the name that was dialled.
+    pub(super) name: Option<Expected>,
     pub(super) allows_anonymous: bool,
 }
 
@@ -179,7 +178,10 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.authorities.verify(own, others, true, now)?;
-        verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+        match &self.name {
+            Some(expected) => expected.check(own)?,
+            None => verify_server_name(&ParsedCertificate::try_from(own)?, name)?,
+        }
         Ok(ServerCertVerified::assertion())
     }
 

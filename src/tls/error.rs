@@ -44,7 +44,7 @@ pub enum TlsError {
     SeveralKeys,
     /// The key is of a kind that cannot be used.
     #[error(
-        "the key is damaged or of an unsupported kind; use ECDSA on P-256 or P-384, Ed25519, or RSA of 2,048 to 4,096 bits"
+        "the key is damaged or of an unsupported kind, such as P-521; use ECDSA on P-256 or P-384, Ed25519, or RSA of 2,048 to 4,096 bits"
     )]
     UnsupportedKey,
     /// The key belongs to none of the certificates.
@@ -58,7 +58,16 @@ pub enum TlsError {
     /// The file of authorities has a revocation list, which would have no effect.
     #[error("the authorities file has a revocation list, and such lists are not supported; remove it")]
     RevocationList,
-    /// The expected name is neither a DNS name nor an IP address.
-    #[error("the expected name must be a DNS name or an IP address, without a port")]
+    /// The expected name is no DNS name, IP address or URI.
+    #[error(
+        "the expected name must be a DNS name or an IP address, without a port, or a URI such as spiffe://example.org/a"
+    )]
     Name,
+    /// Each authority in the file has a kind of key that is not supported, so no peer could be verified.
+    #[error("the authority uses {key}, which is not supported; use ECDSA on P-256 or P-384, Ed25519, or RSA")]
+    #[non_exhaustive]
+    UnsupportedAuthority {
+        /// The kind of the first one's key.
+        key: &'static str,
+    },
 }

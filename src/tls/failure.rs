@@ -15,8 +15,10 @@ pub enum TlsFailure {
     /// The listener's certificate lacks the name that the dialler expects.
     #[error("the other side's certificate lacks the expected name or address")]
     WrongName,
-    /// The other side's certificate is malformed, too weak, or not meant for a server or a client as needed.
-    #[error("the other side's certificate is malformed, too weak, or not meant for this use")]
+    /// The other side's certificate is malformed, uses an unsupported algorithm, or is not meant for a server or a client as needed.
+    #[error(
+        "the other side's certificate is malformed, is not meant for this use, or needs an unsupported algorithm such as P-521 or ECDSA with SHA-512"
+    )]
     BadCertificate,
     /// The listener demands a certificate, and the dialler has none.
     #[error("the listener demands a certificate, and the dialler has none")]

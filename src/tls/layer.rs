@@ -50,6 +50,8 @@ pub(crate) struct Layer {
     connection: Connection,
     offer: Option<Arc<Offer>>,
     phase: Phase,
+    /// Whether the peer has sent a byte.
+    has_heard: bool,
     certificate: Option<Arc<PeerCertificate>>,
     /// Plain text that the caller's buffer had no room for.
     held: VecDeque<u8>,
@@ -77,6 +79,7 @@ impl Tls {
             connection,
             offer,
             phase: Phase::Shaking(self.clone(), 0),
+            has_heard: false,
             certificate: None,
             held: VecDeque::new(),
             is_cut_short: false,
@@ -116,6 +119,7 @@ impl Layer {
         let bytes = wire.read(&mut scratch[..RECORD_BYTES]).ok_or(TlsFailure::CutOff)?;
         let (is_first, tls, next) = (*taken == 0 && bytes > 0, tls.clone(), wire.peek());
         *taken += bytes;
+        self.has_heard |= is_first;
         if is_first && !super::begins(&scratch[..bytes]) {
             // This makes rustls send an alert, by which a dialler without TLS can tell what is wrong.
             let _ = self.decrypt(&[0xFF; 5], &mut []);
@@ -279,6 +283,10 @@ impl Layer {
             self.connection.send_close_notify();
             self.flush(wire);
         }
+    }
+
+    pub(crate) fn has_heard(&self) -> bool {
+        self.has_heard
     }
 
     pub(crate) fn is_shaking(&self) -> bool {

@@ -15,6 +15,10 @@ mod failure;
 #[cfg(feature = "tls")]
 mod layer;
 #[cfg(feature = "tls")]
+mod name;
+#[cfg(feature = "tls")]
+mod own;
+#[cfg(feature = "tls")]
 mod pem;
 #[cfg(feature = "tls")]
 mod settings;
@@ -45,6 +49,16 @@ pub(crate) trait Wire {
     fn peek(&self) -> Option<usize>;
     /// Makes the poller report the end of the input.
     fn end_reading(&self);
+}
+
+/// What an operator should know of an end's own files. The texts name an algorithm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code))]
+pub(crate) enum Warning {
+    ExpiresIn { seconds: u64 },
+    Expired,
+    UnsupportedChain(&'static str),
+    UnsupportedAuthority(&'static str),
 }
 
 /// Which end of a connection this is.

@@ -4,20 +4,21 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
-use rustls::client::{ResolvesClientCert, Resumption, verify_server_name};
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::ServerName;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection, SignatureScheme,
-};
+use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection, SignatureScheme};
 
 use super::authorities::{Authorities, Verifier};
 use super::certificate::PeerCertificate;
 use super::error::TlsError;
-use super::{Side, TlsFailure, pem};
+use super::name::Expected;
+use super::own::Own;
+use super::{Side, TlsFailure, Warning};
 
 #[allow(
     deprecated,
@@ -47,15 +48,15 @@ const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 #[must_use = "it does nothing until an engine or a registration has it"]
 pub struct Tls(Arc<Configured>);
 
-// Nothing in it changes after it is made.
+// Only atomic flags change after it is made.
 impl UnwindSafe for Tls {}
 impl RefUnwindSafe for Tls {}
 
 #[derive(Clone, Default)]
 struct Settings {
-    own: Option<Arc<CertifiedKey>>,
+    own: Option<Arc<Own>>,
     authorities: Option<Arc<Authorities>>,
-    name: Option<ServerName<'static>>,
+    name: Option<Expected>,
     allows_anonymous: bool,
     requires_rid: bool,
 }
@@ -78,10 +79,10 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// A file cannot be used, or the key does not belong to the certificate. The dates of the certificate are not
-    /// checked here; its peers do that.
+    /// A file cannot be used, or the key does not belong to the certificate. Only the peers refuse a certificate
+    /// for its dates or its signature. An engine that gets such a one logs a warning.
     pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
-        let own = Arc::new(read_own(chain.as_ref(), key.as_ref())?);
+        let own = Arc::new(Own::read(chain.as_ref(), key.as_ref(), &PROVIDER)?);
         Ok(self.with(|settings| settings.own = Some(own)))
     }
 
@@ -90,22 +91,23 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// The file has no certificate, a damaged one, or a revocation list.
+    /// The file has no certificate, a damaged one, or a revocation list. Or each of its authorities has an unsupported key.
     pub fn authorities(self, certificates: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         let authorities = Arc::new(Authorities::read(certificates.as_ref(), PROVIDER.clone())?);
         Ok(self.with(|settings| settings.authorities = Some(authorities)))
     }
 
-    /// Sets the name that the certificate of each dialled listener must have.
+    /// Sets the name that the certificate of each dialled listener must have: a DNS name, an IP address, or a URI such as
+    /// the SPIFFE ID `spiffe://example.org/orders`. A URI must match byte for byte.
     ///
     /// By default that is the [host name](crate::Endpoint::host_name) of the endpoint. Without one it is the
     /// endpoint's IP address, and `localhost` for a path.
     ///
     /// # Errors
     ///
-    /// The text is neither a DNS name nor an IP address.
+    /// The text is none of the three.
     pub fn server_name(self, name: &str) -> Result<Self, TlsError> {
-        let name = ServerName::try_from(name.trim()).map_err(|_| TlsError::Name)?.to_owned();
+        let name = Expected::parse(name.trim())?;
         Ok(self.with(|settings| settings.name = Some(name)))
     }
 
@@ -136,6 +138,17 @@ impl Tls {
         self.0.settings.own.is_some()
     }
 
+    /// Returns when this end's chain of certificates expires, in Unix time.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        self.0.settings.own.as_ref()?.expiry()
+    }
+
+    /// Gives each warning once, however many ends share these files. Returns the time until the next one.
+    pub(crate) fn review(&self, mut warn: impl FnMut(Warning)) -> Option<Duration> {
+        self.trusted().and_then(Authorities::review).map(&mut warn);
+        self.0.settings.own.as_ref()?.review(UnixTime::now().as_secs(), warn)
+    }
+
     /// Returns whether this end needs authorities and has none.
     pub(crate) fn lacks_authorities(&self, dials: bool) -> bool {
         (dials || self.0.settings.requires_rid) && self.0.settings.authorities.is_none()
@@ -149,9 +162,13 @@ impl Tls {
 
     /// Returns whether a peer that earlier settings have verified would still be let in.
     pub(crate) fn trusts(&self, peer: &PeerCertificate) -> bool {
-        let has_name = self.0.settings.name.as_ref().filter(|_| peer.is_of_listener).is_none_or(|name| {
-            ParsedCertificate::try_from(&peer.chain[0]).and_then(|own| verify_server_name(&own, name)).is_ok()
-        });
+        let has_name = self
+            .0
+            .settings
+            .name
+            .as_ref()
+            .filter(|_| peer.is_of_listener)
+            .is_none_or(|name| name.check(&peer.chain[0]).is_ok());
         has_name && self.0.settings.authorities.as_ref().is_none_or(|authorities| authorities.trust(peer))
     }
 
@@ -184,15 +201,16 @@ impl Tls {
             }
             Side::Dialler { host, address } => {
                 let name = match (&self.0.settings.name, host, address) {
-                    (Some(name), ..) => name.clone(),
-                    (None, None, Some(address)) => address.to_canonical().into(),
-                    (None, host, _) => {
+                    (Some(Expected::Host(name)), ..) => name.clone(),
+                    (_, None, Some(address)) => address.to_canonical().into(),
+                    (_, host, _) => {
                         let host = ServerName::try_from(host.unwrap_or("localhost"));
                         host.map_err(|_| TlsFailure::WrongName)?.to_owned()
                     }
                 };
                 let mut config = self.0.dialler.clone().ok_or(TlsFailure::UnknownAuthority)?;
-                let own = Offer { own: self.0.settings.own.clone(), is_asked: AtomicBool::new(false) };
+                let own = self.0.settings.own.as_ref().map(|own| own.pair.clone());
+                let own = Offer { own, is_asked: AtomicBool::new(false) };
                 config.client_auth_cert_resolver = offer.insert(Arc::new(own)).clone();
                 ClientConnection::new(Arc::new(config), name).map(Connection::from)
             }
@@ -206,12 +224,13 @@ impl Settings {
     fn verifier(&self) -> Option<Arc<Verifier>> {
         Some(Arc::new(Verifier {
             authorities: self.authorities.clone()?,
+            name: self.name.clone(),
             allows_anonymous: self.allows_anonymous,
         }))
     }
 
     fn of_listener(&self) -> Option<Arc<ServerConfig>> {
-        let own = Arc::new(SingleCertAndKey::from(self.own.clone()?));
+        let own = Arc::new(SingleCertAndKey::from(self.own.as_ref()?.pair.clone()));
         let builder = ServerConfig::builder_with_provider(PROVIDER.clone());
         let builder = builder.with_safe_default_protocol_versions().expect(HAS_VERSIONS);
         let mut config = match self.verifier() {
@@ -250,39 +269,13 @@ impl ResolvesClientCert for Offer {
     }
 }
 
-fn read_own(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, TlsError> {
-    let (first, mut second) = (pem::read(chain, "certificate")?, pem::read(key, "key")?);
-    if first.certificates.is_empty() {
-        let is_swapped = !first.keys.is_empty() && !second.certificates.is_empty();
-        return Err(if is_swapped {
-            TlsError::Swapped
-        } else {
-            TlsError::NoCertificate { file: "certificate" }
-        });
-    }
-    let key = second.keys.pop().ok_or(TlsError::NoKey)??;
-    if !second.keys.is_empty() {
-        return Err(TlsError::SeveralKeys);
-    }
-    let key = PROVIDER.key_provider.load_private_key(key).map_err(|_| TlsError::UnsupportedKey)?;
-    // Some tools put the authority first. TLS wants the end's own certificate there.
-    let mut chain = first.certificates;
-    let fits = |at: usize| CertifiedKey::new(vec![chain[at].clone()], key.clone()).keys_match();
-    let Some(own) = (0..chain.len()).find(|at| fits(*at).is_ok()) else {
-        let is_readable = matches!(fits(0), Err(Error::InconsistentKeys(_)));
-        return Err(if is_readable { TlsError::KeyMismatch } else { TlsError::UnsupportedCertificate });
-    };
-    chain[..=own].reverse();
-    Ok(CertifiedKey::new(chain, key))
-}
-
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = &self.0.settings;
         f.debug_struct("Tls")
             .field("has_certificate", &self.has_certificate())
             .field("authorities", &self.trusted().map_or(0, Authorities::len))
-            .field("server_name", &settings.name.as_ref().map(ServerName::to_str))
+            .field("server_name", &settings.name.as_ref().map(Expected::text))
             .field("allows_anonymous", &settings.allows_anonymous)
             .field("requires_rid", &settings.requires_rid)
             .finish()

@@ -31,7 +31,7 @@ pub(crate) use self::{
     body::{AdmissionBody, Announce, Identity, Service},
     bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
-    record::{Allowed, PARTS_MAX, Record},
+    record::{Allowed, MAGIC, PARTS_MAX, Record},
     values::{Command, Correlation, Name, Pair, PairLane, ProbeId, Revision, Sender, TopologyKind},
 };
 #[cfg(test)]

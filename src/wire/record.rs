@@ -14,7 +14,7 @@ use super::values::{Command, Correlation, HostState, Name, PairLane, ProbeId, Se
 /// The most payload parts of an application record.
 pub(crate) const PARTS_MAX: usize = 255;
 
-const MAGIC: [u8; 2] = [0x5A, 0x4D];
+pub(crate) const MAGIC: [u8; 2] = [0x5A, 0x4D];
 const MAJOR: u8 = 1;
 const FLAGS: u8 = 0;
 /// The position of the body in a head.

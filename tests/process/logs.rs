@@ -6,9 +6,16 @@ use std::sync::Once;
 use std::time::Duration;
 
 use log::{Level, LevelFilter};
-use wakeful::{Client, Event, LostReason, Outbox, OwnedEvent, Pressure, Registration, Silence};
+use rustls::pki_types::UnixTime;
+use wakeful::{
+    BindEndpoint, Client, Event, LostReason, Outbox, OwnedEvent, Pressure, Publisher, Registration, Server,
+    SessionListener, Silence, Subscriber,
+};
 use wakeful_testkit::raw::{self, Raw};
-use wakeful_testkit::{Node, channel, ms, pair, pass_all, rid, s, settle, until};
+use wakeful_testkit::tls::{Authority, named};
+use wakeful_testkit::{
+    Node, any, channel, context, mesh, ms, pair, pass_all, rid, s, settle, until, wait_until,
+};
 
 /// A log line of this thread's engines: level, target, text.
 type Line = (Level, String, String);
@@ -280,4 +287,80 @@ fn only_a_debug_line_names_the_address_at_which_a_listener_cannot_listen_again()
         texts("wakeful::session"),
         [(Level::Error, error), (Level::Debug, format!("that is {address}"))]
     );
+}
+
+#[test]
+fn a_plain_socket_of_any_type_gets_one_line_that_names_the_manual() {
+    use zmq::{DEALER, PUB, PULL, PUSH, REP, REQ, ROUTER};
+    read(LevelFilter::Warn);
+    let cases = [
+        ("server", REQ),
+        ("server", DEALER),
+        ("server", PUSH),
+        ("publisher", PULL),
+        ("client", REP),
+        ("client", ROUTER),
+        ("client", PULL),
+        ("node", ROUTER),
+        ("subscriber", PUB),
+        ("subscriber", PUSH),
+    ];
+    for (role, kind) in cases {
+        let (mut node, socket) = (Node::new(), context().socket(kind).unwrap());
+        socket.set_linger(0).unwrap();
+        let bind = || {
+            socket.bind("tcp://127.0.0.1:*").unwrap();
+            socket.get_last_endpoint().unwrap().unwrap().parse().unwrap()
+        };
+        let connect = |at: BindEndpoint| {
+            socket.connect(at.as_str()).unwrap();
+            let _ = socket.send("hello", zmq::DONTWAIT);
+        };
+        let engine = &mut node.engine;
+        match role {
+            "server" => engine.serve(Server::new(channel(), rid("own"), any())).map(connect),
+            "publisher" => engine.bind_publisher(Publisher::new(channel(), any())).map(connect),
+            "client" => engine.connect(Client::new(channel(), rid("own")).server(bind())),
+            "node" => engine.join(mesh::plain("own").peer(bind())).map(drop),
+            _ => engine.subscribe(Subscriber::new(channel()).publisher(bind())),
+        }
+        .unwrap();
+        pass_all(&mut [&mut node], s(70), s(1));
+        let said = texts("wakeful::plain");
+        assert!(
+            matches!(&said[..], [(Level::Warn, text)] if text.ends_with("docs/zeromq.md")),
+            "{role}, {kind:?}: {said:?}"
+        );
+    }
+}
+
+#[test]
+fn a_certificate_gets_one_warning_before_it_expires_and_one_after() {
+    read(LevelFilter::Warn);
+    let (ours, mut node) = (Authority::new("ours"), Node::new());
+    let valid = |since: Duration, left: Duration| {
+        let (mut params, now) =
+            (named(&["own"]), rcgen::date_time_ymd(1970, 1, 1) + s(UnixTime::now().as_secs()));
+        (params.not_before, params.not_after) = (now - since, now + left);
+        ours.sign(&params).shown()
+    };
+    let (day, listener) = (s(86_400), SessionListener::new(channel(), "tls://127.0.0.1:0".parse().unwrap()));
+    node.engine.listen_sessions(listener.tls(valid(60 * day, 30 * day))).unwrap();
+    let mut warnings = |tls| {
+        node.engine.set_session_tls(&channel(), tls).unwrap();
+        pass_all(&mut [&mut node], s(4 * 3_600), s(3_600));
+        texts("wakeful::tls").into_iter().map(|(_, text)| text).collect::<Vec<_>>()
+    };
+    assert_eq!(warnings(valid(s(1_800), s(1_800))), [""; 0]);
+    assert_eq!(
+        warnings(valid(80 * day, 10 * day + s(600))),
+        ["orders: its own certificate expires in 10 days"]
+    );
+    let mut said = warnings(valid(day, s(1)));
+    wait_until("the expiry", || {
+        let _ = node.pass(s(1));
+        said.extend(texts("wakeful::tls").into_iter().map(|(_, text)| text));
+        said.last().unwrap().contains("has expired")
+    });
+    assert!(said.len() <= 2, "{said:?}");
 }

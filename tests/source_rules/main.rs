@@ -30,7 +30,8 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/protocol",
-        "transfer lifecycle last_call notices calls deadlines time_outs session fanout flushing handshake closing receiving timers tasks",
+        "certificates plain transfer lifecycle last_call notices calls deadlines time_outs session fanout flushing handshake \
+         closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing subscribing"),
@@ -276,7 +277,7 @@ fn every_path_in_the_documentation_exists() {
             .split('`')
             .skip(1)
             .step_by(2)
-            .filter(|quoted| quoted.contains('/') && !quoted.ends_with("://"));
+            .filter(|quoted| quoted.contains('/') && !quoted.contains("://"));
         lost.extend(paths.filter(|path| !root().join(path).exists()).map(str::to_owned));
     }
     let mut folder = String::new();

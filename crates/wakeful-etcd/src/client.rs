@@ -26,6 +26,19 @@ pub(crate) struct Client {
 
 pub(crate) struct Watch(Call);
 
+/// Makes a call, and once more after a new login if the token has expired. The future of an async closure would not be `Send`.
+macro_rules! with_token {
+    ($client:ident, $call:expr) => {
+        match within($client.patience, $call).await {
+            Err(fault) if fault.needs_token() && $client.login.is_some() => {
+                $client.log_in().await?;
+                within($client.patience, $call).await
+            }
+            outcome => outcome,
+        }
+    };
+}
+
 impl Client {
     pub(crate) async fn connect(
         address: &Address,
@@ -54,15 +67,13 @@ impl Client {
         }
     }
 
-    /// Makes a call, and once more after a new login if the token has expired.
     async fn call<T: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<T, Fault> {
-        match within(self.patience, self.channel.unary(method, request)).await {
-            Err(fault) if fault.needs_token() && self.login.is_some() => {
-                self.log_in().await?;
-                within(self.patience, self.channel.unary(method, request)).await
-            }
-            outcome => outcome,
-        }
+        with_token!(self, self.channel.unary(method, request))
+    }
+
+    /// Returns whether the other end has asked in order for a new connection.
+    pub(crate) fn is_sent_away(&self) -> bool {
+        self.channel.is_sent_away()
     }
 
     /// Reads one key through the quorum. Returns also the cluster's revision.
@@ -103,17 +114,16 @@ impl Client {
     }
 
     /// Watches a folder for changes after a revision. Returns when etcd has accepted the watch.
-    pub(crate) async fn watch(&self, folder: &str, revision: i64) -> Result<Watch, Fault> {
+    pub(crate) async fn watch(&mut self, folder: &str, revision: i64) -> Result<Watch, Fault> {
         let start_revision = revision.saturating_add(1);
         let request = WatchRequest {
             create: WatchCreation { key: folder.into(), end: end_of(folder), start_revision },
         };
-        within(self.patience, async {
+        with_token!(self, async {
             let mut watch = Watch(self.channel.stream("etcdserverpb.Watch/Watch", &request).await?);
             let is_confirmation = watch.next().await?.is_empty();
             is_confirmation.then_some(watch).ok_or(Fault::Unexpected("the watch was not confirmed"))
         })
-        .await
     }
 
     pub(crate) async fn grant(&mut self, time: Duration) -> Result<i64, Fault> {
@@ -122,10 +132,15 @@ impl Client {
     }
 
     /// Returns false if the lease has expired.
-    pub(crate) async fn keep_alive(&self, id: i64) -> Result<bool, Fault> {
+    pub(crate) async fn keep_alive(&mut self, id: i64, time: Duration) -> Result<bool, Fault> {
         let request = LeaseRequest { id };
-        let renewal = self.channel.exchange("etcdserverpb.Lease/LeaseKeepAlive", &request);
-        within(self.patience, renewal).await.map(|LeaseResponse { seconds_left, .. }| seconds_left > 0)
+        let LeaseResponse { seconds_left, .. } =
+            with_token!(self, self.channel.exchange("etcdserverpb.Lease/LeaseKeepAlive", &request))?;
+        // A proxy whose own keep-alive has failed answers with the time that is left.
+        if seconds_left > 0 && seconds_left.unsigned_abs() + 1 < time.as_secs() {
+            return Err(Fault::Unexpected("the lease was not extended"));
+        }
+        Ok(seconds_left > 0)
     }
 
     pub(crate) async fn describe(&mut self, id: i64) -> Result<LeaseStatus, Fault> {

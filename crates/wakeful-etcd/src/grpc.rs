@@ -1,6 +1,7 @@
 //! gRPC on one connection of HTTP/2. It never connects again by itself. This module must not know etcd's messages.
 
 use std::io::ErrorKind;
+use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -86,6 +87,12 @@ impl Channel {
         // Each call learns of a failure by itself.
         driver.spawn(async move { drop(connection.await) });
         Ok(Self { requests, origin, token: None, _driver: driver })
+    }
+
+    /// Returns whether a GOAWAY without an error has come. A proxy sends one to a connection that has reached its age.
+    pub(crate) fn is_sent_away(&self) -> bool {
+        let state = self.requests.clone().poll_ready(&mut Context::from_waker(Waker::noop()));
+        matches!(state, Poll::Ready(Err(error)) if error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR))
     }
 
     /// Makes a call with one request and one response.

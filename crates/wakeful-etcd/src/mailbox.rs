@@ -49,6 +49,13 @@ pub enum Notice {
         /// The message of the panic.
         cause: String,
     },
+    /// etcd answers, but does not keep this host's lease alive. The host registers anew under a fresh lease at each renewal,
+    /// so its entry stays. This comes once, until a keep-alive has worked again.
+    #[non_exhaustive]
+    Unrenewed {
+        /// The client's words for the failure.
+        cause: String,
+    },
 }
 
 impl Notice {
@@ -63,6 +70,7 @@ impl Notice {
             Self::Refused(_) => "refused",
             Self::Denied { .. } => "denied",
             Self::Crashed { .. } => "crashed",
+            Self::Unrenewed { .. } => "unrenewed",
         }
     }
 }
@@ -82,6 +90,12 @@ impl fmt::Display for Notice {
             ),
             Self::Refused(error) => write!(f, "the engine has refused the snapshot: {error}"),
             Self::Denied { cause } => write!(f, "etcd denies access: {}", cause.escape_debug()),
+            Self::Unrenewed { cause } => write!(
+                f,
+                "the keep-alive of this host's lease fails, as it does behind `etcd grpc-proxy` with a password, so the \
+                 host registers anew at each renewal: {}",
+                cause.escape_debug()
+            ),
             Self::Crashed { cause } => write!(f, "the thread for etcd has crashed: {}", cause.escape_debug()),
         }
     }

@@ -20,11 +20,16 @@ const WHILE_SILENT: (Duration, Duration) = (Duration::from_secs(1), Duration::fr
 /// The same once a member has answered. It may have to wait for an election, which takes etcd 1 to 2 s.
 const WHILE_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(400));
 
+/// A keep-alive that keeps failing is tried only once in so many renewals, because its time-out holds up the watch.
+const KEEP_ALIVE_RETRY: u64 = 100;
+
 pub(crate) struct Own {
     key: String,
     value: String,
     pub(crate) lease: Option<i64>,
     standing: Standing,
+    /// How many leases in a row have replaced one that could not be kept alive.
+    replacements: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,7 +41,7 @@ enum Standing {
 
 impl Own {
     pub(crate) fn new(key: String, value: String) -> Self {
-        Self { key, value, lease: None, standing: Standing::New }
+        Self { key, value, lease: None, standing: Standing::New, replacements: 0 }
     }
 
     /// Renews the lease, and writes the entry if it has to. Returns the cluster's revision.
@@ -46,20 +51,34 @@ impl Own {
         time: Duration,
         mailbox: &Mailbox,
     ) -> Result<i64, Fault> {
-        let lease = match self.lease {
-            Some(lease) if client.keep_alive(lease).await? => lease,
-            _ => *self.lease.insert(client.grant(time).await?),
+        // The read comes first. It shows that the member works, so a keep-alive that then fails has a fault of its own.
+        let (earlier, mut read) = (self.lease, client.get(&self.key).await?);
+        let lease = match (earlier, self.keep_alive(client, time).await) {
+            (Some(lease), Ok(true)) => lease,
+            (_, kept) => {
+                let lease = *self.lease.insert(client.grant(time).await?);
+                if let (Err(fault), 0) = (&kept, self.replacements) {
+                    mailbox.tell(Notice::Unrenewed { cause: fault.to_string() });
+                }
+                self.replacements += u64::from(kept.is_err());
+                read = client.get(&self.key).await?;
+                lease
+            }
         };
-        let (found, revision) = client.get(&self.key).await?;
+        let (found, revision) = read;
         let standing = match found {
             Some(found) if found.lease == lease && found.value == self.value.as_bytes() => {
                 Standing::Registered { revision: found.revision }
             }
             Some(found) if found.lease != lease && self.yields_to(&found) => Standing::Superseded,
-            _ => {
+            found => {
                 let revision = client.put(&self.key, &self.value, lease).await?;
-                // This is news also for a host that was registered.
-                self.standing = Standing::New;
+                // Unless only the lease has changed, this is news also for a host that was registered.
+                if found
+                    .is_none_or(|found| Some(found.lease) != earlier || found.value != self.value.as_bytes())
+                {
+                    self.standing = Standing::New;
+                }
                 Standing::Registered { revision }
             }
         };
@@ -70,6 +89,15 @@ impl Own {
             _ => mailbox.tell(Notice::Registered),
         }
         Ok(revision)
+    }
+
+    /// Returns whether the host still has a lease.
+    async fn keep_alive(&mut self, client: &mut Client, time: Duration) -> Result<bool, Fault> {
+        let Some(lease) = self.lease else { return Ok(false) };
+        if self.replacements % KEEP_ALIVE_RETRY > 1 {
+            return Err(Fault::Unexpected("the keep-alive has failed twice"));
+        }
+        client.keep_alive(lease, time).await.inspect(|_| self.replacements = 0)
     }
 
     /// Only a new process takes a live entry. Otherwise two processes of one RID would take turns. But an entry that was

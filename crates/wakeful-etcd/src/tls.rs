@@ -13,11 +13,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_rustls::TlsConnector;
-use webpki::KeyUsage;
 
-use crate::x509::Trusted;
+use crate::x509::{self, Trusted};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -43,6 +42,11 @@ pub enum TlsError {
     /// The key and the first certificate are not a pair.
     #[error("the private key does not belong to the certificate")]
     Mismatch,
+    /// Each authority has a kind of key that is not supported.
+    #[error(
+        "the authority's key is not supported, as P-521 is not; use RSA, ECDSA P-256 or P-384, or Ed25519"
+    )]
+    UnsupportedAuthority,
 }
 
 impl Pem {
@@ -98,13 +102,23 @@ pub(crate) struct Tls {
 }
 
 pub(crate) fn roots(authorities: &Pem) -> Result<Trusted, TlsError> {
-    Trusted::new(authorities.certificates()?).map_err(|_| TlsError::Certificate)
+    let trusted = Trusted::new(authorities.certificates()?).map_err(|_| TlsError::Certificate)?;
+    trusted
+        .unsupported(provider().signature_verification_algorithms.all)
+        .map_err(|_| TlsError::UnsupportedAuthority)?;
+    Ok(trusted)
 }
 
 pub(crate) fn identity(chain: &Pem, key: &Pem) -> Result<CertifiedKey, TlsError> {
     let (chain, key) = (chain.certificates()?, PrivateKeyDer::from_pem_slice(&key.tidy()));
-    let key = key.ok().and_then(|key| provider().key_provider.load_private_key(key).ok());
-    let pair = CertifiedKey::new(chain, key.ok_or(TlsError::Key)?);
+    let key =
+        x509::load_key(key.map_err(|_| TlsError::Key)?, &chain, &provider()).map_err(
+            |error| match error {
+                Error::InconsistentKeys(_) => TlsError::Mismatch,
+                _ => TlsError::Key,
+            },
+        )?;
+    let pair = CertifiedKey::new(chain, key);
     match pair.keys_match() {
         Ok(()) => Ok(pair),
         Err(Error::InconsistentKeys(_)) => Err(TlsError::Mismatch),
@@ -168,7 +182,7 @@ fn system_roots() -> Trusted {
     Trusted::new(all).expect("each was checked")
 }
 
-/// Checks what rustls does by default, and that each issuer was allowed to issue.
+/// Checks a member by the rules that the engine has for its peers.
 #[derive(Debug)]
 struct Verifier {
     trusted: Trusted,
@@ -185,10 +199,9 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.trusted.roots, others, now, algorithms)?;
-        if !self.trusted.entitle(own, others, KeyUsage::server_auth(), algorithms, now) {
-            return Err(CertificateError::UnknownIssuer.into());
-        }
+        let verified =
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.trusted.roots, others, now, algorithms);
+        self.trusted.judge(verified, (own, others), true, algorithms, now)?;
         verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
     }
 

@@ -47,6 +47,16 @@ pub(crate) struct Worker {
     told: Vec<&'static str>,
     /// The failures since a connection has last passed a periodic check.
     failures: usize,
+    standing: Standing,
+}
+
+/// What the host has last heard of etcd.
+#[derive(Clone, Copy, PartialEq)]
+enum Standing {
+    Unavailable,
+    Available,
+    /// It counts as available, although the last connection was sent away. So many more attempts may fail.
+    Moving(usize),
 }
 
 impl Worker {
@@ -63,6 +73,7 @@ impl Worker {
             has_connected: false,
             told: Vec::new(),
             failures: 0,
+            standing: Standing::Unavailable,
         }
     }
 
@@ -100,9 +111,16 @@ impl Worker {
                 }
                 Err((member, fault)) => (member.to_string(), fault),
             };
-            self.client = None;
+            let is_sent_away = self.client.take().is_some_and(|client| client.is_sent_away());
             let cause = format!("{place}: {fault}");
-            self.fail(Notice::Unavailable { cause: cause.clone() });
+            match self.standing {
+                _ if fault.is_denial() => self.fail(Notice::Unavailable { cause: cause.clone() }),
+                Standing::Available if is_sent_away => {
+                    (self.standing, self.failures) = (Standing::Moving(self.members.known().len()), 0);
+                }
+                Standing::Moving(left @ 1..) => self.standing = Standing::Moving(left - 1),
+                _ => self.fail(Notice::Unavailable { cause: cause.clone() }),
+            }
             if fault.is_denial() {
                 self.fail(Notice::Denied { cause });
             }
@@ -117,6 +135,7 @@ impl Worker {
 
     /// Tells each kind of failure once in an outage.
     fn fail(&mut self, notice: Notice) {
+        self.standing = Standing::Unavailable;
         let news = Some(notice).filter(|notice| !self.told.contains(&notice.name()));
         self.told.extend(news.as_ref().map(Notice::name));
         self.mailbox.fail(news);
@@ -175,7 +194,9 @@ impl Worker {
             examine_doubts(client, table, options.lease_time).await?;
         }
         self.told.clear();
-        let (mut check_at, mut notices) = (Instant::now() + options.step(), vec![Notice::Available]);
+        let is_news = std::mem::replace(&mut self.standing, Standing::Available) == Standing::Unavailable;
+        let (mut check_at, mut notices) =
+            (Instant::now() + options.step(), Vec::from_iter(is_news.then_some(Notice::Available)));
         loop {
             let nodes =
                 table.as_mut().map(|table| table.snapshot(Instant::now(), |notice| notices.push(notice)));

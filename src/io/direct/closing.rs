@@ -33,7 +33,8 @@ impl Direct {
         let link @ Link { stage, owner, listener, .. } = &self.links.all[index];
         let of_tls =
             link.stream().and_then(Stream::failure).or(link.is_securing().then_some(TlsFailure::CutOff));
-        let failure = of_tls.map_or(failure, Failure::Tls);
+        let is_health_check = listener.is_some() && link.stream().is_some_and(Stream::has_ended_before_tls);
+        let failure = if is_health_check { Failure::NotBegun } else { of_tls.map_or(failure, Failure::Tls) };
         let event = match stage {
             Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => LaneEvent::Unreachable,
             Stage::Shaking(_) => LaneEvent::HandshakeFailed(failure),

@@ -210,10 +210,11 @@ impl Direct {
                     Ok(Decoded::Message(_)) | Err(_) => return Err(Failure::Broken),
                 },
             };
+            let has_begun = listener.is_none() || handshake.awaited != Awaited::Greeting || !input.is_empty();
             match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
                 Filled::Bytes(_) => {}
                 Filled::Empty => return Ok(None),
-                Filled::Ended => return Err(Failure::CutOff),
+                Filled::Ended => return Err(if has_begun { Failure::CutOff } else { Failure::NotBegun }),
             }
         }
     }

@@ -444,7 +444,7 @@ impl Libzmq {
             let Some(event) = monitor::read(&lane.reader, lane.dialled, zmq::DONTWAIT) else { return true };
             let (id, before) = (LaneId(key), lane.handshakes.complete());
             if lane.handshakes.reveals_failure(event) {
-                self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::Broken)));
+                self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::WrongType)));
             }
             if lane.kind == zmq::PUB && lane.handshakes.complete() != before {
                 self.heard.push_back((id, LaneEvent::Subscribers(lane.handshakes.complete())));

@@ -8,6 +8,7 @@ use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement};
 use crate::protocol::lifecycle;
+use crate::protocol::plain::{self, Symptom};
 use crate::protocol::transfer::{credit, egress};
 use crate::state::Core;
 use crate::state::connection::phase::{End, Phase};
@@ -209,6 +210,13 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
         connection.handlers = PeerHandlers::Prepared;
     }
     let is_waiting = has_just_prepared || connection.waits_for_host() || connection.waits_for_peer();
+    if let (Phase::HelloSent, Some(intent)) = (connection.phase(), connection.intent()) {
+        // The peer is there, and the attempt has been a long wait itself. A subscriber misses all that a quiet publisher
+        // sends between two attempts.
+        let topology = connection.topology;
+        core.table.intent_mut(intent).backoff.reset();
+        plain::suspect(core, topology, Symptom::Silence);
+    }
     if !is_waiting || replacement::is_overtaken(&core.table, index) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
         return lifecycle::end_as(core, index, LostReason::NeverReady, Failure::TimedOut);

@@ -68,6 +68,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         classify(head, parts.len() + 1, parts.get(0)),
         core.topologies.subscribing(connection.topology)?.channel,
     );
+    connection.has_beacon |= record == FanoutRecord::Beacon;
     let checked = match (record, channel) {
         (FanoutRecord::Malformed, _) => Err(Failure::Protocol),
         _ if received.is_truncated => Err(Failure::Protocol),

@@ -9,8 +9,10 @@ use crate::io::{Handshake, LaneEvent};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
 use crate::protocol::lifecycle;
+use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
@@ -61,6 +63,14 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
 }
 
 fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
+    // libzmq reports a wrong type only as a disconnect within the handshake.
+    if let LaneEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff)
+    | LaneEvent::Disconnected { .. } = event
+    {
+        if let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling) {
+            plain::suspect(core, dialled.topology, Symptom::WrongType);
+        }
+    }
     match event {
         LaneEvent::Connected => {
             match core.table.get(connection).map(|it| authentication::judge_publisher(core, it)) {
@@ -105,7 +115,9 @@ fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
         (Handshake::CutOff, true) => Failure::WrongKey,
         (Handshake::Mechanism, true) => Failure::NoKeys,
         (Handshake::Mechanism, false) => Failure::KeysWanted,
-        (Handshake::Broken, _) | (Handshake::KeyRefused | Handshake::CutOff, false) => Failure::NotZeroMq,
+        (Handshake::Broken | Handshake::NotBegun, _) | (Handshake::KeyRefused | Handshake::CutOff, false) => {
+            Failure::NotZeroMq
+        }
     }
 }
 
@@ -146,9 +158,15 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             }
         }
         LaneEvent::UsedDescriptors => core.file_descriptors.note_use(),
+        LaneEvent::HandshakeFailed(Handshake::NotBegun) => core.stats.counters.failed_handshakes += 1,
         LaneEvent::HandshakeFailed(
-            Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken,
+            how @ (Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken),
         ) => {
+            if let (Handshake::WrongType | Handshake::CutOff, Some(topology)) =
+                (how, core.topologies.index_listening_on(lane))
+            {
+                plain::suspect(core, topology, Symptom::WrongType);
+            }
             core.stats.counters.failed_handshakes += 1;
             core.stats.counters.secrets_refused +=
                 u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));

@@ -14,6 +14,7 @@ use crate::requests::deadlines::Patience;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 
+use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
@@ -24,8 +25,8 @@ use crate::state::topology::Topologies;
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{
-    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, Name, Outcome, PairLane, Record,
-    RejectReason, Sender, TopologyKind,
+    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, MAGIC, Name, Outcome, PairLane,
+    Record, RejectReason, Sender, TopologyKind,
 };
 
 /// The work that a record leaves to the turn.
@@ -143,8 +144,8 @@ pub(crate) fn bytes_max(core: &Core, index: ConnectionIx) -> usize {
 pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
     core.schedule.note_change();
     let Some(connection) = core.table.get(index) else { return Step::Done };
-    let (phase, bytes_max) =
-        (connection.phase(), core.topologies.get(connection.topology).bytes_max as usize);
+    let (phase, topology) = (connection.phase(), connection.topology);
+    let bytes_max = core.topologies.get(topology).bytes_max as usize;
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Fenced | Phase::Closing(_) = phase {
         let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
@@ -160,6 +161,9 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     {
         core.stats.counters.unadmitted += u64::from(pack::records_in(received.head));
     }
+    if is_of_plain_socket(phase, received.head) {
+        plain::suspect(core, topology, Symptom::NoGreeting);
+    }
     let record = match &parsed {
         Ok(record) => record,
         Err(error) => {
@@ -171,7 +175,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     let taken = match phase {
         // The admission of a mesh node grows with its channels, and is sent before the limit is known.
         _ if received.exceeds(bytes_max)
-            && !(received.parts.is_empty() && core.topologies.get(connection.topology).is_mesh()) =>
+            && !(received.parts.is_empty() && core.topologies.get(topology).is_mesh()) =>
         {
             Err(Violation)
         }
@@ -195,6 +199,12 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         broken(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
         Step::Done
     })
+}
+
+fn is_of_plain_socket(phase: Phase, head: &[u8]) -> bool {
+    // An echo service returns our own hello.
+    matches!(phase, Phase::AwaitingHello | Phase::Dialling | Phase::HelloSent) && !head.starts_with(&MAGIC)
+        || phase == Phase::HelloSent && Command::of_head(head) == Some(Command::Hello)
 }
 
 /// Counts the records of a frame that is dropped unopened.

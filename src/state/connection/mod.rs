@@ -180,6 +180,8 @@ pub(crate) struct Connection {
     pub(crate) calls: Calls,
     /// The run of a numbered publisher, from its first envelope on.
     pub(crate) run: Option<u64>,
+    /// Whether its publisher has sent a beacon. A plain PUB socket sends none.
+    pub(crate) has_beacon: bool,
     /// The records of a publisher whose subscriber keeps the latest, from the first on.
     pub(crate) latest: Option<Box<latest::Latest>>,
     /// The address that an accepted connection comes from.
@@ -260,6 +262,7 @@ impl Connection {
             remote: None,
             is_ipc: false,
             run: None,
+            has_beacon: false,
             latest: None,
             confirmed_close: None,
             notice: 0,

@@ -22,6 +22,8 @@ pub(crate) struct Totals {
     /// Failed handshakes of TLS: of attempts to connect, and of accepted connections.
     pub(crate) tls_failed: TlsTally,
     pub(crate) tls_refused: TlsTally,
+    /// When its own certificate expires, in Unix time.
+    pub(crate) tls_expiry: Option<u64>,
     /// Refused hellos.
     pub(crate) refused: Tally<15>,
     /// Completed requests of this host.
@@ -79,6 +81,7 @@ impl Totals {
             failed: Tally::of(Failure::NAMES),
             tls_failed: TlsTally::default(),
             tls_refused: TlsTally::default(),
+            tls_expiry: None,
             refused: Tally::of(RejectReason::NAMES),
             completed: Tally::of([
                 REPLIED,

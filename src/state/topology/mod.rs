@@ -68,6 +68,8 @@ pub(crate) struct Topology {
     pub(crate) deferring: usize,
     /// The keyed calls of each channel, if their order is kept.
     pub(crate) handovers: BTreeMap<ChannelName, Handover>,
+    /// Which symptoms of a plain ZeroMQ peer were logged.
+    pub(crate) plain_symptoms: [bool; 3],
 }
 
 /// The settings of a topology under TLS.
@@ -140,6 +142,7 @@ impl Topology {
             notices: Notices::default(),
             deferring: 0,
             handovers: BTreeMap::new(),
+            plain_symptoms: [false; 3],
         }
     }
 
@@ -460,6 +463,12 @@ impl Topologies {
     /// Returns the topology that listens or publishes on a lane.
     pub(crate) fn listening_on(&self, lane: LaneIx) -> Option<&Topology> {
         self.list.iter().find(|topology| topology.end.listening().contains(&Some(lane)))
+    }
+
+    pub(crate) fn index_listening_on(&self, lane: LaneIx) -> Option<TopologyIx> {
+        self.iter()
+            .find(|(_, topology)| topology.end.listening().contains(&Some(lane)))
+            .map(|(index, _)| index)
     }
 
     pub(crate) fn listening_on_mut(&mut self, lane: LaneIx) -> Option<&mut Topology> {

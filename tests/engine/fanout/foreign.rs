@@ -126,3 +126,13 @@ fn a_pyzmq_publisher_that_sends_a_malformed_beacon_is_lost_and_ready_again_on_a_
     publish(&mut snake, &mut stage, &vec![b"snake".to_vec()]);
     assert_eq!(stage.lost().len(), 4);
 }
+
+#[test]
+fn the_waits_between_attempts_stay_short_at_a_publisher_that_connects_and_says_nothing() {
+    let mut stage = Stage::connected(1, &[b""]);
+    for attempts in 1..=8 {
+        stage.until_later(ms(50), "the next connection", |stage| stage.snapshot().intents[0].is_connected);
+        stage.until_later(s(1), "its end", |stage| stage.snapshot().intents[0].attempts_failed == attempts);
+        assert!(stage.snapshot().intents[0].next_attempt.unwrap() <= ms(200));
+    }
+}

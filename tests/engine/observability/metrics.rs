@@ -9,6 +9,7 @@ use wakeful::{
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};
+use wakeful_testkit::tls::USUAL;
 use wakeful_testkit::{
     CHANNEL, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, until, until_ready,
 };
@@ -40,7 +41,9 @@ fn every_metric_appears_in_the_open_metrics_text_and_is_found_by_its_name() {
         .unwrap();
     transport::pin(Transport::Direct);
     let mut direct = Node::new();
-    direct.engine.bind_publisher(Publisher::new(channel(), any())).unwrap();
+    direct.engine.bind_publisher(Publisher::new(channel(), any()).tls(USUAL.1.shown())).unwrap();
+    let listener = wakeful::SessionListener::new(channel(), "tls://127.0.0.1:0".parse().unwrap());
+    direct.engine.listen_sessions(listener.tls(USUAL.1.shown())).unwrap();
     let mut seen: Vec<String> = Vec::new();
     for node in [&server, &client, &direct] {
         let exposed = exposed(node);

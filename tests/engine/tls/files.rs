@@ -1,7 +1,9 @@
 //! PEM files as people have them.
 
-use wakeful::{Tls, TlsError};
-use wakeful_testkit::tls::{Authority, Issued};
+use wakeful::{SessionListener, Tls, TlsError};
+use wakeful_testkit::openmetrics::Exposed;
+use wakeful_testkit::tls::{Authority, Issued, expired, named};
+use wakeful_testkit::{channel, s};
 
 use super::{client, outcome, serving, under};
 
@@ -93,5 +95,31 @@ fn a_file_that_cannot_be_used_is_refused_with_its_cause() {
     assert_eq!(Tls::new().authorities(revocations).err(), Some(TlsError::RevocationList));
     for name in ["", "orders:5555", "tcp://orders", "*.internal"] {
         assert_eq!(Tls::new().server_name(name).err(), Some(TlsError::Name));
+    }
+}
+
+#[test]
+fn the_metrics_have_the_expiry_of_the_present_certificate() {
+    let ours = Authority::new("ours");
+    let (mut node, _) = serving(under(&ours.member("server")));
+    let listener = SessionListener::new(channel(), "tls://127.0.0.1:0".parse().unwrap());
+    node.engine.listen_sessions(listener.tls(ours.member("server"))).unwrap();
+    for ((year, month, day), midnight) in [
+        ((1999, 12, 31), 946_598_400_u32),
+        ((2028, 2, 29), 1_835_395_200),
+        ((2050, 1, 1), 2_524_608_000),
+        ((2100, 3, 1), 4_107_542_400),
+    ] {
+        let mut params = named(&["server"]);
+        params.not_after = rcgen::date_time_ymd(year, month, day) + s(45_296);
+        let Issued { chain, key } = ours.sign(&params);
+        // No peer uses the second certificate.
+        let tls = Tls::new().certificate(chain + &ours.sign(&expired(named(&["old"]))).chain, key).unwrap();
+        node.engine.set_session_tls(&channel(), tls.clone()).unwrap();
+        node.engine.set_tls(tls).unwrap();
+        let all = Exposed::read(&node.engine.metrics().to_string());
+        for name in ["wakeful_tls_expiry_timestamp_seconds", "wakeful_session_tls_expiry_timestamp_seconds"] {
+            assert_eq!(all.value(name, &[]) as i64, i64::from(midnight) + 45_296);
+        }
     }
 }

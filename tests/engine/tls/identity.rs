@@ -1,5 +1,7 @@
 //! Who gets in, what the host sees of them, and what both ends say of a failure.
 
+use std::net::TcpStream;
+
 use wakeful::TlsFailure::{self, *};
 use wakeful::{
     Client, Endpoint, Engine, Failure, OwnedEvent, Publisher, PublisherDescriptor, RegisterError,
@@ -7,8 +9,8 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::mesh::{application, listening};
-use wakeful_testkit::tls::{Authority, Issued, expired, named, self_signed};
-use wakeful_testkit::{Node, any, channel, generation, rid, seeded, until, until_ready};
+use wakeful_testkit::tls::{Authority, Issued, address, expired, named, self_signed};
+use wakeful_testkit::{Node, any, channel, generation, rid, seeded, settle, until, until_ready};
 
 use super::{client, metric, names, outcome, peer, plain, serving, under};
 
@@ -291,4 +293,41 @@ fn no_debug_text_has_the_key_and_the_engine_keeps_its_traits() {
     assert!(
         format!("{:?}", keeps_traits(Server::new(channel(), rid("server"), any()).tls(tls))).contains(shown)
     );
+}
+
+#[test]
+fn a_uri_can_be_the_expected_name() {
+    const ID: &str = "spiffe://example.org/ns/shop/sa/orders";
+    let ours = Authority::new("ours");
+    let (own, expecting) = (ours.issue(&[ID]).shown(), |name| ours.trusted().server_name(name).unwrap());
+    for other in ["spiffe://example.org/ns/shop/sa/order", "spiffe://example.org", "example.org"] {
+        assert_fails(under(&own), under(&expecting(other)), WrongName, OwnRefused);
+    }
+    assert_fails(under(&ours.issue(&[HERE]).shown()), under(&expecting(ID)), WrongName, OwnRefused);
+    let (mut server, at) = serving(under(&own));
+    let mut client = under(&expecting(ID)).dialling("client", &at);
+    assert_eq!(outcome(&mut server, &mut client), Ok(()));
+    assert_eq!(client.engine.close_untrusted(), 0);
+    client.engine.set_tls(expecting("urn:other")).unwrap();
+    assert_eq!(client.engine.close_untrusted(), 1);
+}
+
+#[test]
+fn a_tcp_health_check_is_no_failure_of_tls_and_no_wrong_secret() {
+    for mut node in [under(&Authority::new("ours").member("server")), plain()] {
+        let at =
+            node.serve(Server::new(channel(), rid("server"), any()).secret(Secret::new("secret").unwrap()));
+        for (checks, is_accepted_first) in [(1, false), (2, true)] {
+            let check = TcpStream::connect(address(&at)).unwrap();
+            if is_accepted_first {
+                settle(&mut [&mut node]);
+            }
+            drop(check);
+            until(&mut [&mut node], "the check", |nodes| {
+                nodes[0].engine.snapshot().counters.failed_handshakes == checks
+            });
+        }
+        let counters = node.engine.snapshot().counters;
+        assert_eq!((counters.tls_failures, counters.secrets_refused), (0, 0));
+    }
 }

@@ -7,7 +7,7 @@ use wakeful_etcd::{Options, Pem, TlsError};
 use wakeful_testkit::s;
 
 use crate::server::{Etcd, text};
-use crate::{Host, options, pass, patient, until};
+use crate::{Host, LEASE_S, options, pass, patient, until};
 
 /// Two authorities, `ca` and `other`, and what they have signed.
 struct Certificates(tempfile::TempDir);
@@ -135,13 +135,38 @@ fn a_member_is_refused_if_its_issuer_may_not_sign_certificates() {
 #[test]
 #[ignore = "needs etcd"]
 fn a_member_may_be_trusted_by_its_own_self_signed_certificate() {
-    let mut etcd = Etcd::stopped();
+    // Without the extension, openssl marks it as an authority.
+    for kind in ["-addext basicConstraints=CA:FALSE", ""] {
+        let mut etcd = Etcd::stopped();
+        let all = Certificates::new(&etcd);
+        all.make("member", &format!("{kind} -addext subjectAltName=IP:{}", etcd.address.ip()));
+        fs::copy(all.path("member.pem"), all.path("ca.pem")).unwrap();
+        all.start(&mut etcd, false);
+        works(&all.trusting(&etcd));
+        is_denied(&options(&etcd.url()).authorities(all.pem("other.pem")).unwrap(), "UnknownIssuer");
+    }
+}
+
+#[test]
+#[ignore = "needs a recent etcd"]
+fn entries_stay_where_etcd_checks_the_token_of_a_keep_alive_and_its_proxy_passes_none() {
+    let mut etcd = Etcd::recent();
     let all = Certificates::new(&etcd);
-    let leaf = format!("-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{}", etcd.address.ip());
-    all.make("member", &leaf);
-    fs::copy(all.path("member.pem"), all.path("ca.pem")).unwrap();
-    all.start(&mut etcd, false);
-    works(&all.trusting(&etcd));
+    etcd.flags.push(format!("--auth-token=jwt,priv-key={},sign-method=ES256,ttl=3s", all.path("ca.key")));
+    etcd.start();
+    let proxy = etcd.proxy();
+    require_users(&etcd);
+    let [near, far] = [&etcd, &proxy].map(|at| options(&at.url()).password("shop", "pa$$wörd"));
+    let mut hosts =
+        vec![Host::client_with(&near), Host::server_with(&near, "a", 1), Host::server_with(&far, "b", 1)];
+    until(&mut hosts, |hosts| hosts[0].ready == 2);
+    pass(&mut hosts, 2 * LEASE_S + 2);
+    assert_eq!((hosts[0].ready, hosts[0].lost), (2, 0), "{:?}", hosts[2].notices);
+    assert_eq!(hosts[0].notices, ["etcd is available"]);
+    assert_eq!(hosts[1].notices, ["this host is registered", "etcd is available"]);
+    assert_eq!((hosts[2].notices.len(), hosts[2].told("registers anew")), (3, 1), "{:?}", hosts[2].notices);
+    hosts.truncate(1);
+    assert_eq!(etcd.ask(&["--user=root:top", "get", "--prefix", "/wakeful"]), "");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "etcd has its own clock")]
 
 mod access;
+mod goaway;
 mod members;
 mod restore;
 mod server;

@@ -19,6 +19,7 @@ pub struct Etcd {
     /// Further flags of etcd, and of etcdctl.
     pub flags: Vec<String>,
     pub client_flags: Vec<String>,
+    program: String,
     data: tempfile::TempDir,
     child: Option<Child>,
 }
@@ -37,7 +38,24 @@ impl Etcd {
         let [address, peer] =
             [own; 2].map(|at| TcpListener::bind(at).unwrap()).map(|it| it.local_addr().unwrap());
         let (cluster, data) = (format!("{}=http://{peer}", peer.ip()), tempfile::tempdir().unwrap());
-        Self { address, peer, cluster, behind: None, flags: vec![], client_flags: vec![], data, child: None }
+        Self {
+            address,
+            peer,
+            cluster,
+            behind: None,
+            flags: vec![],
+            client_flags: vec![],
+            program: "etcd".into(),
+            data,
+            child: None,
+        }
+    }
+
+    /// Returns a stopped etcd that checks the token of a keep-alive: 3.4.42, 3.5.28 or later.
+    pub fn recent() -> Self {
+        let mut etcd = Self::stopped();
+        etcd.program = std::env::var("RECENT_ETCD").expect("RECENT_ETCD must name etcd 3.5.28 or later");
+        etcd
     }
 
     /// Starts three members. The leader comes first.
@@ -57,6 +75,7 @@ impl Etcd {
     pub fn proxy(&self) -> Self {
         let mut proxy = Self::stopped();
         proxy.behind = Some(self.address);
+        proxy.program.clone_from(&self.program);
         proxy.start();
         proxy
     }
@@ -87,13 +106,15 @@ impl Etcd {
     fn spawn(&mut self) {
         let (url, Self { address, peer, .. }) = (self.client_url(), &*self);
         let flags = match self.behind {
-            Some(member) => format!("grpc-proxy start --listen-addr {address} --endpoints {member}"),
+            Some(member) => format!(
+                "grpc-proxy start --listen-addr {address} --advertise-client-url {address} --endpoints {member}"
+            ),
             None => format!(
                 "{} --listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls http://{peer} --bcrypt-cost 4",
                 self.identity()
             ),
         };
-        let mut etcd = Command::new("etcd");
+        let mut etcd = Command::new(&self.program);
         etcd.args(flags.split(' ')).args(&self.flags).arg("--data-dir").arg(self.data.path().join("data"));
         self.child = Some(etcd.stderr(Stdio::null()).spawn().expect("this test needs etcd"));
     }
