@@ -1231,14 +1231,23 @@ wakeful_status wakeful_follow_names(struct wakeful_engine *engine,
                                     size_t remote_count,
                                     uint64_t interval);
 
-// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An answer that
-// lacks an address counts only after an attempt to reach one of that name's peers has failed.
+// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An address that
+// has left the answer stays for as long as its peer serves.
 wakeful_status wakeful_follow_names_sticky(struct wakeful_engine *engine,
                                            uint32_t role,
                                            wakeful_text name,
                                            const struct wakeful_remote *remotes,
                                            size_t remote_count,
                                            uint64_t interval);
+
+// Like `wakeful_follow_names`, but of a name with IPv4 and IPv6 addresses only one family is dialled, and both only while
+// nothing connects. A subscriber of a classic channel would otherwise get each record twice.
+wakeful_status wakeful_follow_names_one_family(struct wakeful_engine *engine,
+                                               uint32_t role,
+                                               wakeful_text name,
+                                               const struct wakeful_remote *remotes,
+                                               size_t remote_count,
+                                               uint64_t interval);
 
 // Replaces the TLS of a registration that has it, for all later connections. Existing ones stay. Either role of
 // sessions means both the listener and the dialler of that name.

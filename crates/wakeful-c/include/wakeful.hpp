@@ -388,6 +388,10 @@ public:
                              Time interval = Time::zero()) {
         check(wakeful_follow_names_sticky(get(), role, name, remotes, count, nanos(interval)));
     }
+    void follow_names_one_family(wakeful_role role, const char* name, const wakeful_remote* remotes, size_t count,
+                                 Time interval = Time::zero()) {
+        check(wakeful_follow_names_one_family(get(), role, name, remotes, count, nanos(interval)));
+    }
 
     template <class Handler>
     wakeful_report turn(Handler&& handler) {

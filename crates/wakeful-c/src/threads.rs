@@ -61,8 +61,8 @@ pub unsafe extern "C" fn wakeful_follow_names(
     unsafe { follow(engine, role, name, remotes, remote_count, interval, |names| names) }
 }
 
-/// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An answer that
-/// lacks an address counts only after an attempt to reach one of that name's peers has failed.
+/// Like `wakeful_follow_names`, for a name server that gives another part of the addresses each time. An address that
+/// has left the answer stays for as long as its peer serves.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_follow_names_sticky(
     engine: Option<&wakeful_engine>,
@@ -74,6 +74,21 @@ pub unsafe extern "C" fn wakeful_follow_names_sticky(
 ) -> wakeful_status {
     // SAFETY: The caller's promise.
     unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::sticky) }
+}
+
+/// Like `wakeful_follow_names`, but of a name with IPv4 and IPv6 addresses only one family is dialled, and both only while
+/// nothing connects. A subscriber of a classic channel would otherwise get each record twice.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_follow_names_one_family(
+    engine: Option<&wakeful_engine>,
+    role: u32,
+    name: wakeful_text,
+    remotes: *const wakeful_remote,
+    remote_count: usize,
+    interval: u64,
+) -> wakeful_status {
+    // SAFETY: The caller's promise.
+    unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::one_family) }
 }
 
 unsafe fn follow(

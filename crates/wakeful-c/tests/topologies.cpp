@@ -460,6 +460,20 @@ TEST(a_sticky_follower_finds_its_server) {
     assert(p.next(p.near, WAKEFUL_EVENT_READY).rid == "far");
 }
 
+TEST(a_follower_of_one_family_finds_its_publisher) {
+    Pair p;
+    auto publisher = registration(WAKEFUL_PUBLISHER, "ticks"), subscriber = registration(WAKEFUL_SUBSCRIBER, "ticks");
+    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    publisher.bind = any_port;
+    const std::string bound = p.far.add(publisher).endpoint;
+    p.near.add(subscriber);
+    const std::string endpoint = "tcp://localhost" + bound.substr(bound.rfind(':'));
+    const auto name = remote(endpoint.c_str());
+    p.near.follow_names_one_family(WAKEFUL_SUBSCRIBER, "ticks", &name, 1);
+    assert(p.next(p.near, WAKEFUL_EVENT_NAMES).reason == "resolved");
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+}
+
 TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     const wakeful_bytes filter = bytes("EUR");

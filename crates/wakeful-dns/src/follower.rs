@@ -1,19 +1,19 @@
 //! The threads that look names up, and the host's side, which passes their answers to the engine.
 
-use std::cell::LazyCell;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
+use std::{io, mem, thread};
 
 use wakeful::{
-    ChannelName, Endpoint, Engine, MeshName, NodeEndpoint, RegisterError, Registration, ResolveError, Waker,
+    ChannelName, Endpoint, Engine, HostState, IntentStatus, MeshName, NodeEndpoint, RegisterError,
+    Registration, ResolveError, RouteState, TopologyName, Waker,
 };
 
 use crate::name::Name;
-use crate::names::{Entry, Names};
+use crate::names::{Entry, Family, Names};
 use crate::notice::Notice;
 
 /// Up to this number each name has its own thread, so that a look-up that hangs delays no other.
@@ -108,17 +108,14 @@ impl Follower {
     }
 
     /// Passes changed endpoints to the engine, and returns the news since the last call. Call it once in each round of
-    /// the loop. It never waits for the resolver, and allocates only after a look-up.
+    /// the loop. It never waits for the resolver, and allocates only after a look-up or a change.
     pub fn apply(&mut self, engine: &mut Engine) -> Vec<Notice> {
-        if !self.shared.is_fresh.swap(false, Ordering::AcqRel) {
-            return Vec::new();
+        let is_fresh = self.shared.is_fresh.swap(false, Ordering::AcqRel);
+        let mut notices = if is_fresh { self.take_answers(engine) } else { Vec::new() };
+        let has_switched = self.names.has_one_family && self.choose_families(engine);
+        if !is_fresh && !has_switched {
+            return notices;
         }
-        let mut later = self.shared.entries().clone();
-        if self.names.is_sticky {
-            self.hold_back(&mut later, engine);
-        }
-        let entries = self.names.entries.iter_mut().zip(later);
-        let mut notices: Vec<_> = entries.filter_map(|(entry, later)| entry.replace(later)).collect();
         let endpoints = self.names.endpoints();
         if endpoints != self.accepted {
             match self.dialler.set(engine, &endpoints) {
@@ -136,22 +133,58 @@ impl Follower {
         self.names.entries.iter().filter_map(|entry| Some((&entry.name, entry.failure?)))
     }
 
-    /// Puts the present addresses in the place of each answer that lacks one, unless a peer of that name is unreachable.
-    fn hold_back(&self, later: &mut [Entry], engine: &Engine) {
-        let snapshot = LazyCell::new(|| engine.snapshot());
-        let is_reachable = |endpoint: &Endpoint| {
-            let mut intents = snapshot.intents.iter();
-            intents.any(|intent| intent.endpoint.as_str() == endpoint.as_str() && intent.attempts_failed == 0)
-        };
-        for (Entry { endpoints: present, .. }, later) in self.names.entries.iter().zip(later) {
-            if present.iter().any(|at| !later.endpoints.contains(at)) && present.iter().all(is_reachable) {
-                later.endpoints.clone_from(present);
+    fn take_answers(&mut self, engine: &Engine) -> Vec<Notice> {
+        let mut later = self.shared.entries().clone();
+        if self.names.is_sticky {
+            for (present, later) in self.names.entries.iter().zip(&mut later) {
+                later
+                    .endpoints
+                    .extend(self.dialler.intents(engine, present).filter(may_serve).map(|it| it.endpoint));
+                later.endpoints.sort();
+                later.endpoints.dedup();
             }
         }
+        self.names.entries.iter_mut().zip(later).filter_map(|(entry, later)| entry.replace(later)).collect()
+    }
+
+    /// Returns whether a name now dials other families. It cannot wait for a look-up, because records would come twice meanwhile.
+    fn choose_families(&mut self, engine: &Engine) -> bool {
+        let mut has_switched = false;
+        for entry in self.names.entries.iter_mut().filter(|it| it.has_answer() && it.only_family().is_none())
+        {
+            let intents = || self.dialler.intents(engine, entry);
+            let family = match intents().find(|it| it.is_connected) {
+                Some(connected) => entry.family.or(Some(Family::of(&connected.endpoint))),
+                None if intents().map(|it| it.attempts_failed).min() > Some(0) => None,
+                None => entry.family,
+            };
+            has_switched |= mem::replace(&mut entry.family, family) != family;
+        }
+        has_switched
     }
 }
 
+/// Returns whether a peer serves, or has not had the time to show that.
+fn may_serve(intent: &IntentStatus) -> bool {
+    intent.attempts_failed == 0
+        && intent.state != RouteState::Reconnecting
+        && intent.host_state.is_none_or(|state| state == HostState::Serving)
+}
+
 impl Dialler {
+    /// Returns this registration's intents for the addresses of a name.
+    fn intents(&self, engine: &Engine, entry: &Entry) -> impl Iterator<Item = IntentStatus> {
+        engine.intents().filter(move |intent| {
+            let is_own = match (self, &intent.topology) {
+                (Self::Client(own), TopologyName::ClientServer(name))
+                | (Self::Subscriber(own), TopologyName::Fanout(name)) => own == name,
+                (Self::Node(own), TopologyName::RouteMesh(name)) => own == name,
+                _ => false,
+            };
+            is_own && entry.endpoints.binary_search(&intent.endpoint).is_ok()
+        })
+    }
+
     fn set(&self, engine: &mut Engine, endpoints: &[Endpoint]) -> Result<(), RegisterError> {
         match self {
             Self::Client(channel) => engine.set_server_endpoints(channel, endpoints),

@@ -26,6 +26,7 @@ pub struct Names {
     pub(crate) entries: Vec<Entry>,
     pub(crate) interval: Duration,
     pub(crate) is_sticky: bool,
+    pub(crate) has_one_family: bool,
     pub(crate) resolver: Arc<Resolver>,
 }
 
@@ -36,6 +37,20 @@ pub(crate) struct Entry {
     pub(crate) endpoints: Vec<Endpoint>,
     /// Why the last look-up has failed.
     pub(crate) failure: Option<ResolveError>,
+    /// The family to dial under [`Names::one_family`]; `None` while both are tried.
+    pub(crate) family: Option<Family>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    pub(crate) fn of(endpoint: &Endpoint) -> Self {
+        if endpoint.as_str().contains('[') { Self::V6 } else { Self::V4 }
+    }
 }
 
 impl Names {
@@ -45,7 +60,12 @@ impl Names {
         for name in names {
             match name.literal() {
                 Some(endpoint) => addresses.push(endpoint),
-                None => entries.push(Entry { name, endpoints: Vec::new(), failure: None }),
+                None => entries.push(Entry {
+                    name,
+                    endpoints: Vec::new(),
+                    failure: None,
+                    family: Some(Family::V4),
+                }),
             }
         }
         Self {
@@ -53,6 +73,7 @@ impl Names {
             entries,
             interval: INTERVAL,
             is_sticky: false,
+            has_one_family: false,
             resolver: Arc::new(wakeful::resolve),
         }
     }
@@ -64,11 +85,19 @@ impl Names {
         self
     }
 
-    /// Holds back an answer that lacks an address of its name, until an attempt to reach one of that name's peers fails.
-    /// An answer that only adds addresses counts at once. Use it with a name server that gives another part of the
-    /// addresses each time, because connections would come and go with its answers.
+    /// Keeps an address that has left the answer for as long as its peer serves. It goes with the first look-up after the peer
+    /// has begun to drain or to prepare, was lost, or could not be reached. An added address is always dialled. Use it with a
+    /// name server that gives another part of the addresses each time, because connections would come and go with its answers.
     pub fn sticky(mut self) -> Self {
         self.is_sticky = true;
+        self
+    }
+
+    /// Dials only the IPv4 addresses of a name that also has IPv6 ones. While none of them connects, both families are tried,
+    /// and the first that connects stays. Use it for a subscriber of a classic channel, which cannot tell that two addresses
+    /// lead to one publisher, and would get each record twice.
+    pub fn one_family(mut self) -> Self {
+        self.has_one_family = true;
         self
     }
 
@@ -92,7 +121,10 @@ impl Names {
     /// there twice, and the engine refuses it.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let mut known: HashSet<_> = self.addresses.iter().map(Endpoint::as_str).collect();
-        let found = self.entries.iter().flat_map(|entry| &entry.endpoints);
+        let found = self.entries.iter().flat_map(|entry| {
+            let only = entry.family.filter(|_| self.has_one_family);
+            entry.endpoints.iter().filter(move |at| only.is_none_or(|only| Family::of(at) == only))
+        });
         self.addresses
             .iter()
             .chain(found.filter(|endpoint| known.insert(endpoint.as_str())))
@@ -105,6 +137,7 @@ impl Names {
         for entry in self.entries.iter_mut().filter(|entry| !entry.has_answer()) {
             if let Some(known) = earlier.entries.iter().find(|known| known.name == entry.name) {
                 entry.endpoints.clone_from(&known.endpoints);
+                entry.family = known.family;
             }
         }
     }
@@ -122,6 +155,13 @@ impl Entry {
         !self.endpoints.is_empty()
     }
 
+    /// Returns the family of its addresses, unless it has both or none.
+    pub(crate) fn only_family(&self) -> Option<Family> {
+        // The sorted addresses of one family lie together.
+        let (first, last) = (Family::of(self.endpoints.first()?), Family::of(self.endpoints.last()?));
+        (first == last).then_some(first)
+    }
+
     /// Returns this entry after a look-up. A failure keeps the last answer, because it proves nothing about the peers.
     pub(crate) fn looked_up(&self, resolver: &Resolver) -> Self {
         let unresolved = |kind| Err(ResolveError::Unresolved { kind });
@@ -136,7 +176,7 @@ impl Entry {
                 // Name servers rotate their answers, and that is no change.
                 endpoints.sort();
                 endpoints.dedup();
-                Self { name: self.name.clone(), endpoints, failure: None }
+                Self { name: self.name.clone(), endpoints, failure: None, family: self.family }
             }
             Err(error) => Self { failure: Some(error), ..self.clone() },
         }
@@ -145,6 +185,8 @@ impl Entry {
     /// Takes a later state of the same name. Returns the news in it.
     pub(crate) fn replace(&mut self, later: Self) -> Option<Notice> {
         let earlier = mem::replace(self, later);
+        // A family that is added later must not displace the connections of the only one so far.
+        self.family = self.only_family().or(earlier.family);
         let is_same =
             self.endpoints == earlier.endpoints && self.failure.is_some() == earlier.failure.is_some();
         (!is_same).then(|| match self.failure {

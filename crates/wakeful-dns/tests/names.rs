@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Lanes, MeshName, MeshNode, PublicKey,
-    Server, Subscriber, host_fn,
+    Publisher, Server, Subscriber, host_fn,
 };
 use wakeful_dns::{Follower, Name, Names, ParseError};
 
@@ -137,25 +137,56 @@ fn a_client_follows_a_name_that_appears_grows_fails_and_shrinks() {
 }
 
 #[test]
-fn a_sticky_name_grows_at_once_but_loses_an_address_only_when_a_peer_is_unreachable() {
-    let (zone, (mut servers, [a, b, c])) = (Zone::default(), servers(["a", "b", "c"]));
-    // The trouble of another name does not count.
-    zone.set(TWO, &[&at(1)]);
-    let mut host = Host::client(zone.names(&[ONE, TWO]).sticky());
-    zone.set(ONE, &[&a]);
-    host.until(&mut servers, |host| host.count("ready a") == 1 && host.dials().contains(&at(1)));
-    zone.set(ONE, &[&a, &b]);
-    host.until(&mut servers, |host| host.count("ready b") == 1);
-    host.seen.clear();
-    for part in [[&c, &a], [&b, &c]] {
-        zone.set(ONE, &part);
-        let enough = zone.look_ups() + 20;
-        host.until(&mut servers, |_| zone.look_ups() >= enough);
+fn a_sticky_name_dials_each_new_address_and_keeps_an_old_one_while_its_peer_serves() {
+    let ends: [fn(&mut Vec<Engine>); 3] =
+        [|all| all[0].drain(None).unwrap(), |all| all[0].prepare().unwrap(), |all| drop(all.remove(0))];
+    for end in ends {
+        let (zone, (mut servers, [a, b, c])) = (Zone::default(), servers(["a", "b", "c"]));
+        // The trouble of another name does not count.
+        zone.set(TWO, &[&at(1)]);
+        let mut host = Host::client(zone.names(&[ONE, TWO]).sticky());
+        for (answer, ready) in [(&a, "ready a"), (&b, "ready b"), (&c, "ready c")] {
+            zone.set(ONE, &[answer]);
+            host.until(&mut servers, |host| host.count(ready) == 1 && host.dials().contains(&at(1)));
+        }
+        host.seen.clear();
+        for part in [[&c, &a], [&b, &c], [&c, &c]] {
+            zone.set(ONE, &part);
+            let enough = zone.look_ups() + 20;
+            host.until(&mut servers, |_| zone.look_ups() >= enough);
+        }
+        assert_eq!(host.seen, [""; 0]);
+        end(&mut servers);
+        host.until(&mut servers, |host| !host.dials().contains(&a));
+        assert!(host.dials().contains(&b) && host.dials().contains(&c));
     }
-    assert_eq!(host.seen, [""; 0]);
-    servers.remove(0);
-    host.until(&mut servers, |host| host.count("ready c") == 1 && !host.dials().contains(&a));
-    assert_eq!(host.count("lost b Retired"), 0);
+}
+
+#[test]
+fn one_family_is_dialled_and_both_only_while_nothing_connects() {
+    let publisher = |at: &str| {
+        let mut engine = engine();
+        let bound = engine.bind_publisher(Publisher::new(orders(), at.parse().unwrap())).unwrap();
+        (engine, Endpoint::try_from(&bound).unwrap())
+    };
+    let ((four, at_four), (six, at_six)) = (publisher("tcp://127.0.25.2:0"), publisher("tcp://[::1]:0"));
+    let (zone, mut engine, mut others) = (Zone::default(), engine(), vec![six, four]);
+    zone.set(ONE, &[&at_four, &at_six]);
+    engine.subscribe(Subscriber::new(orders())).unwrap();
+    // No second look-up comes, and none is needed.
+    let names = zone.names(&[ONE]).interval(PATIENCE * 2).one_family();
+    let mut host =
+        Host { follower: Follower::subscriber(&engine, orders(), names).unwrap(), engine, seen: Vec::new() };
+    host.until(&mut others, |host| {
+        assert!(!host.dials().contains(&at_six));
+        host.engine.intents().any(|intent| intent.is_connected)
+    });
+    others.pop();
+    host.until(&mut others, |host| host.dials() == [at_six.clone()]);
+    others.pop();
+    host.until(&mut others, |host| host.dials().len() == 2);
+    others.push(publisher(at_four.as_str()).0);
+    host.until(&mut others, |host| host.dials() == [at_four.clone()]);
 }
 
 #[test]

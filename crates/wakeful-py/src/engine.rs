@@ -194,7 +194,7 @@ impl BaseEngine {
     /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters`,
-    /// `message_bytes_max`.
+    /// `message_bytes_max`, `one_family`.
     #[pyo3(signature = (channel, publishers, **options))]
     fn subscribe(
         &self,
@@ -204,10 +204,15 @@ impl BaseEngine {
     ) -> PyResult<()> {
         let (channel, remotes): (w::ChannelName, _) =
             (parse("channel", channel)?, read("publishers", publishers)?);
-        let subscriber = register::subscriber(channel.clone(), Options::new(options)?)?;
+        let options = Options::new(options)?;
+        let has_one_family = options.take("one_family")?.unwrap_or(false);
+        let subscriber = register::subscriber(channel.clone(), options)?;
         self.0.manage(publishers.py(), |state| {
             state.engine.subscribe(subscriber).map_err(errors::register)?;
-            adopt(state, Registration::Subscriber(channel), Some(remotes))
+            let end = Registration::Subscriber(channel);
+            state.of_one_family.retain(|other| *other != end);
+            state.of_one_family.extend(has_one_family.then(|| end.clone()));
+            adopt(state, end, Some(remotes))
         })
     }
 

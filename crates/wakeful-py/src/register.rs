@@ -189,7 +189,7 @@ pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Na
 
 /// Replaces what a registration dials. Host names are followed by threads of their own.
 pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) -> PyResult<()> {
-    let State { engine, names: followers, .. } = state;
+    let State { engine, names: followers, of_one_family, .. } = state;
     let addresses: Result<Vec<w::Endpoint>, _> = remotes.iter().map(|name| name.as_str().parse()).collect();
     if let Ok(addresses) = addresses {
         match end {
@@ -206,6 +206,7 @@ pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) ->
         return Ok(());
     }
     let names = Names::new(remotes);
+    let names = if of_one_family.contains(end) { names.one_family() } else { names };
     if let Some(follower) = followers.get_mut(end) {
         return follower.set_names(names).map_err(errors::io);
     }

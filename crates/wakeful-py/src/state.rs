@@ -50,6 +50,8 @@ pub(crate) struct State {
     /// The tokens of requests that Python has dropped without an answer.
     abandoned: Receiver<w::ReplyToken>,
     pub(crate) names: HashMap<w::Registration, Follower>,
+    /// The subscribers that dial only one family of addresses of each name.
+    pub(crate) of_one_family: Vec<w::Registration>,
     pub(crate) followers: Followers,
     pub(crate) lines: Vec<logs::Line>,
     /// When the levels of `logging` were last read.
@@ -84,6 +86,7 @@ impl State {
             unsent: Unsent::new(is_strict),
             abandoned,
             names: HashMap::new(),
+            of_one_family: Vec::new(),
             followers: Followers::default(),
 
             lines: Vec::new(),

@@ -35,6 +35,13 @@ def test_a_host_name_is_looked_up(make: Make) -> None:
         assert client.request("orders", b"hi").data == b"hi"
 
 
+def test_a_subscriber_of_one_family_dials_ipv4_first(make: Make) -> None:
+    publisher, subscriber = make(thread=True), make(thread=True)
+    endpoint = publisher.bind_publisher("prices", ANY, numbered=True)
+    subscriber.subscribe("prices", endpoint.replace("127.0.0.1", "localhost"), numbered=True, one_family=True)
+    assert until(subscriber, w.PublisherReady) == w.PublisherReady("prices", endpoint)
+
+
 def test_only_debug_lines_show_a_host_name_or_its_address(make: Make, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "wakeful")
     server, client = make(), make()

@@ -117,6 +117,7 @@ class _PublisherOptions(_Fanout, total=False):
 @type_check_only
 class _SubscriberOptions(_Fanout, total=False):
     filters: Buffer | Iterable[Buffer]
+    one_family: bool
     message_bytes_max: int
 
 @type_check_only
