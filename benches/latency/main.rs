@@ -2,6 +2,7 @@
 //! trips without load.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 
+mod bridge;
 mod sessions;
 mod trouble;
 
@@ -34,7 +35,9 @@ const LOAD: Contest = Contest {
 };
 
 fn main() {
+    bridge::play_hop();
     play_role(|role| {
+        bridge::CONTEST.play(role);
         LOAD.play(role);
         for contest in &sessions::CONTESTS {
             contest.play(role);
@@ -44,4 +47,5 @@ fn main() {
     LOAD.print();
     sessions::CONTESTS.iter().for_each(Contest::print);
     trouble::print();
+    bridge::CONTEST.print();
 }

@@ -2,10 +2,12 @@
 
 use std::error::Error;
 
-use clap::{Args, ValueEnum};
+use clap::builder::ArgPredicate;
+use clap::{Arg, Args, ValueEnum};
 use wakeful::{Config, Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
+use crate::logger::{CERTIFICATES, Logger};
 use crate::tls::{BadFiles, TlsFlags};
 
 #[derive(Args)]
@@ -19,6 +21,13 @@ pub struct ConnectionFlags {
     transport: Option<Choice>,
 }
 
+/// Makes the direct transport the default of `--transport`, except under keys.
+pub fn prefer_direct(flag: Arg) -> Arg {
+    let flag = flag
+        .help("How bytes move. The wire is the same, so each end chooses for itself. --keys needs libzmq");
+    flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
+}
+
 #[derive(Clone, Copy, ValueEnum)]
 enum Choice {
     /// The library libzmq, with its own threads. Only it can use keys.
@@ -29,6 +38,8 @@ enum Choice {
 
 impl ConnectionFlags {
     pub fn builder(&self) -> Result<EngineBuilder, BadFiles> {
+        // A node has installed its own logger by now.
+        Logger::Warnings(&[CERTIFICATES]).install();
         let tls = self.tls.settings()?;
         let transport = match (self.transport, &tls) {
             (Some(Choice::Libzmq), _) | (None, None) => Transport::Libzmq,

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use wakeful::{AllowedKey, KeyPair, PublicKey, Secret};
@@ -14,6 +14,19 @@ use crate::output::{self, say};
 
 pub const NOT_FOR_SESSIONS: &str = "sessions take neither --keys nor --secret-file";
 
+/// The value of a flag whose file a node can read again.
+#[derive(Clone)]
+pub struct FromFile<T> {
+    pub path: PathBuf,
+    pub content: T,
+}
+
+impl<T> FromFile<T> {
+    pub fn at(path: &str) -> impl FnOnce(T) -> Self {
+        move |content| Self { path: path.into(), content }
+    }
+}
+
 #[derive(Args)]
 pub struct Credentials {
     /// A file with this node's keys, from `keys` or in ZeroMQ's .key_secret form. All traffic is encrypted then.
@@ -21,8 +34,8 @@ pub struct Credentials {
     #[arg(long, value_name = "FILE", value_parser = |file: &str| input::read(file, input::key_pair))]
     keys: Option<KeyPair>,
     /// A file with the password that all ends share. It keeps strangers out, and encrypts nothing.
-    #[arg(long, value_name = "FILE", conflicts_with = "keys", value_parser = |file: &str| input::read(file, input::secret))]
-    secret_file: Option<Secret>,
+    #[arg(long, value_name = "FILE", conflicts_with = "keys", value_parser = |file: &str| input::read(file, input::secret).map(FromFile::at(file)))]
+    pub secret_file: Option<FromFile<Secret>>,
 }
 
 impl Credentials {
@@ -38,7 +51,7 @@ impl Credentials {
     pub fn protect<T>(&self, end: T, keys: fn(T, KeyPair) -> T, secret: fn(T, Secret) -> T) -> T {
         match (&self.keys, &self.secret_file) {
             (Some(own), _) => keys(end, own.clone()),
-            (_, Some(own)) => secret(end, own.clone()),
+            (_, Some(own)) => secret(end, own.content.clone()),
             _ => end,
         }
     }

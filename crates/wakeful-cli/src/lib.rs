@@ -2,15 +2,18 @@
 #![deny(missing_docs)]
 #![allow(clippy::disallowed_methods, reason = "a host has its own clock")]
 
+mod bridge;
 mod call;
 mod connection;
 mod credentials;
 pub mod input;
 mod lines;
+mod logger;
 mod node;
 mod output;
 mod signals;
 mod text;
+mod time;
 mod tls;
 mod watch;
 
@@ -32,11 +35,14 @@ pub use watch::main as watch_main;
     arg_required_else_help = false,
     after_help = "A node writes one JSON object per line to standard output. It reads commands from standard input:\n\
                   prepare, resume, relocate [SECONDS], drain [SECONDS], pause, run, weight CHANNEL N, allow FILE,\n\
-                  keys FILE, secret FILE, reload, close-untrusted, snapshot, stop."
+                  keys FILE, secret FILE, reload, close-untrusted, snapshot, stop.\n\
+                  Every time may have a unit, as in 250ms, 5s or 1m30s."
 )]
 enum Task {
     #[command(flatten)]
     Node(Box<node::flags::Role>),
+    /// Carry records between plain ZeroMQ sockets and a wakeful channel.
+    Bridge(Box<bridge::Flags>),
     /// Send a request, or one for each line, and print only the replies.
     Request(call::request::Flags),
     /// Send a one-way message, or one for each line, and wait until the receiver has confirmed all.
@@ -97,7 +103,11 @@ fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
         Task::Node(role) if role.protects_sessions() => {
             Err(command.error(ErrorKind::ArgumentConflict, credentials::NOT_FOR_SESSIONS).into())
         }
-        Task::Node(role) => node::run(*role),
+        Task::Node(role) => node::run(*role, None),
+        Task::Bridge(flags) => {
+            let bridge = bridge::Bridge::open(&flags)?;
+            node::run(flags.into_role()?, Some(bridge))
+        }
         Task::Request(flags) => signals::pass_on(call::request::run(&flags)),
         Task::Send(flags) => signals::pass_on(call::send::run(&flags)),
         Task::Publish(flags) => signals::pass_on(call::publish::run(flags)),

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
@@ -15,24 +15,43 @@ use crate::output::say;
 
 /// The time from a signal to the end of a process that is stuck in a call of the system.
 const END_TIME_MAX: Duration = Duration::from_secs(20);
+/// A drain begins a moment after its signal, and ends by itself unless the output is stuck.
+const DRAIN_MARGIN: Duration = Duration::from_millis(500);
 
 static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+static WANTS_DRAIN: AtomicBool = AtomicBool::new(false);
 
 /// From now on a signal only shows in [`caught`].
 pub fn catch() -> io::Result<()> {
+    catch_after_drain(Duration::ZERO)
+}
+
+/// The first signal shows only in [`wants_drain`], unless `drain` is zero. It shows in [`caught`] when the drain should have
+/// ended, or with the next signal.
+pub fn catch_after_drain(drain: Duration) -> io::Result<()> {
     let (mut woken, waker) = UnixStream::pair()?;
+    let last = if drain.is_zero() { Arc::clone(&CAUGHT) } else { Arc::default() };
     for signal in [SIGINT, SIGTERM] {
-        flag::register_usize(signal, Arc::clone(&CAUGHT), signal.unsigned_abs() as usize)?;
+        flag::register_usize(signal, Arc::clone(&last), signal.unsigned_abs() as usize)?;
         low_level::pipe::register(signal, waker.try_clone()?)?;
     }
-    // A write can block although a poll has found room, if another process writes to the same pipe.
-    thread::Builder::new().spawn(move || {
-        if woken.read_exact(&mut [0]).is_ok() {
-            thread::sleep(END_TIME_MAX);
-            low_level::exit(1);
+    thread::Builder::new().spawn(move || -> io::Result<()> {
+        woken.read_exact(&mut [0])?;
+        if !drain.is_zero() {
+            WANTS_DRAIN.store(true, Ordering::Relaxed);
+            let _ =
+                woken.set_read_timeout(Some(drain + DRAIN_MARGIN)).and_then(|()| woken.read_exact(&mut [0]));
+            CAUGHT.store(last.load(Ordering::Relaxed), Ordering::Relaxed);
         }
+        // A write can block although a poll has found room, if another process writes to the same pipe.
+        thread::sleep(END_TIME_MAX);
+        low_level::exit(1)
     })?;
     Ok(())
+}
+
+pub fn wants_drain() -> bool {
+    WANTS_DRAIN.load(Ordering::Relaxed)
 }
 
 pub fn caught() -> Option<i32> {

@@ -22,7 +22,7 @@ pub struct TlsFlags {
     /// demands a certificate of each peer.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// The name that each dialled certificate must have, in place of the host name or address of its endpoint.
+    /// The name or URI that each dialled certificate must have, in place of the host name or address of its endpoint.
     #[arg(long, value_name = "NAME", requires = "tls_ca", value_parser = name)]
     tls_name: Option<String>,
     /// Refuse a peer whose RID is not one of the names in its certificate.
@@ -52,6 +52,10 @@ impl TlsFlags {
             Some(first) => Ok(first.clone()),
             None => self.read().map(|read| self.first.get_or_init(|| read).clone()),
         }
+    }
+
+    pub fn paths(&self) -> Vec<PathBuf> {
+        [&self.tls_cert, &self.tls_key, &self.tls_ca].into_iter().flatten().cloned().collect()
     }
 
     /// Reads the files as they are now.

@@ -216,11 +216,12 @@ fn an_empty_list_gives_a_warning() {
 fn commands_take_fractions_of_seconds_and_paths_with_blanks() {
     let read = |line: &str| command(line.as_bytes()).unwrap();
     assert_eq!(read(" Drain\t0.5\r\n"), Some(Command::Drain(Some(Duration::from_millis(500)))));
+    assert_eq!(read("drain 5ms"), Some(Command::Drain(Some(Duration::from_millis(5)))));
     for line in ["allow my  keys ", "allow 'my  keys'"] {
         assert_eq!(read(line), Some(Command::Allow("my  keys".into())));
     }
     assert_eq!((read(" \n"), read("# stop")), (None, None));
-    for line in ["drain -1", "drain NaN", "drain 1e19", "drain 1,500", "drain 5ms", "stop now", "allow"] {
+    for line in ["drain -1", "drain NaN", "drain 1e19", "drain 1,500", "drain 5x", "stop now", "allow"] {
         assert!(command(line.as_bytes()).is_err(), "{line}");
     }
 }

@@ -2,9 +2,11 @@
 //! operator or another program sees. The tests freeze, kill and restart real processes, so the longest take
 //! about 20 s.
 
+mod bridge;
 mod bytes;
 mod cable;
 pub mod call;
+mod cluster;
 mod curve;
 mod fanout;
 mod keys;

@@ -3,10 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Output, Stdio};
 
+use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 use wakeful_testkit::python::python;
-use wakeful_testkit::tls::Authority;
+use wakeful_testkit::tls::{Authority, expired, named};
 
 use super::call::times_out;
 use super::process::{Node, binary};
@@ -235,5 +236,61 @@ fn python_dials_each_kind_of_listener_and_answers_a_session_dialler() {
             (0, "HELLO\n".into())
         );
         assert!(listener.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn a_node_takes_new_files_at_sighup_or_when_they_change_and_warns_of_an_expired_one() {
+    for flag in ["", "--watch-files"] {
+        let folder = Folder::of(&Authority::new("old"));
+        let ((mut server, at), new) = (folder.server(flag), Authority::new("new"));
+        let tell = |server: &Node| flag.is_empty().then(|| server.signal(Signal::HUP));
+        let stale = new.sign(&expired(named(&["127.0.0.1"])));
+        folder.write("orders.key", &stale.key);
+        tell(&server);
+        assert!(server.complaint().starts_with("not reloaded: "));
+        folder.write("orders.pem", &stale.chain);
+        tell(&server);
+        assert!(
+            server.complaint().starts_with("warning: ClientServer orders: its own certificate has expired")
+        );
+        server.next("reloaded");
+        folder.renew(&new);
+        tell(&server);
+        server.next("reloaded");
+        assert_eq!(folder.request(&format!("--channel orders --connect {at}")), (0, "hello\n".into()));
+    }
+}
+
+#[test]
+#[ignore = "needs openssl and Java's keytool"]
+fn a_key_of_keytool_works_and_loading_names_an_unsupported_algorithm() {
+    let folder = Folder::of_the_manual();
+    let server = "server --channel orders --bind tcp://127.0.0.1:0 --for 1ms";
+    let says = |flags: &str, code: i32, words: &str| {
+        let said = folder.run(&format!("{server} {flags}"));
+        assert!(said.0 == code && said.1.contains(words), "{flags}: {said:?}");
+    };
+    folder.shell(
+        "new='openssl req -x509 -newkey ec -nodes -subj /CN=other -pkeyopt ec_paramgen_curve'
+        $new:P-521 -keyout large.key -out large.pem; cat large.pem ca.pem > bundle.pem
+        $new:P-256 -sha512 -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -keyout long.key -out long.pem",
+    );
+    let own = "--tls-cert orders.pem --tls-key orders.key";
+    says(
+        &format!("{own} --tls-ca large.pem"),
+        2,
+        "large.pem: the authority uses ECDSA on P-521, which is not supported",
+    );
+    says(&format!("{own} --tls-ca bundle.pem"), 0, "one of its authorities uses ECDSA on P-521");
+    says("--tls-cert long.pem --tls-key long.key", 0, "needs ECDSA with SHA-512, which is not supported");
+    for curve in ["secp256r1", "secp384r1"] {
+        folder.shell(&format!(
+            "keytool -genkeypair -keyalg EC -groupname {curve} -dname CN={curve} -ext san=ip:127.0.0.1 -keystore {curve} -storepass secret
+            openssl pkcs12 -in {curve} -passin pass:secret -nodes -out orders.pem; cp orders.pem orders.key; cat orders.pem >> ca.pem"
+        ));
+        let (_server, at) = folder.server("");
+        assert_eq!(folder.request(&format!("--channel orders --connect {at}")), (0, "hello\n".into()));
+        says("--tls-cert trader.pem --tls-key orders.key", 2, "does not belong to the certificate");
     }
 }

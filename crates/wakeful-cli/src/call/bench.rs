@@ -63,7 +63,7 @@ fn size(text: &str) -> Result<u32, &'static str> {
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let number = text.strip_suffix('s').unwrap_or(text).parse().ok();
+    let number = crate::time::fractional_seconds(text);
     let number = number.filter(|number| (0.001..=1e6).contains(number));
     number.map(Duration::from_secs_f64).ok_or("it must be 0.001 to 1000000 seconds")
 }

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 use wakeful::{
-    ChannelName, Client, Codec, Completion, Endpoint, Engine, Event, Failure, MeshName, MeshNode, NoRoute,
-    NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid, SecurityId, SendError,
-    SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target, TlsFailure, host_fn,
+    ChannelName, Client, Codec, Completion, DeclineReason, Endpoint, Engine, Event, Failure, MeshName,
+    MeshNode, NoRoute, NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid, RouteState,
+    SecurityId, SendError, SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target,
+    TlsFailure, host_fn,
 };
+use wakeful_dns::Follower;
 
 use crate::call::flags::DialFlags;
 use crate::call::records::{Record, usage};
@@ -25,6 +27,7 @@ const TROUBLES_MAX: usize = 8;
 /// The time from the beginning of a session to its first ping, whose answer shows that the listener is there.
 const SESSION_PING: Duration = Duration::from_millis(100);
 const SILENT: &str = "no answer in time; the host there may hang, or a firewall may drop the packets";
+const PLAIN: &str = "a plain ZeroMQ socket needs `wakeful bridge`, see docs/zeromq.md";
 
 #[derive(Clone, Copy)]
 pub enum Remote<'a> {
@@ -39,7 +42,8 @@ pub enum Remote<'a> {
 /// Where calls go.
 pub struct Route<'a> {
     remote: Remote<'a>,
-    session: Option<SessionId>,
+    /// The open sessions. The first takes the calls.
+    sessions: Vec<SessionId>,
 }
 
 impl Route<'_> {
@@ -57,7 +61,7 @@ impl Route<'_> {
         parts: &[&[u8]],
         time: Duration,
     ) -> Result<RequestId, SendError> {
-        match (self.remote, self.session, parts) {
+        match (self.remote, self.sessions.first().copied(), parts) {
             (Remote::Sessions(name, codec), Some(session), [payload]) => {
                 outbox.session_request(session, Packet::new(name, payload).with_codec(codec), time)
             }
@@ -71,13 +75,16 @@ pub struct Caller<'a> {
     pub engine: Engine,
     pub route: Route<'a>,
     registry: Registry,
+    /// The lines of a command can outlast the addresses of its names.
+    names: Option<Follower>,
     /// Why each endpoint, or the registry, is of no use so far.
     pub troubles: BTreeMap<String, String>,
 }
 
 impl<'a> Caller<'a> {
     pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
-        let mut endpoints = known(flags.connect.iter().map(|url| url.name.clone()).collect())?.endpoints();
+        let names = known(flags.connect.iter().map(|url| url.name.clone()).collect(), false)?;
+        let mut endpoints = names.endpoints();
         signals::catch()?;
         let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
         // Process ids repeat among containers, and a peer takes one connection for each RID.
@@ -116,10 +123,16 @@ impl<'a> Caller<'a> {
             }
         };
         let registry = part.map(|part| Registry::start(&flags.registry, own, || Ok(part))).transpose()?;
+        let names = match remote {
+            Remote::Server(channel) => Some(Follower::client(&engine, channel.clone(), names)?),
+            Remote::Node(mesh, _) => Some(Follower::mesh(&engine, mesh.clone(), names)?),
+            Remote::Publisher(_) | Remote::Sessions(..) => None,
+        };
         let troubles = endpoints.iter().map(|at| (at.as_str().to_owned(), SILENT.to_owned())).collect();
         Ok(Self {
             engine,
-            route: Route { remote, session: None },
+            route: Route { remote, sessions: Vec::new() },
+            names,
             registry: registry.unwrap_or_default(),
             troubles,
         })
@@ -133,15 +146,18 @@ impl<'a> Caller<'a> {
     }
 
     pub fn turn(&mut self, mut handler: impl FnMut(&Event<'_>)) -> Outcome {
-        let Self { engine, route, registry, troubles } = self;
+        let Self { engine, route, registry, names, troubles } = self;
+        if let Some(names) = names {
+            names.apply(engine);
+        }
         troubles.extend(registry.apply(engine).into_iter().map(|(_, text)| ("registry".to_owned(), text)));
         let mut host = host_fn(|event, _| {
             match event {
                 Event::Session(SessionEvent::Opened { session, .. }) => {
-                    route.session.get_or_insert(session.id());
+                    route.sessions.push(session.id());
                 }
                 Event::Session(SessionEvent::Closed { session, .. }) => {
-                    route.session.take_if(|own| *own == session.id());
+                    route.sessions.retain(|own| *own != session.id());
                 }
                 _ => {}
             }
@@ -156,7 +172,11 @@ impl<'a> Caller<'a> {
     pub fn explain(&self, what: &str) -> String {
         let mut troubles = self.troubles.clone();
         for intent in self.engine.snapshot().intents {
-            troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| SILENT.to_owned());
+            let trouble =
+                troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| SILENT.to_owned());
+            if intent.is_connected && intent.state == RouteState::Connecting {
+                *trouble = format!("{trouble} ({PLAIN})");
+            }
         }
         let mut words = vec![what.to_owned()];
         words.extend(troubles.iter().take(TROUBLES_MAX).map(|(at, trouble)| format!("{at}: {trouble}")));
@@ -254,6 +274,17 @@ pub fn ended<'a>(event: &Event<'a>) -> Option<(RequestId, Result<Record<'a>, NoR
     })
 }
 
+/// Returns whether an event ends a request that reached no handler, because its peer is leaving.
+pub fn is_shutting_down(event: &Event<'_>) -> bool {
+    match event {
+        Event::Completed { outcome: Completion::Declined(DeclineReason::ShuttingDown), .. } => true,
+        Event::Session(SessionEvent::Completed { outcome: SessionOutcome::Error(packet), .. }) => {
+            error_text(*packet).starts_with("ShuttingDown: ")
+        }
+        _ => false,
+    }
+}
+
 fn error_text(packet: Packet<'_>) -> String {
     let payload = &packet.payload()[..packet.payload().len().min(8 << 10)];
     let error: Value = serde_json::from_slice(payload).unwrap_or_default();
@@ -286,6 +317,7 @@ fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
+        Failure::Protocol => PLAIN,
         Failure::NotZeroMq => {
             "it is another kind of node, or the ends differ in --keys, --secret-file or TLS"
         }

@@ -8,10 +8,10 @@ use wakeful::{ChannelName, Codec, MeshName, Rid, ServerDescriptor};
 use crate::call::caller::Remote;
 use crate::connection::ConnectionFlags;
 use crate::input;
-use crate::node::flags::millis;
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
 use crate::output::say;
+use crate::time;
 
 /// Where the peers are, and how to meet them.
 #[derive(Args)]
@@ -29,15 +29,15 @@ pub struct DialFlags {
     #[arg(long)]
     pub rid: Option<Rid>,
     /// The longest wait for the connection and the answer together, in milliseconds.
-    #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
-    timeout: u64,
+    #[arg(long, value_name = "MS", default_value = "5000", value_parser = time::millis)]
+    timeout: Duration,
     #[command(flatten)]
     pub connection: ConnectionFlags,
 }
 
 impl DialFlags {
     pub fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout)
+        self.timeout
     }
 }
 

@@ -7,7 +7,6 @@ use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use clap::builder::ArgPredicate;
 use wakeful::{
     BindEndpoint, ChannelName, Engine, Event, Publisher, PublisherDescriptor, Registration, Transport,
     host_fn,
@@ -15,13 +14,14 @@ use wakeful::{
 
 use crate::call::records::{Next, PayloadFlags, Records, usage};
 use crate::call::{Outcome, wait};
-use crate::connection::ConnectionFlags;
-use crate::node::flags::{AccessFlags, millis, topic};
+use crate::connection::{ConnectionFlags, prefer_direct};
+use crate::node::flags::{AccessFlags, topic};
 use crate::node::random_generation;
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::roles::{dialable, unique_rid};
 use crate::output::say;
 use crate::signals;
+use crate::time;
 
 const QUEUE_RECORDS_MAX: u32 = 1_000_000;
 /// The most records and bytes between two looks at the queues.
@@ -35,9 +35,7 @@ const FIRST_READ: Duration = Duration::from_millis(250);
 const SLOW: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
-#[command(mut_arg("transport", |flag| {
-    flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
-}))]
+#[command(mut_arg("transport", prefer_direct))]
 pub struct Flags {
     /// The name of the channel.
     #[arg(long)]
@@ -57,11 +55,11 @@ pub struct Flags {
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     subscribers: u16,
     /// The longest wait for them, in milliseconds. A subscriber that has waited long dials only every 5 s.
-    #[arg(long, value_name = "MS", default_value = "10000", value_parser = millis())]
-    timeout: u64,
+    #[arg(long, value_name = "MS", default_value = "10000", value_parser = time::millis)]
+    timeout: Duration,
     /// How long they must stay before the first record, in milliseconds. Make it longer than a round trip.
-    #[arg(long, value_name = "MS", default_value = "250", value_parser = millis())]
-    settle: u64,
+    #[arg(long, value_name = "MS", default_value = "250", value_parser = time::millis)]
+    settle: Duration,
     #[command(flatten)]
     door: AccessFlags,
     #[command(flatten)]
@@ -102,7 +100,7 @@ pub fn run(flags: Flags) -> Outcome {
     if flags.numbered {
         publisher = publisher.numbered();
     }
-    let bound = engine.broadcast(door.allow.into_iter().fold(publisher, Publisher::allowed_keys))?;
+    let bound = engine.broadcast(door.allowed().fold(publisher, Publisher::allowed_keys))?;
     let registry = Registry::start(&flags.registry, own, || {
         let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, unique_rid("publisher")?);
         Ok(Part::Publisher(
@@ -117,12 +115,12 @@ pub fn run(flags: Flags) -> Outcome {
         channel,
         topic,
         is_numbered: flags.numbered,
-        settle: Duration::from_millis(flags.settle),
+        settle: flags.settle,
         connected: 0,
         slow_since: None,
         first_record: None,
     };
-    broadcast.gather(flags.subscribers.into(), Duration::from_millis(flags.timeout), &bound)?;
+    broadcast.gather(flags.subscribers.into(), flags.timeout, &bound)?;
     // What was published before a failure is still delivered.
     let outcome = broadcast.publish(&mut records).and(broadcast.close());
     outcome.map_err(|error| format!("{error}; records published: {}", records.taken()).into())

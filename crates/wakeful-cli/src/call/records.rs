@@ -30,7 +30,7 @@ pub struct PayloadFlags {
     file: Vec<PathBuf>,
     /// Make one record of each line of standard input, or of the last --file. The LF or CRLF is not sent.
     #[arg(long, short)]
-    lines: bool,
+    pub lines: bool,
 }
 
 impl PayloadFlags {
@@ -79,6 +79,11 @@ impl Records {
             None if lines.has_ended => Next::End,
             None => Next::Later,
         })
+    }
+
+    /// Returns the record of a line that was taken earlier.
+    pub fn with_line<'a>(&'a self, line: Option<&'a [u8]>) -> Record<'a> {
+        self.fixed.iter().map(Vec::as_slice).chain(line).collect()
     }
 
     pub fn take(&mut self) {

@@ -1,6 +1,6 @@
-//! `request`: sends each request once, and prints the replies in the order of the requests.
+//! `request`: prints the replies in the order of the requests. It repeats only a request that has reached no handler.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
@@ -8,12 +8,15 @@ use clap::Args;
 use wakeful::{Event, RequestId};
 
 use crate::call::Outcome;
-use crate::call::caller::{Caller, NoReply, ended, is_temporary};
+use crate::call::caller::{Caller, NoReply, ended, is_shutting_down, is_temporary};
 use crate::call::flags::{DialFlags, ResponderFlags};
 use crate::call::records::{Next, PayloadFlags, Records, usage};
 use crate::lines::{self, objects::Parts};
 use crate::output::{self, Failed};
 use crate::text::printable_lines;
+
+/// A peer may decline as `ShuttingDown` and go on serving. It must not get the same request in a tight loop.
+const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Args)]
 pub struct Flags {
@@ -38,15 +41,58 @@ pub struct Flags {
 struct Open<'a> {
     flags: &'a Flags,
     is_terminal: bool,
-    order: VecDeque<RequestId>,
-    ends: HashMap<RequestId, Result<Vec<u8>, NoReply>>,
+    /// The number of the first of them, from 0.
+    first: usize,
+    order: VecDeque<Asked>,
+    pending: HashMap<RequestId, usize>,
+    /// Those that a leaving peer has declined, and when they may go out again.
+    declined: BTreeMap<usize, Instant>,
+}
+
+struct Asked {
+    line: Option<Vec<u8>>,
+    deadline: Instant,
+    was_repeated: bool,
+    end: Option<Result<Vec<u8>, NoReply>>,
 }
 
 impl Open<'_> {
     fn on_event(&mut self, event: &Event<'_>) {
-        if let Some((request, reply)) = ended(event) {
-            self.ends.insert(request, reply.map(|parts| self.written(&parts)));
+        let Some((request, reply)) = ended(event) else { return };
+        let Some(number) = self.pending.remove(&request) else { return };
+        let end = reply.map(|parts| self.written(&parts));
+        let asked = &mut self.order[number - self.first];
+        asked.end = Some(end);
+        if is_shutting_down(event) {
+            let pause = if asked.was_repeated { REPEAT_PAUSE } else { Duration::ZERO };
+            self.declined.insert(number, Instant::now() + pause);
         }
+    }
+
+    /// Sends the declined requests again, the oldest first. One whose time is over keeps its refusal.
+    fn repeat(&mut self, caller: &mut Caller<'_>, records: &Records) {
+        while let Some((&number, &due)) = self.declined.first_key_value() {
+            let (asked, now) = (&mut self.order[number - self.first], Instant::now());
+            if now < due {
+                return;
+            }
+            if now < asked.deadline {
+                let parts = records.with_line(asked.line.as_deref());
+                match caller.route.request(&mut caller.engine.outbox(), &parts, asked.deadline - now) {
+                    Ok(request) => {
+                        (asked.end, asked.was_repeated) = (None, true);
+                        self.pending.insert(request, number);
+                    }
+                    Err(error) if is_temporary(error) => return,
+                    Err(_) => {}
+                }
+            }
+            self.declined.remove(&number);
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.order.len() < self.flags.concurrency.into() && self.declined.is_empty()
     }
 
     fn written(&self, parts: &[&[u8]]) -> Vec<u8> {
@@ -59,7 +105,8 @@ impl Open<'_> {
     }
 
     fn next_end(&mut self) -> Option<Result<Vec<u8>, NoReply>> {
-        let end = self.ends.remove(self.order.front()?)?;
+        let end = self.order.front_mut()?.end.take_if(|_| !self.declined.contains_key(&self.first))?;
+        self.first += 1;
         self.order.pop_front();
         Some(end)
     }
@@ -72,17 +119,25 @@ pub fn run(flags: &Flags) -> Outcome {
     let mut records = Records::open(&flags.payload)?;
     let mut caller = Caller::dial(flags.responder.remote(), &flags.dial)?;
     let is_terminal = io::stdout().is_terminal();
-    let mut open = Open { flags, is_terminal, order: VecDeque::new(), ends: HashMap::new() };
+    let mut open = Open {
+        flags,
+        is_terminal,
+        first: 0,
+        order: VecDeque::new(),
+        pending: HashMap::new(),
+        declined: BTreeMap::new(),
+    };
     // The earlier requests get their replies before a refusal ends the command.
     let (mut result, mut deadline) = (None, None);
     loop {
+        open.repeat(&mut caller, &records);
         if result.is_none() {
             result = send(&mut caller, &mut records, &mut open, &mut deadline);
         }
         if let Some(result) = result.take_if(|_| open.order.is_empty()) {
             return result;
         }
-        let has_room = result.is_none() && open.order.len() < flags.concurrency.into();
+        let has_room = result.is_none() && open.has_room();
         caller.step(records.awaited().filter(|_| has_room), |event| open.on_event(event))?;
         while let Some(end) = open.next_end() {
             let later = open.order.len() as u64;
@@ -114,7 +169,7 @@ fn send(
 ) -> Option<Outcome> {
     let mut outbox = caller.engine.outbox();
     let (error, left) = loop {
-        if open.order.len() >= open.flags.concurrency.into() {
+        if !open.has_room() {
             return None;
         }
         let parts = match records.peek() {
@@ -126,7 +181,11 @@ fn send(
         let now = Instant::now();
         let left = deadline.get_or_insert(now + open.flags.dial.timeout()).saturating_duration_since(now);
         match caller.route.request(&mut outbox, &parts, left.max(Duration::from_millis(1))) {
-            Ok(request) => open.order.push_back(request),
+            Ok(request) => {
+                let line = parts.last().filter(|_| open.flags.payload.lines).map(|line| line.to_vec());
+                open.pending.insert(request, open.first + open.order.len());
+                open.order.push_back(Asked { line, deadline: now + left, was_repeated: false, end: None });
+            }
             Err(error) => break (error, left),
         }
         drop(parts);

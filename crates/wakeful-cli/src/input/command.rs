@@ -63,7 +63,7 @@ fn seconds(text: &str) -> Result<Option<Duration>, Cause> {
     if text.is_empty() {
         return Ok(None);
     }
-    let number = text.strip_suffix('s').unwrap_or(text).trim_end().parse().ok();
+    let number = crate::time::fractional_seconds(text);
     // The bound keeps the deadline within the range of the clock.
     let number = number.filter(|number| *number <= f64::from(u32::MAX));
     number.and_then(|number| Duration::try_from_secs_f64(number).ok()).map(Some).ok_or(Cause::Seconds)

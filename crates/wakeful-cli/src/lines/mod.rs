@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wakeful::{Peer, PublisherInfo, Session};
 
+use crate::bridge::Counts;
 use crate::output;
 use crate::text::{is_unsafe, printable};
 use objects::{Certificate, Parts, Payload, Rid, Snapshot, Topic, Upgrade, ms};
@@ -42,6 +43,9 @@ pub enum Line<'a> {
     SessionClosed { reason: &'a str, text: &'a str },
     Names { notice: &'a str, text: String },
     Registry { notice: &'a str, text: String },
+    PlainListening { endpoint: String },
+    PlainService { connected: bool },
+    Bridged(Counts),
     Reloaded,
     Untrusted { closed: usize },
     Stall { unwatched_ms: u64 },

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, poll};
 use wakeful::{Engine, Pressure};
 
-use crate::credentials::read_allowed;
 use crate::input::{self, Command};
 use crate::lines::Line;
-use crate::lines::objects::{FANOUT, STREAM, Snapshot};
+use crate::lines::objects::{FANOUT, STREAM};
+use crate::node::files::{NOT_FOR_SESSIONS, Source, registration};
 use crate::node::host::Node;
 use crate::output::say;
 
@@ -66,13 +66,20 @@ pub fn obey(line: &[u8], engine: &mut Engine, node: &mut Node) {
 }
 
 fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<dyn Error>> {
-    const NOT_FOR_SESSIONS: &str = "not for a listener of sessions";
     let Some(command) = input::command(line)? else { return Ok(()) };
     let deadline = |time: Option<Duration>| time.map(|time| Instant::now() + time);
-    let end = |engine: &Engine| {
-        engine.snapshot().topologies.pop().map(|it| it.registration).ok_or(NOT_FOR_SESSIONS)
-    };
     match command {
+        Command::Drain(Some(time)) if node.bridge.is_some() => node.drain(engine, time),
+        Command::Pause
+        | Command::Run
+        | Command::Prepare
+        | Command::Resume
+        | Command::Relocate(_)
+        | Command::Drain(None)
+            if node.bridge.is_some() =>
+        {
+            return Err("a bridge sets its own state; there are drain SECONDS and stop".into());
+        }
         Command::Pause | Command::Run | Command::Prepare | Command::Weight(..)
             if node.lines.topology == FANOUT =>
         {
@@ -92,19 +99,17 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
                 return Err(format!("channel {channel} is not served here").into());
             }
         }
-        Command::Allow(file) => engine.set_allowed_keys(&end(engine)?, Some(&read_allowed(file)?))?,
-        Command::Keys(file) => engine.set_keys(&end(engine)?, input::read(file, input::key_pair)?)?,
-        Command::Secret(file) => engine.set_secret(&end(engine)?, input::read(file, input::secret)?)?,
+        Command::Allow(file) => node.files.load(Source::Allowed(file), engine)?,
+        Command::Keys(file) => {
+            engine.set_keys(&registration(engine)?, input::read(file, input::key_pair)?)?;
+        }
+        Command::Secret(file) => node.files.load(Source::Secret(file), engine)?,
         Command::Reload => {
-            let tls = node.tls.read()?.ok_or("this node has neither --tls-cert nor --tls-ca")?;
-            match engine.snapshot().session_groups.first() {
-                Some(sessions) => engine.set_session_tls(&sessions.channel, tls)?,
-                None => engine.set_tls(tls)?,
-            }
+            node.files.load(Source::Tls(node.tls.clone()), engine)?;
             node.lines.print(Line::Reloaded);
         }
         Command::CloseUntrusted => node.lines.print(Line::Untrusted { closed: engine.close_untrusted() }),
-        Command::Snapshot => node.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot()))),
+        Command::Snapshot => node.report(engine),
         Command::Stop => node.is_done = true,
     }
     Ok(())

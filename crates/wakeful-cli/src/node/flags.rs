@@ -1,6 +1,7 @@
 //! The command-line flags and their checks. The doc comments of the flags are the text of `--help`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use wakeful::{
@@ -9,9 +10,10 @@ use wakeful::{
 };
 
 use crate::connection::ConnectionFlags;
-use crate::credentials::read_allowed;
+use crate::credentials::{FromFile, read_allowed};
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
+use crate::time;
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
@@ -74,11 +76,11 @@ pub struct ClientFlags {
     #[arg(long, value_name = "TEXT")]
     pub request: Option<String>,
     /// The time between two requests, in milliseconds.
-    #[arg(long, value_name = "MS", default_value = "1000", requires = "request", value_parser = millis())]
-    pub every: u64,
+    #[arg(long, value_name = "MS", default_value = "1000", requires = "request", value_parser = time::millis)]
+    pub every: Duration,
     /// The longest wait for a reply, in milliseconds.
-    #[arg(long, value_name = "MS", default_value = "5000", value_parser = millis())]
-    pub timeout: u64,
+    #[arg(long, value_name = "MS", default_value = "5000", value_parser = time::millis)]
+    pub timeout: Duration,
     #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]
@@ -127,8 +129,8 @@ pub struct MeshFlags {
     #[arg(long, value_name = "CHANNEL=TEXT", value_parser = addressed)]
     pub request: Option<Addressed>,
     /// The time between two messages or requests, in milliseconds.
-    #[arg(long, value_name = "MS", default_value = "1000", requires = "sent", value_parser = millis())]
-    pub every: u64,
+    #[arg(long, value_name = "MS", default_value = "1000", requires = "sent", value_parser = time::millis)]
+    pub every: Duration,
     /// Answer each request with its own parts. Without this flag the node declines requests.
     #[arg(long)]
     pub echo: bool,
@@ -184,8 +186,11 @@ pub struct PublisherFlags {
     #[arg(long, requires = "registry")]
     pub rid: Option<Rid>,
     /// The time between two records, in milliseconds.
-    #[arg(long, value_name = "MS", default_value = "1000", requires = "publish", value_parser = millis())]
-    pub every: u64,
+    #[arg(long, value_name = "MS", default_value = "1000", requires = "publish", value_parser = time::millis)]
+    pub every: Duration,
+    /// Only a bridge sets the length of the queues.
+    #[arg(skip)]
+    pub queue: Option<u32>,
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]
@@ -260,21 +265,34 @@ pub struct AccessFlags {
     /// A file with the keys that may connect, one public key per line. A RID and a security identity may
     /// follow, and then the owner of the key must have them. Without this flag, every client that knows this
     /// node's public key may connect.
-    #[arg(long, value_name = "FILE", requires = "keys", value_parser = |file: &str| read_allowed(file))]
-    pub allow: Option<Box<[AllowedKey]>>,
+    #[arg(long, value_name = "FILE", requires = "keys", value_parser = |file: &str| read_allowed(file).map(FromFile::at(file)))]
+    pub allow: Option<FromFile<Box<[AllowedKey]>>>,
     /// The address that peers dial, if it is not that of --bind.
     #[arg(long, value_name = "EP", requires = "bind")]
     pub advertise: Option<Endpoint>,
 }
 
+impl AccessFlags {
+    pub fn allowed(&self) -> impl Iterator<Item = Box<[AllowedKey]>> {
+        self.allow.iter().map(|file| file.content.clone())
+    }
+}
+
 #[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct CommonFlags {
     /// Stop after this number of seconds.
-    #[arg(long = "for", value_name = "SECONDS", value_parser = millis())]
-    pub seconds: Option<u64>,
+    #[arg(long = "for", value_name = "SECONDS", value_parser = time::seconds)]
+    pub seconds: Option<Duration>,
+    /// At SIGTERM or SIGINT, and after --for, finish the accepted work for at most this long. A second signal stops at once.
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = time::seconds_or_zero)]
+    pub drain: Duration,
+    /// Read the files of TLS, the secret and the allow list again when they change. SIGHUP always does that.
+    #[arg(long)]
+    pub watch_files: bool,
     /// Print a snapshot each time this number of milliseconds has passed.
-    #[arg(long, value_name = "MS", value_parser = millis())]
-    pub report: Option<u64>,
+    #[arg(long, value_name = "MS", value_parser = time::millis)]
+    pub report: Option<Duration>,
     /// Replace this file once a second by the metrics, in Prometheus's text format. Each series has the label
     /// wakeful_node, with the file's name without its extension.
     #[arg(long, value_name = "FILE")]
@@ -289,8 +307,8 @@ pub struct CommonFlags {
     #[arg(long)]
     pub flood: bool,
     /// Sleep this number of milliseconds for each received record.
-    #[arg(long, value_name = "MS", default_value = "0")]
-    pub slow: u64,
+    #[arg(long, value_name = "MS", default_value = "0", value_parser = time::any_millis)]
+    pub slow: Duration,
     #[command(flatten)]
     pub connection: ConnectionFlags,
 }
@@ -308,12 +326,7 @@ impl Role {
     }
 }
 
-/// Accepts a time of at least 1 and at most `u32::MAX`. So no sum of times overflows.
-pub fn millis() -> clap::builder::RangedU64ValueParser {
-    clap::value_parser!(u64).range(1..=u64::from(u32::MAX))
-}
-
-fn generation(text: &str) -> Result<Generation, String> {
+pub fn generation(text: &str) -> Result<Generation, String> {
     let number = text.parse().map_err(|_| "it must be a whole number".to_owned())?;
     Generation::new(number).map_err(|error| error.to_string())
 }
@@ -348,6 +361,26 @@ pub fn topic(text: &str) -> Result<String, String> {
 }
 
 impl Role {
+    pub fn registry(&self) -> Option<&RegistryFlags> {
+        match self {
+            Self::Server(ServerFlags { registry, .. })
+            | Self::Client(ClientFlags { registry, .. })
+            | Self::Mesh(MeshFlags { registry, .. })
+            | Self::Publisher(PublisherFlags { registry, .. })
+            | Self::Subscriber(SubscriberFlags { registry, .. }) => Some(registry),
+            Self::Sessions(_) => None,
+        }
+    }
+
+    pub fn door(&self) -> Option<&AccessFlags> {
+        match self {
+            Self::Server(ServerFlags { door, .. })
+            | Self::Publisher(PublisherFlags { door, .. })
+            | Self::Mesh(MeshFlags { door, .. }) => Some(door),
+            Self::Client(_) | Self::Subscriber(_) | Self::Sessions(_) => None,
+        }
+    }
+
     pub fn protects_sessions(&self) -> bool {
         matches!(self, Self::Sessions(_)) && self.common().connection.credentials.are_given()
     }

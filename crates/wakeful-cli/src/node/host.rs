@@ -1,17 +1,19 @@
 //! The host of the node: sends its records and handles the engine's events.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Completion, ConnectionId, DeclineReason, Event, Host, MeshName, Outbox, Parts, Peer,
-    Pressure, ReplyError, ReplyToken, SendError, SessionEvent, Target, Unclaimed,
+    ChannelName, Completion, DeclineReason, Engine, Event, Host, MeshName, Outbox, Parts, Pressure,
+    SendError, SessionEvent, Target,
 };
 
-use crate::lines::objects::{self, Certificate, Topic, ms};
+use crate::bridge::Bridge;
+use crate::lines::objects::{self, Certificate, Snapshot, Topic, ms};
 use crate::lines::words::{capital, failed, lost};
 use crate::lines::{Line, Lines};
+use crate::node::answers::Answers;
+use crate::node::files::Files;
 use crate::node::flags::{CommonFlags, Publication};
 use crate::node::hints::Hints;
 use crate::node::pace::Pace;
@@ -36,40 +38,13 @@ pub struct Node {
     pub names: Option<wakeful_dns::Follower>,
     /// Whether the loop must end, after a drain or a `stop`.
     pub is_done: bool,
-    /// Answers that found a full queue, by caller. The node tries them again at `Event::Writable`.
-    unsent: BTreeMap<ConnectionId, VecDeque<Answer>>,
+    answers: Answers,
     sessions: Sessions,
     pub hints: Hints,
     pub tls: TlsFlags,
-}
-
-/// An answer that was not sent yet.
-struct Answer {
-    token: ReplyToken,
-    parts: Vec<Vec<u8>>,
-}
-
-impl Answer {
-    /// Sends the answer. Returns it if the queue to the caller is full.
-    fn send(self, echo: bool, outbox: &mut Outbox<'_>) -> Result<(), Self> {
-        let Self { token, parts } = self;
-        let sent = if echo {
-            let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
-            outbox.reply(token, &slices)
-        } else {
-            outbox.decline(token, DeclineReason::NotConfigured)
-        };
-        match sent {
-            Err(ReplyError { error: SendError::WouldBlock, token }) => return Err(Self { token, parts }),
-            Err(ReplyError { error: SendError::TooLarge { .. }, token }) => {
-                say!("a reply was not sent: it is larger than the caller accepts");
-                outbox.forget(token);
-            }
-            // After any other error the caller is gone and does not wait for the answer.
-            Ok(()) | Err(_) => {}
-        }
-        Ok(())
-    }
+    pub files: Files,
+    /// It takes all records, if the node has one.
+    pub bridge: Option<Bridge>,
 }
 
 /// A record that is sent repeatedly.
@@ -163,11 +138,13 @@ impl Node {
             lines: Lines { topology, began: Instant::now(), is_quiet: common.quiet, failure: None },
             echo: false,
             registry: Registry::default(),
-            slow: Duration::from_millis(common.slow),
+            slow: common.slow,
             sends: Vec::new(),
             names: None,
             is_done: false,
-            unsent: BTreeMap::new(),
+            answers: Answers::default(),
+            files: Files::default(),
+            bridge: None,
             sessions: Sessions::default(),
             hints: Hints::default(),
             tls: common.connection.tls.clone(),
@@ -186,33 +163,24 @@ impl Node {
         }
     }
 
-    /// Sends an answer after all earlier answers to the same caller.
-    fn answer(&mut self, caller: &Peer, token: Unclaimed<'_>, parts: Parts<'_>, outbox: &mut Outbox<'_>) {
-        let caller = caller.connection();
-        // Only an echo that has to wait is copied.
-        let token = if self.echo && !self.unsent.contains_key(&caller) {
-            let Err(refused) = outbox.reply(token, &parts.slices()) else { return };
-            refused.token
-        } else {
-            token
-        };
-        let answer = Answer { token: token.claim(), parts: parts.iter().map(<[u8]>::to_vec).collect() };
-        let refused =
-            if self.unsent.contains_key(&caller) { Err(answer) } else { answer.send(self.echo, outbox) };
-        if let Err(answer) = refused {
-            self.unsent.entry(caller).or_default().push_back(answer);
+    /// Finishes the accepted work for at most this long. The node is done at `Event::Stopped`.
+    pub fn drain(&mut self, engine: &mut Engine, time: Duration) {
+        self.sends.clear();
+        if let Some(bridge) = &mut self.bridge {
+            return bridge.drain(time);
         }
+        engine.set_pressure(Pressure::Running);
+        self.is_done |= engine.drain(Instant::now() + time).is_err();
     }
 
-    /// Sends the answers that wait for a caller, until its queue is full again.
-    fn answer_left(&mut self, caller: ConnectionId, outbox: &mut Outbox<'_>) {
-        let mut waiting = self.unsent.remove(&caller).unwrap_or_default();
-        while let Some(answer) = waiting.pop_front() {
-            if let Err(answer) = answer.send(self.echo, outbox) {
-                waiting.push_front(answer);
-                self.unsent.insert(caller, waiting);
-                return;
-            }
+    pub fn report(&mut self, engine: &Engine) {
+        self.report_bridge();
+        self.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot())));
+    }
+
+    fn report_bridge(&mut self) {
+        if let Some(bridge) = &self.bridge {
+            self.lines.print(Line::Bridged(bridge.counts()));
         }
     }
 
@@ -247,19 +215,11 @@ impl Node {
             Event::Ready { peer } => lines.peer(peer, Line::Ready { tls: tls(peer.certificate()) }),
             Event::StateChanged { peer, state } => lines.peer(peer, Line::State { state: state.to_string() }),
             Event::Missed { peer, asks } => lines.peer(peer, Line::Missed { asks }),
-            Event::Lost { peer, reason } => {
-                lines.peer(peer, Line::Lost { reason: lost(reason) });
-                self.unsent.remove(&peer.connection());
-            }
+            Event::Lost { peer, reason } => lines.peer(peer, Line::Lost { reason: lost(reason) }),
             Event::Disconnected { peer, reason, unhandled, .. } => {
                 lines.peer(peer, Line::Disconnected { reason: lost(reason), unhandled });
             }
-            Event::Writable { peer, .. } => {
-                if let Some(peer) = peer {
-                    self.answer_left(peer.connection(), outbox);
-                }
-                self.wake_floods();
-            }
+            Event::Writable { .. } => self.wake_floods(),
             Event::Failed { topology, endpoint, failure, attempt } => {
                 let line = Line::Refused { reason: failed(failure), attempt };
                 lines.endpoint(topology.as_str(), endpoint.as_str(), None, line);
@@ -272,7 +232,9 @@ impl Node {
                 if let Some(parts) = self.take(parts) {
                     self.lines.peer(peer, Line::Request { channel, parts });
                 }
-                self.answer(peer, token, parts, outbox);
+                let parts = parts.slices();
+                let answer = if self.echo { Ok(&parts[..]) } else { Err(DeclineReason::NotConfigured) };
+                self.answers.give(peer.connection(), token.claim(), answer, outbox);
             }
             Event::Completed { outcome, .. } => self.completed(outcome),
             Event::PublisherReady { publisher } => {
@@ -300,7 +262,9 @@ impl Node {
             Event::Stalled { unwatched } => lines.print(Line::Stall { unwatched_ms: ms(unwatched) }),
             Event::Stopped { unfinished } => {
                 self.is_done = true;
-                lines.print(Line::Stopped { replies: unfinished.replies, requests: unfinished.requests });
+                self.report_bridge();
+                self.lines
+                    .print(Line::Stopped { replies: unfinished.replies, requests: unfinished.requests });
             }
             _ => {}
         }
@@ -310,7 +274,17 @@ impl Node {
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         self.hints.look_at(&event);
-        self.handle(event, outbox);
+        self.answers.look_at(&event, outbox);
+        let left = match &mut self.bridge {
+            Some(bridge) => bridge.on_event(event, outbox),
+            None => Some(event),
+        };
+        if let Some(event) = left {
+            self.handle(event, outbox);
+        }
+        if std::mem::take(&mut self.answers.too_large) > 0 {
+            say!("a reply was not sent: it is larger than the caller accepts");
+        }
         // The engine must not confirm messages that no line shows.
         if self.lines.failure.is_some() {
             outbox.set_pressure(Pressure::Paused);

@@ -1,25 +1,30 @@
 //! A node that a person or a program can drive. It takes flags, writes one JSON object per line, and reads
 //! commands from standard input. Flags, lines and commands are a contract, which docs/cli.md states.
 
+pub mod answers;
 mod commands;
+mod files;
 pub mod flags;
 mod hints;
 mod host;
 mod monitor;
 pub mod names;
-mod pace;
+pub mod pace;
 pub mod registry;
 pub mod roles;
 mod sessions;
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use wakeful::{Engine, Generation};
 
-use crate::lines::{Line, objects::Snapshot};
+use crate::bridge::Bridge;
+use crate::lines::Line;
+use crate::logger::{CERTIFICATES, Logger, PLAIN_PEERS};
 use crate::signals;
+use files::Files;
 use flags::{CommonFlags, Role};
 pub use host::RESPONSE_MAX;
 use host::{Node, Sends};
@@ -31,16 +36,30 @@ pub fn random_generation() -> Generation {
     Generation::new(RandomState::new().hash_one(()) >> 11 | 1).expect("an odd number is not zero")
 }
 
-pub fn run(role: Role) -> Result<(), Box<dyn Error>> {
-    signals::catch()?;
+pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>> {
+    signals::catch_after_drain(role.common().drain)?;
+    if role.common().verbose { &Logger::Verbose } else { &Logger::Warnings(&[CERTIFICATES, PLAIN_PEERS]) }
+        .install();
+    let files = Files::of(&role)?;
     let mut engine = role.common().connection.engine()?;
-    let (mut node, common) = roles::begin(&mut engine, role)?;
-    let mut monitor = Monitor::new(&common, &engine, node.lines.began)?;
+    if bridge.as_ref().is_some_and(|bridge| bridge.awaits_peer) {
+        engine.prepare()?;
+    }
+    let (mut node, common) = roles::begin(&mut engine, role, bridge.is_some())?;
+    if let Some(endpoint) = bridge.as_mut().and_then(|bridge| bridge.bound.take()) {
+        node.lines.print(Line::PlainListening { endpoint });
+    }
+    (node.files, node.bridge) = (files, bridge);
+    let mut monitor = Monitor::new(&common, &engine, &node)?;
     let served = serve(&mut engine, &mut node, &mut monitor, &common);
+    if let Some(bridge) = &mut node.bridge {
+        bridge.give_up(&mut engine.outbox());
+    }
     engine.stop(&mut node);
-    monitor.report(&engine);
+    monitor.report(&engine, &node);
     // The last records leave before the entry in the registry goes, at which peers hang up.
     drop(engine);
+    node.bridge.take().map(Bridge::close).transpose()?;
     served?;
     node.lines.failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
@@ -52,7 +71,7 @@ fn serve(
     common: &CommonFlags,
 ) -> Result<(), Box<dyn Error>> {
     let (commands, began) = (commands::read(), node.lines.began);
-    let end = common.seconds.map(|seconds| began + Duration::from_secs(seconds));
+    let (mut end, mut is_draining) = (common.seconds.map(|time| began + time), false);
     let mut report = common.report.map(|every| Pace::new(began, every));
     while signals::caught().is_none() && node.lines.failure.is_none() && !node.is_done {
         for line in commands.try_iter().take(commands::WAITING_MAX) {
@@ -61,11 +80,16 @@ fn serve(
             }
         }
         let now = Instant::now();
-        if end.is_some_and(|end| now >= end) {
-            break;
+        if !is_draining && (signals::wants_drain() || end.is_some_and(|end| now >= end)) {
+            if common.drain.is_zero() {
+                break;
+            }
+            (end, is_draining) = (None, true);
+            node.drain(engine, common.drain);
         }
+        node.files.keep_up(engine, &mut node.lines, now);
         if report.as_mut().is_some_and(|pace| pace.is_due(now)) {
-            node.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot())));
+            node.report(engine);
         }
         for notice in node.names.as_mut().map(|names| names.apply(engine)).unwrap_or_default() {
             node.lines.print(Line::Names { notice: notice.name(), text: notice.to_string() });
@@ -73,7 +97,7 @@ fn serve(
         for (notice, text) in node.registry.apply(engine) {
             node.lines.print(Line::Registry { notice, text });
         }
-        monitor.keep_up(engine, &mut node.lines, now);
+        monitor.keep_up(engine, node, now);
         node.send(&mut engine.outbox(), now);
 
         let timers = [end, report.as_ref().map(|pace| pace.next)].into_iter().flatten();
@@ -81,7 +105,11 @@ fn serve(
             .chain(node.sends.iter().filter_map(Sends::next))
             .min()
             .map_or(RESPONSE_MAX, |at| at.duration_since(now));
-        engine.wait(Some(next.min(node.sleep_max())))?;
+        let sleep = next.min(node.sleep_max());
+        match &mut node.bridge {
+            Some(bridge) => bridge.step(engine, &mut node.lines, sleep)?,
+            None => engine.wait(Some(sleep))?,
+        }
         let _ = engine.turn(node);
     }
     Ok(())

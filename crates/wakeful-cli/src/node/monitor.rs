@@ -1,14 +1,16 @@
-//! What a node shows besides its events: refused strangers, metrics, and the engine's log.
+//! What a node shows besides its events: refused strangers, and metrics.
 
 use std::error::Error;
 use std::fs;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use wakeful::{Counters, Engine};
 
-use crate::lines::{Line, Lines};
+use crate::bridge::Bridge;
+use crate::lines::Line;
 use crate::node::flags::CommonFlags;
+use crate::node::host::Node;
 use crate::node::pace::Pace;
 use crate::output::say;
 
@@ -21,49 +23,56 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(flags: &CommonFlags, engine: &Engine, now: Instant) -> Result<Self, Box<dyn Error>> {
-        if flags.verbose && log::set_logger(&StandardError).is_ok() {
-            log::set_max_level(log::LevelFilter::Debug);
-        }
+    pub fn new(flags: &CommonFlags, engine: &Engine, node: &Node) -> Result<Self, Box<dyn Error>> {
         let metrics = flags.metrics_file.clone();
         if let Some(file) =
             metrics.as_ref().filter(|file| file.symlink_metadata().is_ok_and(|it| !it.is_file()))
         {
             return Err(format!("{}: the metrics replace only a regular file", file.display()).into());
         }
-        let monitor = Self { pace: Pace::new(now, 1_000), denied: (0, 0, 0), metrics, has_failed: false };
-        monitor.write_metrics(engine)?;
+        let monitor = Self {
+            pace: Pace::new(node.lines.began, Duration::from_secs(1)),
+            denied: (0, 0, 0),
+            metrics,
+            has_failed: false,
+        };
+        monitor.write_metrics(engine, node)?;
         Ok(monitor)
     }
 
     /// Looks once a second. So strangers cannot fill the log.
-    pub fn keep_up(&mut self, engine: &Engine, lines: &mut Lines, now: Instant) {
+    pub fn keep_up(&mut self, engine: &Engine, node: &mut Node, now: Instant) {
         if !self.pace.is_due(now) {
             return;
         }
         let Counters { keys_refused, secrets_refused, tls_failures, .. } = engine.snapshot().counters;
         let denied = (keys_refused, secrets_refused, tls_failures);
         if std::mem::replace(&mut self.denied, denied) != denied {
-            lines.print(Line::Denied { keys_refused, secrets_refused, tls_failures });
+            node.lines.print(Line::Denied { keys_refused, secrets_refused, tls_failures });
         }
-        self.report(engine);
+        if let Some(counts) = node.bridge.as_mut().and_then(Bridge::news) {
+            node.lines.print(Line::Bridged(counts));
+        }
+        self.report(engine, node);
     }
 
     /// Writes the metrics. A failure is reported once.
-    pub fn report(&mut self, engine: &Engine) {
-        let written = self.write_metrics(engine);
+    pub fn report(&mut self, engine: &Engine, node: &Node) {
+        let written = self.write_metrics(engine, node);
         if let (false, Err(error)) = (std::mem::replace(&mut self.has_failed, written.is_err()), written) {
             say!("{error}");
         }
     }
 
     /// Replaces the file by a rename, so that no collector reads half of it.
-    fn write_metrics(&self, engine: &Engine) -> Result<(), String> {
+    fn write_metrics(&self, engine: &Engine, node: &Node) -> Result<(), String> {
         let Some(file) = &self.metrics else { return Ok(()) };
         let mut next = file.clone().into_os_string();
         next.push(".next");
+        let mut metrics = engine.metrics().prometheus().to_string();
+        metrics.extend(node.bridge.as_ref().map(|bridge| bridge.counts().metrics()));
         let node = file.file_stem().unwrap_or_default().to_string_lossy();
-        fs::write(&next, labelled(&engine.metrics().prometheus().to_string(), &node))
+        fs::write(&next, labelled(&metrics, &node))
             .and_then(|()| fs::rename(next, file))
             .map_err(|error| format!("{}: {error}", file.display()))
     }
@@ -80,20 +89,4 @@ fn labelled(metrics: &str, node: &str) -> String {
         },
     };
     metrics.lines().map(line).collect()
-}
-
-struct StandardError;
-
-impl log::Log for StandardError {
-    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
-        metadata.target().starts_with("wakeful")
-    }
-
-    fn log(&self, record: &log::Record<'_>) {
-        if self.enabled(record.metadata()) {
-            say!("{} {}", record.level(), record.args());
-        }
-    }
-
-    fn flush(&self) {}
 }

@@ -9,8 +9,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    pub fn new(began: Instant, every: u64) -> Self {
-        let every = Duration::from_millis(every);
+    pub fn new(began: Instant, every: Duration) -> Self {
         Self { next: began + every, every }
     }
 

@@ -56,12 +56,15 @@ impl RegistryFlags {
         self.registry.is_some()
     }
 
+    pub fn has_certificates(&self) -> bool {
+        self.registry_ca.is_some() || self.registry_cert.is_some()
+    }
+
     #[cfg(feature = "etcd")]
     fn options(&self) -> Result<Option<Options>, Box<dyn Error>> {
         let Some(mut options) = self.registry.clone() else {
             // The parser drops a requirement if another flag conflicts with it.
-            let has_more =
-                self.registry_ca.is_some() || self.registry_cert.is_some() || self.registry_user.is_some();
+            let has_more = self.has_certificates() || self.registry_user.is_some();
             return if has_more {
                 Err("the certificates and the user for etcd need --registry".into())
             } else {

@@ -27,13 +27,17 @@ use crate::node::registry::{Part, Registry};
 const REPLY_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Registers the role. Returns its host and the common flags.
-pub fn begin(engine: &mut Engine, role: Role) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+pub fn begin(
+    engine: &mut Engine,
+    role: Role,
+    is_bridge: bool,
+) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     match role {
         Role::Server(flags) => serve(engine, flags),
-        Role::Client(flags) => connect(engine, flags),
-        Role::Mesh(flags) => join(engine, flags),
+        Role::Client(flags) => connect(engine, flags, is_bridge),
+        Role::Mesh(flags) => join(engine, flags, is_bridge),
         Role::Publisher(flags) => broadcast(engine, flags),
-        Role::Subscriber(flags) => subscribe(engine, flags),
+        Role::Subscriber(flags) => subscribe(engine, flags, is_bridge),
         Role::Sessions(flags) => accept(engine, flags),
     }
 }
@@ -48,7 +52,7 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     let generation = flags.generation.unwrap_or_else(random_generation);
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind).generation(generation);
     server = own.protect(server, Server::keys, Server::secret);
-    server = flags.door.allow.into_iter().fold(server, Server::allowed_keys);
+    server = flags.door.allowed().fold(server, Server::allowed_keys);
     server = flags.door.advertise.clone().into_iter().fold(server, Server::advertised);
     let (bound, key) = (engine.serve(server)?, own.public());
     node.registry = Registry::start(&flags.registry, own, || {
@@ -60,26 +64,36 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     Ok((node, flags.common))
 }
 
-fn connect(engine: &mut Engine, flags: ClientFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+fn connect(
+    engine: &mut Engine,
+    flags: ClientFlags,
+    is_bridge: bool,
+) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
     client = own.protect(client, Client::keys, Client::secret);
+    let targets = known(flags.connect, is_bridge)?;
     if flags.registry.is_given() {
         client = client.described([]);
+    } else if targets.endpoints().is_empty() {
+        client = client.servers_later();
     }
-    let targets = known(flags.connect)?;
     engine.connect(targets.endpoints().into_iter().fold(client, Client::server))?;
     node.registry = Registry::start(&flags.registry, own, || Ok(Part::Client(flags.channel.clone())))?;
     node.names = Some(Follower::client(engine, flags.channel.clone(), targets)?);
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
-    let timeout = Duration::from_millis(flags.timeout);
+    let timeout = flags.timeout;
     let send = |text| Sends::new(flags.channel, Sent::Request { text, timeout }, pace);
     node.sends.extend(flags.request.map(send));
     Ok((node, flags.common))
 }
 
-fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+fn join(
+    engine: &mut Engine,
+    flags: MeshFlags,
+    is_bridge: bool,
+) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(ROUTE_MESH, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
     let role = match flags.role {
@@ -89,11 +103,12 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     };
     let generation = flags.generation.unwrap_or_else(random_generation);
     let mut options = MeshNode::new(flags.mesh.clone(), flags.rid.clone()).role(role).generation(generation);
+    let listens = flags.bind.is_some();
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
     }
     options = own.protect(options, MeshNode::keys, MeshNode::secret);
-    options = flags.door.allow.into_iter().fold(options, MeshNode::allowed_keys);
+    options = flags.door.allowed().fold(options, MeshNode::allowed_keys);
     if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
     {
         options = options.advertised(Lanes { application, completion });
@@ -101,7 +116,7 @@ fn join(engine: &mut Engine, flags: MeshFlags) -> Result<(Node, CommonFlags), Bo
     let serves: Vec<_> = flags.serve.into_iter().map(|each| (each.channel, each.weight)).collect();
     options =
         serves.iter().fold(options, |options, (channel, weight)| options.serve(channel.clone(), *weight));
-    let targets = known(flags.connect)?;
+    let targets = known(flags.connect, listens || is_bridge)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Some(Follower::mesh(engine, flags.mesh.clone(), targets)?);
     let key = own.public();
@@ -139,7 +154,8 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     if flags.keep_latest {
         publisher = publisher.keep_latest();
     }
-    publisher = flags.door.allow.into_iter().fold(publisher, Publisher::allowed_keys);
+    publisher = flags.queue.into_iter().fold(publisher, Publisher::queue_records_max);
+    publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.broadcast(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
     node.registry = Registry::start(&flags.registry, own, || {
@@ -156,9 +172,14 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     Ok((node, flags.common))
 }
 
-fn subscribe(engine: &mut Engine, flags: SubscriberFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
+fn subscribe(
+    engine: &mut Engine,
+    flags: SubscriberFlags,
+    is_bridge: bool,
+) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
-    let targets = known(flags.connect)?;
+    let targets = known(flags.connect, is_bridge)?;
+    let targets = if flags.numbered { targets } else { targets.one_family() };
     let mut subscriber = Subscriber::new(flags.channel.clone());
     subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {

@@ -53,8 +53,8 @@ pub struct Arguments {
     #[arg(long)]
     demo: bool,
     /// Stop after this number of seconds.
-    #[arg(long = "for", value_name = "SECONDS")]
-    seconds: Option<u64>,
+    #[arg(long = "for", value_name = "SECONDS", value_parser = crate::time::any_seconds)]
+    seconds: Option<Duration>,
     /// Draw into an SVG file at the end, without a terminal.
     #[arg(long, value_name = "FILE", requires = "seconds")]
     picture: Option<String>,
@@ -104,7 +104,7 @@ pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(
         model: Model::new(names),
         feed,
         view: View::default(),
-        end: arguments.seconds.and_then(|seconds| Instant::now().checked_add(Duration::from_secs(seconds))),
+        end: arguments.seconds.and_then(|seconds| Instant::now().checked_add(seconds)),
         stop,
     };
     let mut play = || demo.as_mut().map_or(Ok(()), Demo::play);

@@ -1,0 +1,276 @@
+//! The flags of a bridge, and the node that they make on wakeful's side.
+
+use std::error::Error;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, ValueEnum};
+use wakeful::{BindEndpoint, ChannelName, Endpoint, Generation, MeshName, Rid, Weight};
+
+use crate::call::usage;
+use crate::connection::prefer_direct;
+use crate::node::flags::{
+    AccessFlags, ClientFlags, CommonFlags, Membership, MeshFlags, ObjectRole, PublisherFlags, Role,
+    ServerFlags, SubscriberFlags, generation, topic,
+};
+use crate::node::names::name;
+use crate::node::registry::RegistryFlags;
+use crate::node::roles::unique_rid;
+use crate::time;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("direction").args(["from", "to"]).required(true))]
+#[command(group = ArgGroup::new("plain").args(["plain_bind", "plain_connect"]).required(true))]
+#[command(mut_arg("transport", prefer_direct), mut_arg("drain", |flag| flag.default_value("10")))]
+#[command(mut_arg("flood", |flag| flag.hide(true)), mut_arg("slow", |flag| flag.hide(true)), mut_arg("quiet", |flag| flag.hide(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub struct Flags {
+    /// The type of the plain sockets that send to wakeful.
+    #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
+    pub from: Option<Sender>,
+    /// The type of the plain sockets that wakeful sends to.
+    #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
+    pub to: Option<Receiver>,
+    /// The address that the plain sockets connect to.
+    #[arg(long, value_name = "EP")]
+    pub plain_bind: Option<BindEndpoint>,
+    /// The address or host name that a plain socket has bound. Repeat the flag for more.
+    #[arg(long, value_name = "EP", value_parser = |text: &str| wakeful::check_name(text).map(|()| text.trim().to_owned()))]
+    pub plain_connect: Vec<String>,
+    /// The name of wakeful's channel.
+    #[arg(long)]
+    pub channel: ChannelName,
+    /// The address or host name of a server, mesh node or publisher of wakeful. Repeat the flag for more.
+    #[arg(long, value_name = "EP", value_parser = name)]
+    connect: Vec<String>,
+    /// The address that wakeful's clients, mesh nodes or subscribers dial.
+    #[arg(long, value_name = "EP")]
+    bind: Option<BindEndpoint>,
+    /// Call or serve the channel in this mesh.
+    #[arg(long)]
+    pub mesh: Option<MeshName>,
+    /// In a mesh, the address to accept completion lanes at.
+    #[arg(long, value_name = "EP", requires = "bind", requires = "mesh")]
+    bind_completion: Option<BindEndpoint>,
+    /// The address that peers dial for them, if it is another.
+    #[arg(long, value_name = "EP", requires = "advertise", requires = "mesh")]
+    advertise_completion: Option<Endpoint>,
+    /// The bridge's routing id [default: bridge- and a random number].
+    #[arg(long)]
+    rid: Option<Rid>,
+    /// The lifecycle generation of a server or mesh node [default: random].
+    #[arg(long, value_name = "N", value_parser = generation)]
+    generation: Option<Generation>,
+    /// The longest wait for a reply, in milliseconds [default: that of a wakeful caller, or else 5000].
+    #[arg(long, value_name = "MS", value_parser = time::millis)]
+    pub timeout: Option<Duration>,
+    /// The one part that a plain caller gets if its request fails. The reason replaces {reason} [default: "wakeful-error: {reason}"].
+    #[arg(long, value_name = "TEXT")]
+    pub error_reply: Option<String>,
+    /// Leave a failed request unanswered, for plain callers with a time-out of their own.
+    #[arg(long, conflicts_with = "error_reply")]
+    pub no_error_reply: bool,
+    /// With --from dealer: make messages, and no requests.
+    #[arg(long)]
+    pub one_way: bool,
+    /// With --to router: put an empty part in front, as a REQ socket does.
+    #[arg(long)]
+    pub delimiter: bool,
+    /// The most requests that a plain service has at once [default: 32].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub concurrency: Option<u16>,
+    /// The most records in each queue, and the high-water mark of the plain socket [default: 1000; for fanout 10000].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    queue: Option<u32>,
+    /// For fanout: carry only the topics that begin with this prefix. Repeat the flag for more [default: all].
+    #[arg(long, value_name = "PREFIX", value_parser = topic)]
+    subscribe: Vec<String>,
+    /// For fanout: wakeful's channel is numbered.
+    #[arg(long)]
+    numbered: bool,
+    #[command(flatten)]
+    door: AccessFlags,
+    #[command(flatten)]
+    registry: RegistryFlags,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum Sender {
+    /// Requests behind an empty part, as REQ sends them, and a DEALER that calls a REP. Needs --connect.
+    Req,
+    /// Requests without that part. Needs --connect.
+    Dealer,
+    /// One-way messages. Needs --connect.
+    Push,
+    /// Published records, whose first part is the topic. Needs --bind.
+    Pub,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum Receiver {
+    /// A REP socket, or a proxy in front of some. Needs --bind.
+    Rep,
+    /// A ROUTER socket that gives each request one reply. Needs --bind.
+    Router,
+    /// One-way messages. Needs --bind.
+    Pull,
+    /// Published records, without the beacons. Needs --connect.
+    Sub,
+}
+
+impl Flags {
+    fn is_fanout(&self) -> bool {
+        self.from == Some(Sender::Pub) || self.to == Some(Receiver::Sub)
+    }
+
+    pub fn takes_requests(&self) -> bool {
+        matches!(self.from, Some(Sender::Req | Sender::Dealer)) && !self.one_way
+    }
+
+    pub fn queue(&self) -> usize {
+        self.queue.unwrap_or(if self.is_fanout() { 10_000 } else { 1_000 }) as usize
+    }
+
+    pub fn prefixes(&self) -> Vec<String> {
+        if self.subscribe.is_empty() { vec![String::new()] } else { self.subscribe.clone() }
+    }
+
+    /// Refuses flags that do not fit the type of the plain sockets.
+    pub fn check(&self) -> Result<(), Box<dyn Error>> {
+        let (is_mesh, binds, connects) = (self.mesh.is_some(), self.bind.is_some(), !self.connect.is_empty());
+        let listens = self.to.is_some() != self.is_fanout();
+        let makes_requests = matches!(self.to, Some(Receiver::Rep | Receiver::Router));
+        let mut plain = self
+            .plain_connect
+            .iter()
+            .map(String::as_str)
+            .chain(self.plain_bind.as_ref().map(BindEndpoint::as_str));
+        let has_half = binds != self.bind_completion.is_some()
+            || self.door.advertise.is_some() != self.advertise_completion.is_some();
+        let faults = [
+            (
+                plain.any(|at| !at.starts_with("tcp:") && !at.starts_with("ipc:")),
+                "a plain socket is at tcp:// or ipc://",
+            ),
+            (is_mesh && self.is_fanout(), "fanout has no --mesh"),
+            (
+                is_mesh && has_half,
+                "in a mesh, --bind needs --bind-completion, and --advertise needs --advertise-completion",
+            ),
+            (
+                is_mesh && !binds && !connects && !self.registry.is_given(),
+                "a mesh needs --bind, --connect or --registry",
+            ),
+            (
+                !is_mesh && listens && (!binds || connects),
+                "wakeful's peers dial this bridge: give --bind, and no --connect",
+            ),
+            (
+                !is_mesh
+                    && !listens
+                    && (binds || self.door.allow.is_some() || connects == self.registry.is_given()),
+                "this bridge dials wakeful's peers: give either --connect or --registry, and no --bind or --allow",
+            ),
+            (
+                self.to == Some(Receiver::Router) && self.plain_bind.is_some(),
+                "--to router needs --plain-connect",
+            ),
+            (self.one_way && self.from != Some(Sender::Dealer), "--one-way needs --from dealer"),
+            (self.delimiter && self.to != Some(Receiver::Router), "--delimiter needs --to router"),
+            (self.concurrency.is_some() && !makes_requests, "--concurrency needs --to rep or --to router"),
+            (
+                self.timeout.is_some() && !makes_requests && !self.takes_requests(),
+                "only requests have a --timeout",
+            ),
+            (
+                (self.error_reply.is_some() || self.no_error_reply) && !self.takes_requests(),
+                "only a plain caller gets an error reply",
+            ),
+            (
+                (self.numbered || !self.subscribe.is_empty()) && !self.is_fanout(),
+                "--numbered and --subscribe need --from pub or --to sub",
+            ),
+            (self.common.flood || !self.common.slow.is_zero(), "a bridge takes neither --flood nor --slow"),
+        ];
+        faults.into_iter().find(|(is_so, _)| *is_so).map_or(Ok(()), |(_, words)| Err(usage(words)))
+    }
+
+    /// Returns the node on wakeful's side. It sends and answers nothing by itself.
+    pub fn into_role(self) -> Result<Role, Box<dyn Error>> {
+        let (subscribe, is_fanout, queue) = (self.prefixes(), self.is_fanout(), Some(self.queue() as u32));
+        let Self {
+            channel,
+            connect,
+            bind_completion,
+            advertise_completion,
+            generation,
+            numbered,
+            door,
+            registry,
+            common,
+            ..
+        } = self;
+        let own = self.rid.map_or_else(|| unique_rid("bridge"), Ok)?;
+        let (rid, every, echo, keep_latest) = (Some(own.clone()), Duration::ZERO, false, false);
+        Ok(match (self.mesh, self.bind) {
+            (Some(mesh), bind) => {
+                let weight = Weight::new(100)?;
+                let serve = Vec::from_iter(self.to.map(|_| Membership { channel, weight }));
+                Role::Mesh(MeshFlags {
+                    mesh,
+                    rid: own,
+                    generation,
+                    bind,
+                    bind_completion,
+                    advertise_completion,
+                    connect,
+                    serve,
+                    role: ObjectRole::None,
+                    send: None,
+                    request: None,
+                    every,
+                    echo,
+                    door,
+                    registry,
+                    common,
+                })
+            }
+            (None, Some(bind)) if is_fanout => Role::Publisher(PublisherFlags {
+                channel,
+                bind,
+                publish: None,
+                numbered,
+                keep_latest,
+                rid,
+                every,
+                queue,
+                door,
+                registry,
+                common,
+            }),
+            (None, Some(bind)) => {
+                Role::Server(ServerFlags { channel, bind, rid, generation, echo, door, registry, common })
+            }
+            (None, None) if is_fanout => Role::Subscriber(SubscriberFlags {
+                channel,
+                connect,
+                subscribe,
+                numbered,
+                keep_latest,
+                registry,
+                common,
+            }),
+            (None, None) => Role::Client(ClientFlags {
+                channel,
+                connect,
+                rid,
+                request: None,
+                every,
+                timeout: every,
+                registry,
+                common,
+            }),
+        })
+    }
+}
