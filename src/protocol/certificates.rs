@@ -48,6 +48,9 @@ fn review(
         Warning::Expired => {
             warn!("{}: its own certificate has expired, so peers refuse new connections", name);
         }
+        Warning::NotValidYet => {
+            warn!("{}: its own certificate is not valid yet, or the clock is wrong", name);
+        }
         Warning::UnsupportedChain(what) => {
             warn!(
                 "{}: its own certificate needs {}, which is not supported by peers that run wakeful",

@@ -33,10 +33,6 @@ pub(crate) fn suspect(core: &mut Core, topology: TopologyIx, symptom: Symptom) {
         core.watch.moment().now,
         About::Plain,
         Level::Warn,
-        anonymous!(
-            "{}: a peer {}; a plain ZeroMQ socket needs `wakeful bridge`, see docs/zeromq.md",
-            topology.name,
-            what
-        ),
+        anonymous!("{}: a peer {}; if it is a plain ZeroMQ socket, see docs/zeromq.md", topology.name, what),
     );
 }

@@ -242,6 +242,8 @@ pub struct IntentStatus {
     pub is_connected: bool,
     /// The state of the peer's host; `None` without an admitted connection, and for a publisher.
     pub host_state: Option<HostState>,
+    /// Whether this host's requests await replies on the connection, or its messages their confirmation.
+    pub has_open_calls: bool,
 }
 
 /// The way in which an attempt or a connection ended. An orderly end and a passed deadline are different

@@ -306,6 +306,10 @@ fn intent_status(core: &Core, intent: &Intent, state: RouteState) -> IntentStatu
         last_failure,
         last_failure_ago: last_failure.map(|_| now.since(intent.last_end_at)),
         is_connected: connection.is_some_and(|it| it.phase() != Phase::Dialling && !it.has_ended()),
+        has_open_calls: connection.is_some_and(|it| {
+            core.requests.count(it.id.index().number()) > 0
+                || it.has_credit() && it.ledger.delivery().pending > 0
+        }),
         host_state: connection.filter(|it| it.stands() && it.peer.is_some()).map(|it| it.peer_state),
     }
 }

@@ -44,7 +44,7 @@ pub enum TlsError {
     SeveralKeys,
     /// The key is of a kind that cannot be used.
     #[error(
-        "the key is damaged or of an unsupported kind, such as P-521; use ECDSA on P-256 or P-384, Ed25519, or RSA of 2,048 to 4,096 bits"
+        "the key is of an unsupported kind, such as P-521 or Ed448, or is damaged; use ECDSA on P-256 or P-384, Ed25519, or RSA of 2,048 to 4,096 bits"
     )]
     UnsupportedKey,
     /// The key belongs to none of the certificates.

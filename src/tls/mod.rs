@@ -57,6 +57,7 @@ pub(crate) trait Wire {
 pub(crate) enum Warning {
     ExpiresIn { seconds: u64 },
     Expired,
+    NotValidYet,
     UnsupportedChain(&'static str),
     UnsupportedAuthority(&'static str),
 }

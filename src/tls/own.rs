@@ -21,7 +21,7 @@ const SOON_SECONDS_MAX: u64 = 14 * 86_400;
 #[derive(Debug)]
 pub(super) struct Own {
     pub(super) pair: Arc<CertifiedKey>,
-    /// The first and the last second of the certificate that expires first, in Unix time.
+    /// The first and the last second of the certificate, in Unix time.
     validity: Option<(u64, u64)>,
     unsupported: Option<&'static str>,
     /// The last [`Age`] that was reviewed, or 0.
@@ -30,7 +30,8 @@ pub(super) struct Own {
 
 #[derive(Clone, Copy)]
 enum Age {
-    Fresh = 1,
+    Early = 1,
+    Fresh,
     Expiring,
     Expired,
 }
@@ -39,9 +40,8 @@ impl Own {
     pub(super) fn read(chain: &[u8], key: &[u8], provider: &CryptoProvider) -> Result<Self, TlsError> {
         let (pair, algorithms) =
             (read_pair(chain, key, provider)?, provider.signature_verification_algorithms.all);
-        // Nobody checks the dates of a root above the end's own certificate, or the signature of any root.
-        let dated = path(&pair.cert).enumerate().filter(|(at, it)| *at == 0 || !it.is_root());
-        let validity = dated.filter_map(|(_, it)| it.validity()).min_by_key(|(_, last)| *last);
+        // An issuer's dates may not matter, because a peer can have another path. Nobody checks the signature of a root.
+        let validity = path(&pair.cert).next().and_then(|own| own.validity());
         let unsupported = path(&pair.cert).find_map(|it| {
             it.unsupported_key(algorithms).or(it.unsupported_signature(algorithms).filter(|_| !it.is_root()))
         });
@@ -57,6 +57,7 @@ impl Own {
         let (first, last) = self.validity?;
         let soon = last - (last.saturating_sub(first) / SOON_PARTS).min(SOON_SECONDS_MAX);
         let (age, warning, next) = match now {
+            _ if now < first => (Age::Early, Some(Warning::NotValidYet), Some(first)),
             _ if now < soon => (Age::Fresh, None, Some(soon)),
             _ if now <= last => {
                 (Age::Expiring, Some(Warning::ExpiresIn { seconds: last - now }), Some(last + 1))

@@ -138,7 +138,7 @@ impl Tls {
         self.0.settings.own.is_some()
     }
 
-    /// Returns when this end's chain of certificates expires, in Unix time.
+    /// Returns when this end's certificate expires, in Unix time.
     pub(crate) fn expiry(&self) -> Option<u64> {
         self.0.settings.own.as_ref()?.expiry()
     }

@@ -1,6 +1,8 @@
 //! ZeroMQ's own wire, ZMTP 3.0 and 3.1 (ZeroMQ RFC 23 and 37), as far as the direct transport needs it: the greeting,
 //! the commands of the mechanisms NULL and PLAIN (RFC 24), and frames. This file does no input or output, and
 //! allocates nothing while it reads.
+//!
+//! The bridge of `wakeful-cli` has a link to this file, so it must import nothing from its crate.
 
 use std::ops::Range;
 

@@ -1240,8 +1240,8 @@ wakeful_status wakeful_follow_names_sticky(struct wakeful_engine *engine,
                                            size_t remote_count,
                                            uint64_t interval);
 
-// Like `wakeful_follow_names`, but of a name with IPv4 and IPv6 addresses only one family is dialled, and both only while
-// nothing connects. A subscriber of a classic channel would otherwise get each record twice.
+// Like `wakeful_follow_names`, but the IPv6 addresses of a name are dialled only while none of its IPv4 addresses
+// connects. A subscriber of a classic channel would otherwise get each record twice.
 wakeful_status wakeful_follow_names_one_family(struct wakeful_engine *engine,
                                                uint32_t role,
                                                wakeful_text name,

@@ -76,8 +76,8 @@ pub unsafe extern "C" fn wakeful_follow_names_sticky(
     unsafe { follow(engine, role, name, remotes, remote_count, interval, Names::sticky) }
 }
 
-/// Like `wakeful_follow_names`, but of a name with IPv4 and IPv6 addresses only one family is dialled, and both only while
-/// nothing connects. A subscriber of a classic channel would otherwise get each record twice.
+/// Like `wakeful_follow_names`, but the IPv6 addresses of a name are dialled only while none of its IPv4 addresses
+/// connects. A subscriber of a classic channel would otherwise get each record twice.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_follow_names_one_family(
     engine: Option<&wakeful_engine>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
-const FORM: &str = "it must be a whole number, or have a unit, as in 250ms, 1.5s, 2m or 1h";
+const FORM: &str = "it must be a whole number, or have one of the units ms, s, m, h and d, as in 1.5s";
 
 /// Reads a text in which each number has its unit.
 pub fn with_units(text: &str) -> Option<Duration> {
@@ -15,7 +15,7 @@ pub fn with_units(text: &str) -> Option<Duration> {
             after.split_at(after.find(|char: char| !char.is_alphabetic()).unwrap_or(after.len()));
         let seconds = match unit {
             "ms" => 0.001,
-            "s" => 1.0,
+            "s" | "sec" => 1.0,
             "m" | "min" => 60.0,
             "h" => 3_600.0,
             "d" => 86_400.0,

@@ -1,10 +1,9 @@
 //! The threads that look names up, and the host's side, which passes their answers to the engine.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
 use wakeful::{
@@ -13,12 +12,13 @@ use wakeful::{
 };
 
 use crate::name::Name;
-use crate::names::{Entry, Family, Names};
+use crate::names::{Entry, Names};
 use crate::notice::Notice;
 
 /// Up to this number each name has its own thread, so that a look-up that hangs delays no other.
 const THREADS_MAX: usize = 16;
-const FIRST_ANSWER_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between the look-ups of a name that leads to no peer.
+const HURRIED_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the endpoints of one registration equal to those of its [`Names`]. Connections to an address that has left
 /// the answer are retired in order.
@@ -36,8 +36,9 @@ pub struct Follower {
     accepted: Vec<Endpoint>,
     /// The engine's objection to the last list, so that it is told once.
     refusal: Option<RegisterError>,
-    /// Dropping these ends the threads.
-    _stops: Vec<Sender<Infallible>>,
+    /// A message asks a thread for a look-up now. Dropping these ends the threads.
+    threads: Vec<SyncSender<()>>,
+    hurried_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone)]
@@ -96,7 +97,8 @@ impl Follower {
         let shared = Arc::new(Shared { entries, is_fresh: AtomicBool::new(true), waker });
         let mut stops = Vec::new();
         for first in 0..names.entries.len().min(THREADS_MAX) {
-            let ((stop, stopped), shared, names) = (mpsc::channel(), Arc::clone(&shared), names.clone());
+            let ((stop, stopped), shared, names) =
+                (mpsc::sync_channel(1), Arc::clone(&shared), names.clone());
             thread::Builder::new()
                 .name("wakeful-dns".into())
                 .spawn(move || shared.look_up(&names, first, &stopped))?;
@@ -104,7 +106,15 @@ impl Follower {
         }
         // The addresses, and the answers that the names already have, need no look-up.
         shared.waker.wake();
-        Ok(Self { dialler, names, shared, accepted: Vec::new(), refusal: None, _stops: stops })
+        Ok(Self {
+            dialler,
+            names,
+            shared,
+            accepted: Vec::new(),
+            refusal: None,
+            threads: stops,
+            hurried_at: None,
+        })
     }
 
     /// Passes changed endpoints to the engine, and returns the news since the last call. Call it once in each round of
@@ -113,6 +123,9 @@ impl Follower {
         let is_fresh = self.shared.is_fresh.swap(false, Ordering::AcqRel);
         let mut notices = if is_fresh { self.take_answers(engine) } else { Vec::new() };
         let has_switched = self.names.has_one_family && self.choose_families(engine);
+        if self.names.is_sticky {
+            self.hurry(engine);
+        }
         if !is_fresh && !has_switched {
             return notices;
         }
@@ -137,9 +150,12 @@ impl Follower {
         let mut later = self.shared.entries().clone();
         if self.names.is_sticky {
             for (present, later) in self.names.entries.iter().zip(&mut later) {
-                later
-                    .endpoints
-                    .extend(self.dialler.intents(engine, present).filter(may_serve).map(|it| it.endpoint));
+                later.endpoints.extend(
+                    self.dialler
+                        .intents(engine, present)
+                        .filter(|it| may_serve(it) || it.has_open_calls)
+                        .map(|it| it.endpoint),
+                );
                 later.endpoints.sort();
                 later.endpoints.dedup();
             }
@@ -147,18 +163,29 @@ impl Follower {
         self.names.entries.iter_mut().zip(later).filter_map(|(entry, later)| entry.replace(later)).collect()
     }
 
+    /// Asks for a look-up of each name whose peers have all stopped serving, because it may have their successors already.
+    #[expect(clippy::disallowed_methods, reason = "the threads follow the real clock, too")]
+    fn hurry(&mut self, engine: &Engine) {
+        if self.hurried_at.is_some_and(|at| at.elapsed() < HURRIED_PAUSE) {
+            return;
+        }
+        for (entry, thread) in self.names.entries.iter().zip(self.threads.iter().cycle()) {
+            let mut intents = self.dialler.intents(engine, entry).peekable();
+            if intents.peek().is_some() && !intents.any(|it| may_serve(&it)) {
+                self.hurried_at = Some(Instant::now());
+                let _ = thread.try_send(());
+            }
+        }
+    }
+
     /// Returns whether a name now dials other families. It cannot wait for a look-up, because records would come twice meanwhile.
     fn choose_families(&mut self, engine: &Engine) -> bool {
         let mut has_switched = false;
-        for entry in self.names.entries.iter_mut().filter(|it| it.has_answer() && it.only_family().is_none())
-        {
-            let intents = || self.dialler.intents(engine, entry);
-            let family = match intents().find(|it| it.is_connected) {
-                Some(connected) => entry.family.or(Some(Family::of(&connected.endpoint))),
-                None if intents().map(|it| it.attempts_failed).min() > Some(0) => None,
-                None => entry.family,
-            };
-            has_switched |= mem::replace(&mut entry.family, family) != family;
+        for entry in self.names.entries.iter_mut().filter(|entry| entry.has_both_families()) {
+            let of_ipv4 = || self.dialler.intents(engine, entry).filter(|it| !it.endpoint.is_ipv6());
+            let needs_ipv6 = !of_ipv4().any(|it| it.is_connected)
+                && (entry.needs_ipv6 || of_ipv4().map(|it| it.attempts_failed).min() > Some(0));
+            has_switched |= mem::replace(&mut entry.needs_ipv6, needs_ipv6) != needs_ipv6;
         }
         has_switched
     }
@@ -203,14 +230,14 @@ impl Shared {
     }
 
     /// Looks up one thread's share of the names, until the sender of `stop` is dropped.
-    fn look_up(&self, names: &Names, first: usize, stop: &Receiver<Infallible>) {
+    fn look_up(&self, names: &Names, first: usize, stop: &Receiver<()>) {
         loop {
             let mut pause = names.interval;
             for at in (first..names.entries.len()).step_by(THREADS_MAX) {
                 let earlier = self.entries()[at].clone();
                 let later = earlier.looked_up(&*names.resolver);
                 if !later.has_answer() {
-                    pause = pause.min(FIRST_ANSWER_PAUSE);
+                    pause = pause.min(HURRIED_PAUSE);
                 }
                 let is_news = self.entries()[at].replace(later).is_some();
                 self.is_fresh.store(true, Ordering::Release);
@@ -218,7 +245,7 @@ impl Shared {
                     self.waker.wake();
                 }
             }
-            if stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+            if stop.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
         }

@@ -37,20 +37,8 @@ pub(crate) struct Entry {
     pub(crate) endpoints: Vec<Endpoint>,
     /// Why the last look-up has failed.
     pub(crate) failure: Option<ResolveError>,
-    /// The family to dial under [`Names::one_family`]; `None` while both are tried.
-    pub(crate) family: Option<Family>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Family {
-    V4,
-    V6,
-}
-
-impl Family {
-    pub(crate) fn of(endpoint: &Endpoint) -> Self {
-        if endpoint.as_str().contains('[') { Self::V6 } else { Self::V4 }
-    }
+    /// Under [`Names::one_family`], whether none of its IPv4 addresses connects.
+    pub(crate) needs_ipv6: bool,
 }
 
 impl Names {
@@ -60,12 +48,7 @@ impl Names {
         for name in names {
             match name.literal() {
                 Some(endpoint) => addresses.push(endpoint),
-                None => entries.push(Entry {
-                    name,
-                    endpoints: Vec::new(),
-                    failure: None,
-                    family: Some(Family::V4),
-                }),
+                None => entries.push(Entry { name, endpoints: Vec::new(), failure: None, needs_ipv6: false }),
             }
         }
         Self {
@@ -86,15 +69,17 @@ impl Names {
     }
 
     /// Keeps an address that has left the answer for as long as its peer serves. It goes with the first look-up after the peer
-    /// has begun to drain or to prepare, was lost, or could not be reached. An added address is always dialled. Use it with a
+    /// has begun to drain or to prepare, was lost, or could not be reached, once this host's calls to it have ended.
+    /// An added address is always dialled. Use it with a
     /// name server that gives another part of the addresses each time, because connections would come and go with its answers.
+    /// While none of its peers serves, a name is looked up at once, and then up to once a second.
     pub fn sticky(mut self) -> Self {
         self.is_sticky = true;
         self
     }
 
-    /// Dials only the IPv4 addresses of a name that also has IPv6 ones. While none of them connects, both families are tried,
-    /// and the first that connects stays. Use it for a subscriber of a classic channel, which cannot tell that two addresses
+    /// Dials the IPv6 addresses of a name only while none of its IPv4 addresses connects.
+    /// Use it for a subscriber of a classic channel, which cannot tell that two addresses
     /// lead to one publisher, and would get each record twice.
     pub fn one_family(mut self) -> Self {
         self.has_one_family = true;
@@ -122,8 +107,7 @@ impl Names {
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let mut known: HashSet<_> = self.addresses.iter().map(Endpoint::as_str).collect();
         let found = self.entries.iter().flat_map(|entry| {
-            let only = entry.family.filter(|_| self.has_one_family);
-            entry.endpoints.iter().filter(move |at| only.is_none_or(|only| Family::of(at) == only))
+            entry.endpoints.iter().filter(|at| !self.has_one_family || entry.needs_ipv6 || !at.is_ipv6())
         });
         self.addresses
             .iter()
@@ -137,7 +121,7 @@ impl Names {
         for entry in self.entries.iter_mut().filter(|entry| !entry.has_answer()) {
             if let Some(known) = earlier.entries.iter().find(|known| known.name == entry.name) {
                 entry.endpoints.clone_from(&known.endpoints);
-                entry.family = known.family;
+                entry.needs_ipv6 = known.needs_ipv6;
             }
         }
     }
@@ -155,11 +139,9 @@ impl Entry {
         !self.endpoints.is_empty()
     }
 
-    /// Returns the family of its addresses, unless it has both or none.
-    pub(crate) fn only_family(&self) -> Option<Family> {
+    pub(crate) fn has_both_families(&self) -> bool {
         // The sorted addresses of one family lie together.
-        let (first, last) = (Family::of(self.endpoints.first()?), Family::of(self.endpoints.last()?));
-        (first == last).then_some(first)
+        self.endpoints.first().map(Endpoint::is_ipv6) != self.endpoints.last().map(Endpoint::is_ipv6)
     }
 
     /// Returns this entry after a look-up. A failure keeps the last answer, because it proves nothing about the peers.
@@ -176,7 +158,7 @@ impl Entry {
                 // Name servers rotate their answers, and that is no change.
                 endpoints.sort();
                 endpoints.dedup();
-                Self { name: self.name.clone(), endpoints, failure: None, family: self.family }
+                Self { name: self.name.clone(), endpoints, failure: None, needs_ipv6: self.needs_ipv6 }
             }
             Err(error) => Self { failure: Some(error), ..self.clone() },
         }
@@ -185,8 +167,11 @@ impl Entry {
     /// Takes a later state of the same name. Returns the news in it.
     pub(crate) fn replace(&mut self, later: Self) -> Option<Notice> {
         let earlier = mem::replace(self, later);
-        // A family that is added later must not displace the connections of the only one so far.
-        self.family = self.only_family().or(earlier.family);
+        self.needs_ipv6 = if self.has_both_families() {
+            earlier.needs_ipv6
+        } else {
+            self.endpoints.iter().any(Endpoint::is_ipv6)
+        };
         let is_same =
             self.endpoints == earlier.endpoints && self.failure.is_some() == earlier.failure.is_some();
         (!is_same).then(|| match self.failure {

@@ -163,7 +163,22 @@ fn a_sticky_name_dials_each_new_address_and_keeps_an_old_one_while_its_peer_serv
 }
 
 #[test]
-fn one_family_is_dialled_and_both_only_while_nothing_connects() {
+fn a_sticky_name_is_looked_up_at_once_when_its_last_peer_drains() {
+    let (zone, (mut servers, [a, b])) = (Zone::default(), servers(["a", "b"]));
+    zone.set(ONE, &[&a]);
+    let mut host = Host::client(zone.names(&[ONE]).interval(PATIENCE * 2).sticky());
+    host.until(&mut servers, |host| host.count("ready a") == 1);
+    zone.set(ONE, &[&b]);
+    // A server that drains keeps its place while it has a message to handle.
+    servers[0].set_pressure(wakeful::Pressure::Paused);
+    host.engine.send(&orders(), &[b"open"]).unwrap();
+    servers[0].drain(None).unwrap();
+    host.until(&mut servers, |host| host.count("ready b") == 1);
+    assert_eq!((host.dials(), zone.look_ups()), (vec![a, b], 2));
+}
+
+#[test]
+fn ipv6_is_dialled_only_while_ipv4_does_not_connect() {
     let publisher = |at: &str| {
         let mut engine = engine();
         let bound = engine.bind_publisher(Publisher::new(orders(), at.parse().unwrap())).unwrap();
@@ -182,9 +197,7 @@ fn one_family_is_dialled_and_both_only_while_nothing_connects() {
         host.engine.intents().any(|intent| intent.is_connected)
     });
     others.pop();
-    host.until(&mut others, |host| host.dials() == [at_six.clone()]);
-    others.pop();
-    host.until(&mut others, |host| host.dials().len() == 2);
+    host.until(&mut others, |host| host.engine.intents().any(|it| it.is_connected && it.endpoint == at_six));
     others.push(publisher(at_four.as_str()).0);
     host.until(&mut others, |host| host.dials() == [at_four.clone()]);
 }

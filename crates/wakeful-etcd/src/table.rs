@@ -86,6 +86,25 @@ impl Table {
         self.newest = self.newest.max(revision);
     }
 
+    /// Does the same after an orderly change of the connection. Unless etcd has lost data, a missing entry has really gone.
+    pub(crate) fn reload(
+        &mut self,
+        records: Vec<Record>,
+        revision: i64,
+        now: Instant,
+        tell: impl FnMut(Notice),
+    ) {
+        let (grace_end, has_lost_data) = (self.grace_end, revision < self.newest);
+        self.load(records, revision, now, tell);
+        if !has_lost_data {
+            self.grace_end = grace_end;
+            self.rows
+                .values_mut()
+                .filter_map(|row| row.end.as_mut())
+                .for_each(|end| *end = grace_end.unwrap_or(now));
+        }
+    }
+
     /// Takes a change that the watch has seen.
     pub(crate) fn change(&mut self, Change { is_deletion, record }: &Change, now: Instant) {
         self.newest = self.newest.max(record.revision);
@@ -145,6 +164,8 @@ impl Table {
             }
             *told = fault;
         }
+        // An entry that is only written again must not make the snapshot differ, which would wake the host.
+        nodes.sort_by(|one, other| one.rid.cmp(&other.rid));
         nodes
     }
 }

@@ -190,7 +190,8 @@ impl Worker {
             let records;
             (records, revision) = client.list(&table.folder).await?;
             watch = Some(client.watch(&table.folder, revision).await?);
-            table.load(records, revision, Instant::now(), |notice| mailbox.tell(notice));
+            let load = if self.standing == Standing::Unavailable { Table::load } else { Table::reload };
+            load(table, records, revision, Instant::now(), |notice| mailbox.tell(notice));
             examine_doubts(client, table, options.lease_time).await?;
         }
         self.told.clear();

@@ -67,15 +67,17 @@ fn a_plain_caller_gets_one_part_that_says_why_its_request_has_failed() {
     let (mut server, at) = Node::server("");
     let (mut bridge, socket) = from(zmq::REQ, &at, "--timeout 1m");
     assert_eq!(ask(&socket, "one"), "wakeful-error: NotConfigured");
-    socket.send_multipart(["part"; 256], 0).unwrap();
-    assert_eq!(socket.recv_multipart(0).unwrap(), [b"wakeful-error: TooLarge"]);
+    let dealer = plain(zmq::DEALER);
+    dealer.connect(&socket.get_last_endpoint().unwrap().unwrap()).unwrap();
+    dealer.send("no envelope", 0).unwrap();
+    wait_until("its count", || counts(&mut bridge)["dropped"] == 1);
     server.next("request");
     server.signal(Signal::STOP);
     socket.send("two", 0).unwrap();
     wait_until("the request has left", || counts(&mut bridge)["forwarded"] == 2);
     server.signal(Signal::KILL);
     assert_eq!(socket.recv_multipart(0).unwrap(), [b"wakeful-error: RouteLost"]);
-    assert_eq!(counts(&mut bridge)["failed"], 3);
+    assert_eq!(counts(&mut bridge)["failed"], 2);
     let (_bridge, socket) = from(zmq::REQ, &at, r#"--timeout 20ms --error-reply {"error":"{reason}"}"#);
     assert_eq!(ask(&socket, "three"), r#"{"error":"Unavailable"}"#);
 }
@@ -87,7 +89,7 @@ fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
         let (at, service) = (vacant(), plain(zmq::ROUTER));
         service.bind(&at).unwrap();
         let flags = format!(
-            "bridge --to {kind} --plain-connect {at} --channel orders --bind {} --concurrency 3",
+            "bridge --to {kind} --plain-connect {at} --channel orders --bind {} --concurrency 4",
             vacant()
         );
         let (mut bridge, at) = Node::listening(&flags);
@@ -96,9 +98,10 @@ fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
         drop(abandoned);
         wait_until("the end of the request", || counts(&mut bridge)["failed"] == 1);
         let call = request(&at, "--lines --concurrency 9", &numbers(9, 0));
+        service.send_multipart(&late, 0).unwrap();
         for _ in 0..3 {
             let three = [(); 3].map(|()| service.recv_multipart(0).unwrap());
-            three.iter().chain([&late]).rev().for_each(|parts| service.send_multipart(parts, 0).unwrap());
+            three.iter().rev().for_each(|parts| service.send_multipart(parts, 0).unwrap());
         }
         assert_eq!(call.succeeds(), numbers(9, 0), "{kind}");
     }
@@ -121,11 +124,11 @@ fn a_bridge_serves_only_while_its_service_is_connected() {
 
 #[test]
 fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lose_nothing() {
-    let (mut back, pull, at) = to(zmq::PULL, "--queue 10 --drain 1m");
-    let (mut front, push) = from(zmq::PUSH, &at, "--queue 10 --drain 1m");
+    let (mut back, pull, at) = to(zmq::PULL, "--drain 1m");
+    let (mut front, push) = from(zmq::PUSH, &at, "--drain 1m");
     let (record, mut sent) = (|number: u32| number.to_be_bytes().repeat(4_096), 0);
     wait_until("all queues are full", || {
-        let is_full = [&mut front, &mut back].into_iter().all(|bridge| counts(bridge)["waiting"] == 10);
+        let is_full = [&mut front, &mut back].into_iter().all(|bridge| counts(bridge)["waiting"] != 0);
         let before = sent;
         while push.send(record(sent), zmq::DONTWAIT).is_ok() {
             sent += 1;
@@ -133,15 +136,20 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
         }
         is_full && sent == before
     });
+    // Its successor takes what the sender still has.
     front.signal(Signal::TERM);
+    let place = push.get_last_endpoint().unwrap().unwrap();
     let reader =
         thread::spawn(move || ((0..sent).all(|number| pull.recv_bytes(0).unwrap() == record(number)), pull));
     assert!(front.end().success());
+    let _next =
+        Node::start(&format!("bridge --from push --plain-bind {place} --channel orders --connect {at}"));
+    wait_until("all have passed", || counts(&mut back)["forwarded"] == sent);
     back.signal(Signal::TERM);
     assert!(back.end().success() && reader.join().unwrap().0);
     for bridge in [front, back] {
         let last = bridge.all("bridged").pop().unwrap();
-        assert_eq!([&last["forwarded"], &last["dropped"], &last["unconfirmed"]], [sent, 0, 0]);
+        assert_eq!([&last["dropped"], &last["unconfirmed"]], [0, 0]);
     }
 }
 
@@ -160,25 +168,77 @@ fn a_drain_answers_the_open_request_and_counts_the_messages_that_it_cannot_deliv
 
     let (mut bridge, push) = from(zmq::PUSH, &vacant(), "--drain 100ms");
     (0..7).for_each(|_| push.send("stranded", 0).unwrap());
-    wait_until("the messages", || counts(&mut bridge)["waiting"] == 7);
+    push.set_linger(-1).unwrap();
+    drop(push);
+    wait_until("the messages", || counts(&mut bridge)["waiting"] == 1);
     bridge.signal(Signal::TERM);
-    bridge.end();
+    assert_eq!(bridge.end().code(), Some(1));
     assert_eq!(bridge.all("bridged").pop().unwrap()["dropped"], 7);
 }
 
 #[test]
-fn a_caller_that_reads_nothing_loses_counted_replies_and_the_others_go_on() {
+fn a_caller_that_reads_nothing_is_slowed_alone_and_loses_nothing() {
     let (_server, at) = Node::server("--echo --quiet");
-    let (mut bridge, other) = from(zmq::DEALER, &at, "--queue 10 --timeout 1m");
+    let (mut bridge, other) = from(zmq::DEALER, &at, "--timeout 1m --concurrency 4");
     let deaf = plain(zmq::DEALER);
     deaf.set_rcvhwm(1).and_then(|()| deaf.connect(&other.get_last_endpoint().unwrap().unwrap())).unwrap();
     (0..400).for_each(|_| deaf.send(vec![7; 128 << 10], 0).unwrap());
-    wait_until("all replies", || counts(&mut bridge)["replied"] == 400);
+    wait_until("its replies wait", || {
+        let now = counts(&mut bridge);
+        now["waiting"] != 0 && now["replied"] == now["forwarded"]
+    });
     assert_eq!(ask(&other, "still here"), "still here");
-    let dropped = counts(&mut bridge)["dropped"].as_u64().unwrap();
-    assert!(dropped > 0);
-    (dropped..400).for_each(|_| assert_eq!(deaf.recv_bytes(0).unwrap().len(), 128 << 10));
-    assert_eq!(ask(&deaf, "back"), "back");
+    other.send_multipart(["part"; 256], 0).unwrap();
+    assert_eq!(other.recv_multipart(0).unwrap(), [b"wakeful-error: TooLarge"]);
+    assert!(counts(&mut bridge)["forwarded"].as_u64() < Some(400));
+    (0..400).for_each(|_| assert_eq!(deaf.recv_bytes(0).unwrap().len(), 128 << 10));
+}
+
+#[test]
+fn a_reply_for_the_last_run_of_a_bridge_reaches_no_caller_of_the_next() {
+    let (place, worker) = (vacant(), plain(zmq::REP));
+    worker.connect(&place).unwrap();
+    let start = || {
+        Node::listening(&format!("bridge --to rep --plain-bind {place} --channel orders --bind {}", vacant()))
+    };
+    let (first, at) = start();
+    let _unanswered = request(&at, "old", b"");
+    let old = worker.recv_bytes(0).unwrap();
+    drop(first);
+    let (mut second, at) = start();
+    let call = request(&at, "new", b"");
+    wait_until("the request", || counts(&mut second)["forwarded"] == 1);
+    worker.send(old, 0).unwrap();
+    worker.send(worker.recv_bytes(0).unwrap(), 0).unwrap();
+    // The reply outlives its connection.
+    worker.set_linger(-1).unwrap();
+    drop(worker);
+    assert_eq!(call.succeeds(), b"new\n");
+}
+
+#[test]
+fn a_busy_rep_socket_gets_only_a_few_requests_and_the_others_are_shed() {
+    let (mut bridge, _service, at) = to(zmq::REP, "--timeout 500ms");
+    let mut client = Node::client("trader", &at, "--request hi --every 10ms");
+    for outcome in ["DeadlineExceeded", "CapacityExceeded"] {
+        client.once("completed", |line| line["outcome"] == outcome);
+    }
+    wait_until("more failures", || counts(&mut bridge)["failed"].as_u64() > Some(30));
+    assert_eq!(counts(&mut bridge)["forwarded"], 4);
+}
+
+#[test]
+fn a_subscriber_gets_only_its_topics_and_what_a_slow_one_misses_is_counted() {
+    let (_publisher, at) = Node::publisher(&format!("--publish EUR={} --every 1ms", "x".repeat(100_000)));
+    let (place, [slow, other]) = (vacant(), [zmq::SUB, zmq::XSUB].map(plain));
+    let mut bridge =
+        Node::start(&format!("bridge --to sub --plain-bind {place} --channel ticks --connect {at}"));
+    other.connect(&place).and_then(|()| other.send("\x01EURO", 0)).unwrap();
+    slow.set_rcvhwm(1).and(slow.set_subscribe(b"E")).and_then(|()| slow.connect(&place)).unwrap();
+    bridge.next_if("bridged", |line| line["dropped"] != 0);
+    assert_eq!(other.recv_bytes(zmq::DONTWAIT), Err(zmq::Error::EAGAIN));
+    other.send("\x01EUR", 0).unwrap();
+    assert_eq!([slow, other].map(|socket| socket.recv_bytes(0).unwrap()), [b"EUR"; 2]);
 }
 
 #[test]

@@ -13,6 +13,9 @@ pub struct Counts {
     pub failed: u64,
     /// Records and replies that had no way on.
     pub dropped: u64,
+    /// The dropped messages that a stop has cut off, and whose senders cannot learn that.
+    #[serde(skip)]
+    pub cut_off: u64,
     /// Forwarded messages that a wakeful peer had not confirmed when its connection ended.
     pub unconfirmed: u64,
     /// Records and replies in the bridge's own queues now, and requests that await their replies.
@@ -25,7 +28,7 @@ impl Counts {
     }
 
     pub fn metrics(self) -> String {
-        let Self { forwarded, replied, failed, dropped, unconfirmed, waiting } = self;
+        let Self { forwarded, replied, failed, dropped, unconfirmed, waiting, .. } = self;
         let mut text = format!(
             "# HELP wakeful_bridge_waiting Records that wait in the bridge\n# TYPE wakeful_bridge_waiting gauge\n\
              wakeful_bridge_waiting {waiting}\n\

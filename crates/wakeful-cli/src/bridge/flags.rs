@@ -17,6 +17,9 @@ use crate::node::registry::RegistryFlags;
 use crate::node::roles::unique_rid;
 use crate::time;
 
+/// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up.
+const PUBLISHED_RECORDS_MAX: u32 = 10_000;
+
 #[derive(Args)]
 #[command(group = ArgGroup::new("direction").args(["from", "to"]).required(true))]
 #[command(group = ArgGroup::new("plain").args(["plain_bind", "plain_connect"]).required(true))]
@@ -75,12 +78,9 @@ pub struct Flags {
     /// With --to router: put an empty part in front, as a REQ socket does.
     #[arg(long)]
     pub delimiter: bool,
-    /// The most requests that a plain service has at once [default: 32].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    /// The most requests that one plain peer has open at once [default: 32; at a REP socket 4].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub concurrency: Option<u16>,
-    /// The most records in each queue, and the high-water mark of the plain socket [default: 1000; for fanout 10000].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    queue: Option<u32>,
     /// For fanout: carry only the topics that begin with this prefix. Repeat the flag for more [default: all].
     #[arg(long, value_name = "PREFIX", value_parser = topic)]
     subscribe: Vec<String>,
@@ -126,10 +126,6 @@ impl Flags {
 
     pub fn takes_requests(&self) -> bool {
         matches!(self.from, Some(Sender::Req | Sender::Dealer)) && !self.one_way
-    }
-
-    pub fn queue(&self) -> usize {
-        self.queue.unwrap_or(if self.is_fanout() { 10_000 } else { 1_000 }) as usize
     }
 
     pub fn prefixes(&self) -> Vec<String> {
@@ -178,7 +174,10 @@ impl Flags {
             ),
             (self.one_way && self.from != Some(Sender::Dealer), "--one-way needs --from dealer"),
             (self.delimiter && self.to != Some(Receiver::Router), "--delimiter needs --to router"),
-            (self.concurrency.is_some() && !makes_requests, "--concurrency needs --to rep or --to router"),
+            (
+                self.concurrency.is_some() && !makes_requests && !self.takes_requests(),
+                "only requests have a --concurrency",
+            ),
             (
                 self.timeout.is_some() && !makes_requests && !self.takes_requests(),
                 "only requests have a --timeout",
@@ -198,7 +197,7 @@ impl Flags {
 
     /// Returns the node on wakeful's side. It sends and answers nothing by itself.
     pub fn into_role(self) -> Result<Role, Box<dyn Error>> {
-        let (subscribe, is_fanout, queue) = (self.prefixes(), self.is_fanout(), Some(self.queue() as u32));
+        let (subscribe, is_fanout, queue) = (self.prefixes(), self.is_fanout(), Some(PUBLISHED_RECORDS_MAX));
         let Self {
             channel,
             connect,

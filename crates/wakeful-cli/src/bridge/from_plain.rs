@@ -1,204 +1,227 @@
-//! From plain REQ, DEALER, PUSH and PUB sockets to wakeful. While the engine takes nothing, the socket is not read.
+//! From plain REQ, DEALER, PUSH and PUB sockets to wakeful. A link is read only while the engine takes its records, and its
+//! peer takes its replies.
 
 use std::collections::HashMap;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
 use wakeful::{ChannelName, Completion, Event, MeshName, Outbox, RequestId, SendError, Target};
 
 use super::flags::Sender;
-use super::queue::Queue;
-use super::replies::Replies;
-use super::socket::{Awaited, Place, Plain, Record, slices};
-use super::{BURST, Counts, Direction, Drain, Flags, TIMEOUT};
+use super::link::{Link, Own, State};
+use super::socket::{AnyPlain, Plain};
+use super::{CONCURRENCY, Counts, Direction, Drain, Flags, LAST_RECORDS, TIMEOUT, wait, zmtp};
 use crate::call::is_temporary;
 use crate::lines::Lines;
 use crate::lines::words::capital;
+use crate::node::pace::Pace;
 use crate::output::say;
 
-/// ZeroMQ cannot tell a sender to stop. So a drain takes records until none has come for this long.
-const QUIET: Duration = Duration::from_millis(200);
-/// A ROUTER socket does not report room for one caller.
-const REPLY_RETRY: Duration = Duration::from_millis(5);
+/// How often the bridge asks what its servers have discarded.
+const COUNT_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct FromPlain {
-    /// `None` at the end of a drain.
-    socket: Option<Plain>,
-    sender: Option<Sender>,
+    socket: Plain<Caller>,
+    forwarder: Forwarder,
+    /// The link that goes first, because the engine may have room for only one.
+    cursor: usize,
+    counting: Pace,
+    /// What the present servers have discarded.
+    discarded: u64,
+}
+
+#[derive(Default)]
+struct Caller {
+    open_requests: u16,
+    /// Since when the engine refuses its next record.
+    refused_since: Option<Instant>,
+}
+
+impl State for Caller {}
+
+/// The encoded parts that lead a reply back.
+type Envelope = SmallVec<[u8; 24]>;
+
+struct Forwarder {
+    sender: Sender,
     channel: ChannelName,
     mesh: Option<MeshName>,
     /// `None` if the records are no requests.
     timeout: Option<Duration>,
     error_reply: Option<String>,
-    queue: Queue<Arrival>,
-    queue_max: usize,
-    /// The envelope of each request that awaits its reply.
-    pending: HashMap<RequestId, Record>,
-    replies: Replies,
-    last_arrival: Instant,
-    is_closing: bool,
+    concurrency: u16,
+    /// The link and the envelope of each request that awaits its reply.
+    pending: HashMap<RequestId, (usize, Envelope)>,
+    scratch: Vec<u8>,
+    is_draining: bool,
     has_hinted: bool,
     counts: Counts,
 }
 
-#[derive(Clone, Copy)]
-struct Arrival {
-    at: Instant,
-    /// How many of its parts lead a reply back, and are no payload.
-    envelope: usize,
-}
-
 impl FromPlain {
-    pub fn open(flags: &Flags, place: &Place) -> Result<Self, Box<dyn Error>> {
-        let kind = match flags.from {
-            Some(Sender::Push) => zmq::PULL,
-            Some(Sender::Pub) => zmq::SUB,
-            _ => zmq::ROUTER,
+    pub fn open(flags: &Flags, sender: Sender) -> Result<Self, Box<dyn Error>> {
+        let (socket_type, peer_types, prefixes): (_, &[_], _) = match sender {
+            Sender::Req | Sender::Dealer => ("ROUTER", &["REQ", "DEALER"], Vec::new()),
+            Sender::Push => ("PULL", &["PUSH"], Vec::new()),
+            Sender::Pub => ("SUB", &["PUB", "XPUB"], flags.prefixes()),
         };
-        let socket = place.open(kind, false)?;
-        if kind == zmq::SUB {
-            flags.prefixes().iter().try_for_each(|prefix| socket.subscribe(prefix))?;
-        }
         let error_reply = flags.error_reply.as_deref().unwrap_or("wakeful-error: {reason}");
-        Ok(Self {
-            socket: Some(socket),
-            sender: flags.from,
+        let forwarder = Forwarder {
+            sender,
             channel: flags.channel.clone(),
             mesh: flags.mesh.clone(),
             timeout: flags.takes_requests().then(|| flags.timeout.unwrap_or(TIMEOUT)),
             error_reply: (!flags.no_error_reply).then(|| error_reply.to_owned()),
-            queue: Queue::new(flags.queue()),
-            queue_max: flags.queue(),
+            concurrency: flags.concurrency.unwrap_or(CONCURRENCY),
             pending: HashMap::new(),
-            replies: Replies::default(),
-            last_arrival: Instant::now(),
-            is_closing: false,
+            scratch: Vec::new(),
+            is_draining: false,
             has_hinted: false,
             counts: Counts::default(),
+        };
+        let socket = Plain::open(flags, Own { socket_type, peer_types, prefixes }, 1)?;
+        Ok(Self {
+            socket,
+            forwarder,
+            cursor: 0,
+            counting: Pace::new(Instant::now(), COUNT_INTERVAL),
+            discarded: 0,
         })
     }
 
-    fn has_room(&self) -> bool {
-        !self.queue.is_full()
-            && self.queue.len() + self.pending.len() < self.queue_max
-            && !self.replies.is_full()
+    /// Serves all links once. In a drain each ends as soon as it loses nothing by that, or `at_once`.
+    fn round(&mut self, outbox: &mut Outbox<'_>, at_once: bool, now: Instant) {
+        self.socket.begin(now);
+        let (count, first) = (self.socket.links.len(), self.cursor);
+        for at in (first..first + count).map(|at| at % count) {
+            let (link, before) = (&mut self.socket.links[at], self.forwarder.counts.forwarded);
+            self.forwarder.serve(link, outbox, now);
+            if self.forwarder.counts.forwarded > before {
+                self.cursor = at + 1;
+            }
+            // A sender that is blocked has messages half written, and libzmq drops those when the connection ends.
+            if self.forwarder.is_draining && link.state.open_requests == 0 && (link.is_idle() || at_once) {
+                link.end_writing();
+            }
+        }
+        self.socket.finish(now, |_| {});
+    }
+}
+
+impl Forwarder {
+    fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
+        while link.has_message() {
+            let is_taken = match self.timeout {
+                None => self.send(&link.message().0, outbox),
+                Some(_) if link.state.open_requests >= self.concurrency || !link.has_room() => return,
+                Some(timeout) => self.request(link, timeout, outbox, now),
+            };
+            if !is_taken {
+                link.state.refused_since.get_or_insert(now);
+                return;
+            }
+            link.take();
+        }
+        link.state.refused_since = None;
     }
 
-    /// Reads one record. Returns false if the socket is empty.
-    fn read(&mut self, now: Instant) -> bool {
-        let Some(record) = self.socket.as_ref().and_then(Plain::receive) else { return false };
-        let envelope = match self.sender {
-            Some(Sender::Req) => record.iter().position(|part| part.is_empty()).map(|at| at + 1),
-            Some(Sender::Dealer) => Some(1),
-            _ => Some(0),
+    fn target(&self) -> Target<'_> {
+        self.mesh
+            .as_ref()
+            .map_or(Target::Channel(&self.channel), |mesh| Target::MeshChannel(mesh, &self.channel))
+    }
+
+    /// Returns false if the record has to wait.
+    fn send(&mut self, parts: &[&[u8]], outbox: &mut Outbox<'_>) -> bool {
+        let sent = match self.sender {
+            Sender::Pub => outbox.publish(&self.channel, parts[0], &parts[1..]),
+            _ => outbox.send(self.target(), parts),
         };
-        self.last_arrival = now;
-        match envelope.filter(|envelope| *envelope < record.len()) {
-            Some(envelope) if self.is_closing => self.fail(record, envelope, "ShuttingDown"),
-            Some(envelope) => self.queue.push(Arrival { at: now, envelope }, record),
-            None => {
-                self.counts.dropped += 1;
-                if !std::mem::replace(&mut self.has_hinted, true) {
-                    say!(
-                        "hint: a request without an empty part in front is dropped; its sender needs --from dealer"
-                    );
-                }
-            }
+        match sent {
+            Ok(()) => self.counts.forwarded += 1,
+            Err(error) if is_temporary(error) => return false,
+            Err(error) => self.drop_record(&error),
         }
         true
     }
 
-    /// Passes the queue to the engine, until that takes no more.
-    fn forward(&mut self, outbox: &mut Outbox<'_>, now: Instant) {
-        while let Some((Arrival { at, envelope }, record)) = self.queue.front() {
-            let (parts, left) = (
-                slices(&record[*envelope..]),
-                self.timeout.map(|time| (*at + time).saturating_duration_since(now)),
-            );
-            let target = self
-                .mesh
-                .as_ref()
-                .map_or(Target::Channel(&self.channel), |mesh| Target::MeshChannel(mesh, &self.channel));
-            let sent = match left {
-                Some(Duration::ZERO) => Err(SendError::WouldBlock),
-                Some(left) => outbox.request(target, &parts, left).map(Some),
-                None if self.sender == Some(Sender::Pub) => {
-                    outbox.publish(&self.channel, parts[0], &parts[1..]).map(|()| None)
-                }
-                None => outbox.send(target, &parts).map(|()| None),
-            };
-            if sent.is_err_and(is_temporary) && left != Some(Duration::ZERO) {
-                return;
+    /// Returns false if the request has to wait.
+    fn request(
+        &mut self,
+        link: &mut Link<Caller>,
+        timeout: Duration,
+        outbox: &mut Outbox<'_>,
+        now: Instant,
+    ) -> bool {
+        let (has_envelope, can_answer) = (self.sender == Sender::Req || link.is("REQ"), link.can_answer());
+        let (parts, caller) = link.message();
+        let split = if has_envelope {
+            parts.iter().position(|part| part.is_empty()).map(|at| at + 1)
+        } else {
+            Some(0)
+        };
+        let Some(split) = split.filter(|split| *split < parts.len()) else {
+            self.drop_record(&"it has no empty part in front, so its sender needs --from dealer");
+            return true;
+        };
+        let left = timeout.saturating_sub(now - caller.refused_since.unwrap_or(now));
+        let sent = match left {
+            _ if self.is_draining => Err("ShuttingDown"),
+            _ if left.is_zero() || !can_answer => Err("Unavailable"),
+            left => match outbox.request(self.target(), &parts[split..], left) {
+                Err(error) if is_temporary(error) => return false,
+                Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. }) => Err("TooLarge"),
+                sent => sent.map_err(|_| "Unavailable"),
+            },
+        };
+        self.scratch.clear();
+        for part in parts.into_iter().take(split) {
+            zmtp::put_frame_header(&mut self.scratch, part.len(), true);
+            self.scratch.extend_from_slice(part);
+        }
+        let envelope = Envelope::from_slice(&self.scratch);
+        match sent {
+            Ok(request) => {
+                self.counts.forwarded += 1;
+                link.state = Caller { open_requests: link.state.open_requests + 1, refused_since: None };
+                self.pending.insert(request, (link.id, envelope));
             }
-            drop(parts);
-            let Some((Arrival { envelope, .. }, mut record)) = self.queue.pop() else { return };
-            match sent {
-                Ok(request) => {
-                    self.counts.forwarded += 1;
-                    record.truncate(envelope);
-                    self.pending.extend(request.map(|request| (request, record)));
-                }
-                Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. }) => {
-                    self.fail(record, envelope, "TooLarge");
-                }
-                Err(_) => self.fail(record, envelope, "Unavailable"),
-            }
+            Err(reason) => self.fail(link, &envelope, reason),
+        }
+        true
+    }
+
+    fn drop_record(&mut self, why: &dyn std::fmt::Display) {
+        self.counts.dropped += 1;
+        if !std::mem::replace(&mut self.has_hinted, true) {
+            say!("hint: a record is dropped: {why}");
         }
     }
 
-    /// Ends a record that will get no reply from wakeful.
-    fn fail(&mut self, mut record: Record, envelope: usize, reason: &str) {
-        if self.timeout.is_none() {
-            return self.counts.dropped += 1;
-        }
+    fn fail(&mut self, link: &mut Link<Caller>, envelope: &[u8], reason: &str) {
         self.counts.failed += 1;
-        record.truncate(envelope);
-        if let Some((socket, text)) = self.socket.as_ref().zip(self.error_reply.as_ref()) {
-            self.replies.send(socket, &record, &[text.replace("{reason}", reason).as_bytes()]);
+        if let Some(text) = &self.error_reply {
+            self.scratch.clear();
+            for (number, piece) in text.split("{reason}").enumerate() {
+                self.scratch.extend(reason.bytes().filter(|_| number > 0).chain(piece.bytes()));
+            }
+            link.send(envelope, &[&self.scratch]);
         }
     }
 
-    fn complete(&mut self, envelope: Record, outcome: Completion<'_>) {
-        let reason = match (outcome, &self.socket) {
-            (Completion::Reply(parts), Some(socket)) => {
+    fn complete(&mut self, link: &mut Link<Caller>, envelope: &[u8], outcome: Completion<'_>) {
+        link.state.open_requests -= 1;
+        let reason = match outcome {
+            Completion::Reply(parts) => {
                 self.counts.replied += 1;
-                // ZeroMQ has no message without a part.
-                let parts = parts.slices();
-                return self.replies.send(socket, &envelope, if parts.is_empty() { &[&[]] } else { &parts });
+                return link.send(envelope, &parts.slices());
             }
-            (Completion::Declined(why), _) => why.to_string(),
-            (Completion::Unanswered(why), _) => capital(why.name()),
+            Completion::Declined(why) => why.to_string(),
+            Completion::Unanswered(why) => capital(why.name()),
             _ => "Unknown".to_owned(),
         };
-        self.fail(envelope, usize::MAX, &reason);
-    }
-
-    /// Takes a step of a drain. The socket closes at a moment when it is empty, because what it holds is lost.
-    fn wind_down(&mut self, drain: Drain, is_empty: bool, now: Instant) {
-        let has_waited = now >= self.last_arrival + QUIET
-            || drain.left() <= drain.time / 2
-            || self.sender == Some(Sender::Pub);
-        self.is_closing |= is_empty && has_waited;
-        if drain.is_ending() {
-            self.refuse_rest(now);
-        }
-        let owes_replies = self.timeout.is_some() && self.counts().waiting > 0;
-        if self.is_closing && !owes_replies && (is_empty || drain.is_ending()) {
-            // The last records of a SUB socket would be its filters.
-            self.socket
-                .take()
-                .filter(|_| self.timeout.is_some())
-                .inspect(|socket| socket.linger(Duration::MAX));
-        }
-    }
-
-    fn refuse_rest(&mut self, now: Instant) {
-        self.is_closing = true;
-        while let Some((Arrival { envelope, .. }, record)) = self.queue.pop() {
-            self.fail(record, envelope, "ShuttingDown");
-        }
-        // A sender that is still there would fill the socket again, with records that a successor could take.
-        (0..self.queue_max).take_while(|_| self.read(now)).for_each(drop);
+        self.fail(link, envelope, &reason);
     }
 }
 
@@ -206,14 +229,19 @@ impl Direction for FromPlain {
     fn on_event<'a>(&mut self, event: Event<'a>, _: &mut Outbox<'_>) -> Option<Event<'a>> {
         match event {
             Event::Completed { request, outcome } => {
-                let envelope = self.pending.remove(&request)?;
-                self.complete(envelope, outcome);
+                let (link, envelope) = self.forwarder.pending.remove(&request)?;
+                match self.socket.link(link) {
+                    Some(link) => self.forwarder.complete(link, &envelope, outcome),
+                    None => self.forwarder.counts.failed += 1,
+                }
             }
-            // A server's message names no plain caller.
-            Event::Message { .. } => self.counts.dropped += 1,
+            Event::Message { .. } => {
+                self.forwarder.drop_record(&"the message of a server names no plain caller");
+            }
             Event::Lost { peer, .. } => {
-                self.counts.unconfirmed +=
-                    peer.delivery().map_or(0, |delivery| delivery.pending + delivery.discarded);
+                let delivery = peer.delivery().unwrap_or_default();
+                self.forwarder.counts.unconfirmed += delivery.pending + delivery.discarded;
+                self.discarded = self.discarded.saturating_sub(delivery.discarded);
                 return Some(event);
             }
             _ => return Some(event),
@@ -222,49 +250,50 @@ impl Direction for FromPlain {
     }
 
     fn pump(&mut self, outbox: &mut Outbox<'_>, _: &mut Lines, drain: Option<Drain>) -> bool {
-        let (now, mut is_empty) = (Instant::now(), false);
-        if let Some(socket) = &self.socket {
-            self.replies.flush(socket, now);
+        let now = Instant::now();
+        if self.counting.is_due(now) {
+            self.discarded = outbox.delivery().discarded;
         }
-        for _ in 0..BURST {
-            if is_empty || !self.has_room() {
-                break;
-            }
-            is_empty = !self.read(now);
+        if drain.is_some() {
+            self.forwarder.is_draining = true;
+            self.socket.stop_opening();
         }
-        if let Some(drain) = drain {
-            self.wind_down(drain, is_empty, now);
+        self.round(outbox, drain.is_some_and(|drain| drain.left() <= drain.time / 2), now);
+        let is_ending = drain.is_some_and(Drain::is_ending);
+        if is_ending {
+            self.give_up(outbox);
         }
-        self.forward(outbox, now);
-        self.is_closing
-            && self.queue.len() == 0
-            && (self.socket.is_none() || drain.is_some_and(Drain::is_ending))
+        is_ending || self.socket.is_closed()
     }
 
-    fn awaits<'a>(&'a self, awaited: &mut Awaited<'a>) -> Duration {
-        awaited.extend(
-            self.socket.as_ref().filter(|_| self.has_room()).map(|socket| socket.awaited(zmq::POLLIN)),
-        );
-        let expiry = self
-            .queue
-            .front()
-            .zip(self.timeout)
-            .map(|((first, _), time)| time.saturating_sub(first.at.elapsed()));
-        if self.replies.len() > 0 { REPLY_RETRY } else { expiry.unwrap_or(Duration::MAX) }
-    }
-
-    fn give_up(&mut self, _: &mut Outbox<'_>) {
-        self.refuse_rest(Instant::now());
-        self.replies.give_up();
-        self.socket.take_if(|_| self.timeout.is_none());
+    fn give_up(&mut self, outbox: &mut Outbox<'_>) {
+        let begun = Instant::now();
+        self.forwarder.is_draining = true;
+        if self.forwarder.timeout.is_some() {
+            return self.round(outbox, true, begun);
+        }
+        // The senders close in answer, so the count is whole.
+        while !self.socket.is_closed() && begun.elapsed() < LAST_RECORDS {
+            let discarded = self.socket.wind_down();
+            self.forwarder.counts.dropped += discarded;
+            self.forwarder.counts.cut_off += if self.forwarder.sender == Sender::Pub { 0 } else { discarded };
+            wait(&self.socket, None, Duration::from_millis(5));
+        }
+        self.socket.links.clear();
     }
 
     fn counts(&self) -> Counts {
-        let waiting = self.queue.len() + self.pending.len() + self.replies.len();
-        Counts { dropped: self.counts.dropped + self.replies.dropped, waiting, ..self.counts }
+        let refused = self.socket.links.iter().filter(|link| link.state.refused_since.is_some()).count();
+        let counts = self.forwarder.counts;
+        Counts {
+            dropped: counts.dropped + self.socket.dropped,
+            unconfirmed: counts.unconfirmed + self.discarded,
+            waiting: refused + self.forwarder.pending.len() + self.socket.unsent(),
+            ..counts
+        }
     }
 
-    fn socket(&self) -> Option<&Plain> {
-        self.socket.as_ref()
+    fn socket(&mut self) -> &mut dyn AnyPlain {
+        &mut self.socket
     }
 }

@@ -1,33 +1,42 @@
 //! `bridge`: a node whose records come from plain ZeroMQ sockets, or go to them. One thread serves both sides.
 
+mod address;
 mod counts;
 mod flags;
 mod from_plain;
-mod queue;
-mod replies;
+mod link;
 mod service;
 mod socket;
-mod to_plain;
+mod to_service;
+mod to_subscribers;
+#[allow(
+    dead_code,
+    clippy::inline_always,
+    reason = "this is a link to a file of the library, which uses all of it"
+)]
+mod zmtp;
 
 use std::error::Error;
-use std::os::fd::AsRawFd;
-use std::thread;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use wakeful::{Engine, Event, Outbox};
 
 use crate::lines::Lines;
-use crate::signals;
 pub use counts::Counts;
 pub use flags::Flags;
+use flags::Receiver;
 use from_plain::FromPlain;
-use socket::{Awaited, Place, Plain};
-use to_plain::{ToService, ToSubscribers};
+use socket::AnyPlain;
+use to_service::ToService;
+use to_subscribers::ToSubscribers;
 
 /// The time-out of a request whose caller names none.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The most records that one socket brings between two turns.
-const BURST: usize = 256;
+/// The open requests of one plain peer, by default.
+const CONCURRENCY: u16 = 32;
+const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// The time that the last records get to leave after a stop, as in the engine.
 const LAST_RECORDS: Duration = Duration::from_millis(200);
 
@@ -39,16 +48,12 @@ trait Direction {
     /// Moves what can be moved now. Returns false while it may still make calls, which a draining engine would refuse.
     fn pump(&mut self, outbox: &mut Outbox<'_>, lines: &mut Lines, drain: Option<Drain>) -> bool;
 
-    /// Lists what could let it move more. Returns the longest wait for that.
-    fn awaits<'a>(&'a self, awaited: &mut Awaited<'a>) -> Duration;
-
     /// Ends and counts all that it still holds.
     fn give_up(&mut self, outbox: &mut Outbox<'_>);
 
     fn counts(&self) -> Counts;
 
-    /// Returns the socket whose last records must leave.
-    fn socket(&self) -> Option<&Plain>;
+    fn socket(&mut self) -> &mut dyn AnyPlain;
 }
 
 #[derive(Clone, Copy)]
@@ -70,7 +75,6 @@ impl Drain {
 
 pub struct Bridge {
     direction: Box<dyn Direction>,
-    place: Place,
     /// Where the plain socket listens, until that is printed.
     pub bound: Option<String>,
     /// Whether the node serves only once a plain service is connected.
@@ -83,22 +87,13 @@ pub struct Bridge {
 impl Bridge {
     pub fn open(flags: &Flags) -> Result<Self, Box<dyn Error>> {
         flags.check()?;
-        let place = Place::of(flags);
-        let (direction, awaits_peer): (Box<dyn Direction>, _) = match flags.to {
-            None => (Box::new(FromPlain::open(flags, &place)?), false),
-            Some(flags::Receiver::Sub) => (Box::new(ToSubscribers::open(&place)?), false),
-            Some(_) => (Box::new(ToService::open(flags, &place)?), true),
+        let (mut direction, awaits_peer): (Box<dyn Direction>, _) = match (flags.from, flags.to) {
+            (Some(sender), _) => (Box::new(FromPlain::open(flags, sender)?), false),
+            (_, None | Some(Receiver::Sub)) => (Box::new(ToSubscribers::open(flags)?), false),
+            (_, Some(kind)) => (Box::new(ToService::open(flags, kind)?), true),
         };
-        let bound = flags.plain_bind.as_ref().and_then(|_| direction.socket()?.endpoint());
-        Ok(Self {
-            direction,
-            place,
-            bound,
-            awaits_peer,
-            drain: None,
-            is_engine_draining: false,
-            troubles_told: 0,
-        })
+        let bound = direction.socket().endpoint();
+        Ok(Self { direction, bound, awaits_peer, drain: None, is_engine_draining: false, troubles_told: 0 })
     }
 
     pub fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
@@ -109,24 +104,13 @@ impl Bridge {
     }
 
     /// Moves records, and then waits for either side.
-    pub fn step(
-        &mut self,
-        engine: &mut Engine,
-        lines: &mut Lines,
-        sleep_max: Duration,
-    ) -> Result<(), Box<dyn Error>> {
+    pub fn step(&mut self, engine: &mut Engine, lines: &mut Lines, sleep_max: Duration) {
         let is_done = self.direction.pump(&mut engine.outbox(), lines, self.drain);
         if let Some(drain) = self.drain.filter(|_| is_done && !self.is_engine_draining) {
             self.is_engine_draining = engine.drain(Instant::now() + drain.left().max(LAST_RECORDS)).is_ok();
         }
-        let mut awaited = Awaited::new();
-        awaited.push(zmq::PollItem::from_fd(engine.as_raw_fd(), zmq::POLLIN));
         let due = engine.next_due().map_or(sleep_max, |due| due.at.saturating_duration_since(Instant::now()));
-        let sleep = self.direction.awaits(&mut awaited).min(sleep_max).min(due);
-        match zmq::poll(&mut awaited, sleep.as_micros().div_ceil(1_000).try_into()?) {
-            Ok(_) | Err(zmq::Error::EINTR) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        wait(self.direction.socket(), Some(engine.as_fd()), sleep_max.min(due));
     }
 
     pub fn drain(&mut self, time: Duration) {
@@ -147,20 +131,32 @@ impl Bridge {
             .filter(|it| std::mem::replace(&mut self.troubles_told, it.troubles()) != it.troubles())
     }
 
-    /// Waits until the kernel has the last records for the plain peers, or the drain's time is over.
-    pub fn close(self) -> Result<(), Box<dyn Error>> {
-        let (Self { direction, place, drain, .. }, begun) = (self, Instant::now());
-        direction.socket().inspect(|socket| socket.linger(Duration::MAX));
-        drop(direction);
-        // Only the end of the context shows that they have left, and nothing interrupts it.
-        let ending = thread::Builder::new().spawn(move || drop(place))?;
-        while !ending.is_finished() {
-            let has_time = signals::caught().is_none() && drain.is_some_and(|drain| !drain.left().is_zero());
-            if !has_time && begun.elapsed() >= LAST_RECORDS {
-                return Err("a plain peer has not taken its last records, so they are lost".into());
-            }
-            thread::sleep(Duration::from_millis(2));
+    /// Waits until each plain peer has read to the end and closed, or the drain's time is over.
+    pub fn close(mut self, must_stop: impl Fn() -> bool) -> Result<(), Box<dyn Error>> {
+        let (before, begun, socket) = (self.counts(), Instant::now(), self.direction.socket());
+        while !socket.is_closed()
+            && (begun.elapsed() < LAST_RECORDS
+                || self.drain.is_some_and(|it| !it.left().is_zero()) && !must_stop())
+        {
+            socket.wind_down();
+            wait(socket, None, Duration::from_millis(5));
         }
-        Ok(())
+        let is_closed = socket.is_closed();
+        match socket.unsent() as u64 + self.counts().dropped - before.dropped + before.cut_off {
+            0 if self.awaits_peer && !is_closed && before.forwarded > before.replied => {
+                Err("the plain service has not read to the end".into())
+            }
+            0 => Ok(()),
+            lost => Err(format!("the stop has cut off {lost} records").into()),
+        }
+    }
+}
+
+/// Waits until the socket has work, or the `other` descriptor is readable.
+fn wait(socket: &dyn AnyPlain, other: Option<BorrowedFd<'_>>, time: Duration) {
+    if let Some(own) = socket.awaited().filter(|_| !time.is_zero()) {
+        let mut both = [own, other.unwrap_or(own)].map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN));
+        // A signal ends the wait, too.
+        let _ = poll(&mut both, Some(&Timespec::try_from(time).unwrap_or_default()));
     }
 }

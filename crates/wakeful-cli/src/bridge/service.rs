@@ -1,138 +1,187 @@
-//! The connections to a plain REP, ROUTER or PULL socket, and the requests that it has.
+//! The links to plain REP, ROUTER or PULL sockets, and the requests that each has.
 //!
 //! A reply must find its request although the payload stays as it is. A REP socket returns all parts up to the first empty one,
-//! so a number travels there. A ROUTER returns only to the same connection, so each open request has a connection of its own.
+//! so a number travels there. A ROUTER returns only to the same connection, so each open request has a link of its own.
 
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Instant;
 
-use super::Flags;
 use super::flags::Receiver;
-use super::socket::{Awaited, Place, Plain, Record, slices};
+use super::link::{Link, Own, State};
+use super::socket::Plain;
+use super::{CONCURRENCY, Flags, TIMEOUT, zmtp};
 
-const CONCURRENCY: u16 = 32;
+/// A REP socket handles one request at a time. A few more keep it busy, and many would only grow old there.
+const REP_CONCURRENCY: u16 = 4;
 
 pub struct Service<T> {
-    /// It carries the messages, and the requests to a REP socket.
-    pub socket: Plain,
-    place: Place,
-    is_router: bool,
+    pub socket: Plain<Worker<T>>,
+    kind: Receiver,
     has_delimiter: bool,
-    slots: Vec<Slot<T>>,
+    concurrency: Option<u16>,
+    /// How many links each endpoint has. Only the first takes messages, which keeps their order.
+    links_each: usize,
+    cursor: usize,
     last_number: u64,
+    envelope: Vec<u8>,
 }
 
-/// The place of one open request.
-struct Slot<T> {
-    call: Option<T>,
-    number: u64,
-    own: Option<Plain>,
+pub struct Worker<T> {
+    slots: Vec<Slot<T>>,
+    /// When it last got a request, or gave a reply.
+    active_at: Instant,
 }
+
+/// What a worker has not answered yet. It stays when its caller has given up, because the worker is still busy with it.
+struct Slot<T> {
+    number: u64,
+    call: Option<T>,
+    is_message: bool,
+}
+
+impl<T> Default for Worker<T> {
+    fn default() -> Self {
+        Self { slots: Vec::new(), active_at: Instant::now() }
+    }
+}
+
+impl<T> State for Worker<T> {}
 
 impl<T> Service<T> {
-    pub fn open(flags: &Flags, place: &Place) -> Result<Self, Box<dyn Error>> {
-        let (is_pull, is_router) = (flags.to == Some(Receiver::Pull), flags.to == Some(Receiver::Router));
-        let mut slots = Vec::new();
-        for _ in 0..if is_pull { 0 } else { flags.concurrency.unwrap_or(CONCURRENCY) } {
-            slots.push(Slot {
-                call: None,
-                number: 0,
-                own: is_router.then(|| place.open(zmq::DEALER, false)).transpose()?,
-            });
-        }
+    pub fn open(flags: &Flags, kind: Receiver) -> Result<Self, Box<dyn Error>> {
+        let (socket_type, peer_types, links_each): (_, &[_], _) = match kind {
+            Receiver::Pull => ("PUSH", &["PULL"], 1),
+            Receiver::Router => {
+                ("DEALER", &["ROUTER"], 1 + usize::from(flags.concurrency.unwrap_or(CONCURRENCY)))
+            }
+            _ => ("DEALER", &["REP", "ROUTER", "DEALER"], 1),
+        };
         Ok(Self {
-            socket: place.open(if is_pull { zmq::PUSH } else { zmq::DEALER }, true)?,
-            place: place.clone(),
-            is_router,
-            has_delimiter: flags.delimiter || flags.to == Some(Receiver::Rep),
-            slots,
-            last_number: 0,
+            socket: Plain::open(flags, Own { socket_type, peer_types, prefixes: Vec::new() }, links_each)?,
+            kind,
+            has_delimiter: flags.delimiter || kind == Receiver::Rep,
+            concurrency: flags.concurrency,
+            links_each,
+            cursor: 0,
+            // A worker that dials can bring a reply that was meant for the bridge's last run.
+            last_number: RandomState::new().hash_one(()) >> 1,
+            envelope: Vec::new(),
         })
     }
 
     pub fn answers(&self) -> bool {
-        !self.slots.is_empty()
+        self.kind != Receiver::Pull
+    }
+
+    pub fn is_connected(&self) -> bool {
+        self.socket.links.iter().any(Link::is_open)
     }
 
     pub fn open_requests(&self) -> usize {
-        self.slots.iter().filter(|slot| slot.call.is_some()).count()
+        self.socket.links.iter().flat_map(|link| &link.state.slots).filter(|slot| slot.call.is_some()).count()
     }
 
-    fn delimiter(&self) -> impl Iterator<Item = &[u8]> {
-        self.has_delimiter.then_some(&[][..]).into_iter()
+    /// Returns a link with room and with the fewest open requests. Equal ones take turns.
+    pub fn pick(&self, is_message: bool) -> Option<usize> {
+        let (links, mut best) = (&self.socket.links, None);
+        for at in (self.cursor..self.cursor + links.len()).map(|at| at % links.len()) {
+            let (link, open) = (&links[at], links[at].state.slots.len());
+            let open_max = match self.kind {
+                Receiver::Router => {
+                    u16::from(is_message == link.dial.is_some_and(|dial| dial % self.links_each == 0))
+                }
+                _ => self.concurrency.unwrap_or(if link.is("REP") { REP_CONCURRENCY } else { CONCURRENCY }),
+            };
+            if open < best.map_or(usize::MAX, |(_, fewest)| fewest).min(open_max.into())
+                && link.is_open()
+                && link.has_room()
+            {
+                best = Some((at, open));
+                if open == 0 {
+                    break;
+                }
+            }
+        }
+        best.map(|(at, _)| at)
     }
 
-    /// Returns whether the socket has taken the message.
-    pub fn send(&self, parts: &[&[u8]]) -> bool {
-        self.socket.send(self.delimiter().chain(parts.iter().copied())).is_ok()
-    }
-
-    /// Sends a request. Returns the place for its call, unless it has to wait. Counts the `stray` replies that it finds.
-    pub fn request(&mut self, parts: &[&[u8]], stray: &mut u64) -> Option<&mut Option<T>> {
-        self.last_number += 1;
-        let (number, body) =
-            (self.last_number.to_be_bytes(), || self.delimiter().chain(parts.iter().copied()));
-        let mut free = self.slots.iter().enumerate().filter(|(_, slot)| slot.call.is_none());
-        let (at, _) = if self.is_router {
-            free.find(|(_, slot)| {
-                slot.own.as_ref().is_some_and(|own| {
-                    let is_clean = own.receive().inspect(|_| *stray += 1).is_none();
-                    is_clean && own.send(body()).is_ok()
-                })
-            })?
-        } else {
-            free.next().filter(|_| self.socket.send([&number[..]].into_iter().chain(body())).is_ok())?
-        };
-        self.slots[at].number = self.last_number;
-        Some(&mut self.slots[at].call)
+    /// Sends a request, or without a call a message, on the link that was just picked.
+    pub fn send(&mut self, at: usize, call: Option<T>, parts: &[&[u8]]) {
+        // With one endpoint, the next message to a ROUTER will take the same link.
+        let stays =
+            call.is_none() && self.kind == Receiver::Router && self.socket.links.len() <= self.links_each;
+        let (link, is_rep) = (&mut self.socket.links[at], self.kind == Receiver::Rep);
+        (self.cursor, self.last_number) = (at + usize::from(!stays), self.last_number + 1);
+        self.envelope.clear();
+        if is_rep {
+            zmtp::put_frame_header(&mut self.envelope, size_of::<u64>(), true);
+            self.envelope.extend(self.last_number.to_be_bytes());
+        }
+        if self.has_delimiter {
+            zmtp::put_frame_header(&mut self.envelope, 0, true);
+        }
+        link.send(&self.envelope, parts);
+        // A REP socket must answer a message, too.
+        if call.is_some() || is_rep {
+            link.state.slots.push(Slot { number: self.last_number, is_message: call.is_none(), call });
+            link.state.active_at = Instant::now();
+        }
     }
 
     /// Passes on each reply that has arrived, with its call if that is still open.
-    pub fn receive(&mut self, mut take: impl FnMut(Option<T>, &[&[u8]])) {
-        for _ in 0..if self.answers() { super::BURST } else { 0 } {
-            let Some(reply) = self.socket.receive() else { break };
-            match &slices(&reply)[..] {
-                // A REP socket must answer a message, too.
-                [[], ..] if !self.is_router => {}
-                [number, [], parts @ ..] if !self.is_router => {
-                    let slot = self.slots.iter_mut().find(|slot| slot.number.to_be_bytes() == **number);
-                    take(slot.and_then(|slot| slot.call.take()), parts);
+    pub fn receive(&mut self, now: Instant, mut take: impl FnMut(Option<T>, &[&[u8]])) {
+        for link in &mut self.socket.links {
+            while link.has_message() {
+                let (reply, Worker { slots, active_at }) = link.message();
+                let (at, parts) = match (self.kind, &reply[..]) {
+                    (Receiver::Rep, [number, [], parts @ ..]) => {
+                        (slots.iter().position(|it| it.number.to_be_bytes() == **number), parts)
+                    }
+                    (Receiver::Router, [[], parts @ ..]) if self.has_delimiter => {
+                        (slots.first().map(|_| 0), parts)
+                    }
+                    (Receiver::Router, parts) => (slots.first().map(|_| 0), parts),
+                    (_, parts) => (None, parts),
+                };
+                match at.map(|at| slots.remove(at)) {
+                    Some(Slot { is_message: true, .. }) => {}
+                    slot => take(slot.and_then(|slot| slot.call), parts),
                 }
-                parts => take(None, parts),
+                // A proxy may have lost the requests that this one has overtaken, if nobody waits for them any more.
+                let mut earlier = 0..at.unwrap_or(0);
+                slots.retain(|slot| earlier.next().is_none() || slot.call.is_some() || slot.is_message);
+                *active_at = now;
+                drop(reply);
+                link.take();
             }
         }
-        for slot in self.slots.iter_mut().filter(|slot| slot.call.is_some()) {
-            if let Some(reply) = slot.own.as_ref().and_then(Plain::receive) {
-                take(slot.call.take(), &slices(without_delimiter(&reply, self.has_delimiter)));
+    }
+
+    /// Passes each open call to `check`, which returns those that go on.
+    pub fn review(&mut self, now: Instant, mut check: impl FnMut(T) -> Option<T>) {
+        for link in &mut self.socket.links {
+            let (is_rep, Worker { slots, active_at }) = (link.is("REP"), &mut link.state);
+            for slot in &mut *slots {
+                slot.call = slot.call.take().and_then(&mut check);
+            }
+            // Only a REP socket is sure to answer in the end. At a ROUTER, a late reply would answer the link's next request.
+            if !is_rep
+                && !slots.is_empty()
+                && slots.iter().all(|slot| slot.call.is_none())
+                && now >= *active_at + TIMEOUT
+            {
+                slots.clear();
+                if self.kind == Receiver::Router {
+                    link.end();
+                }
             }
         }
     }
 
-    /// Takes out a call that is over. Its connection is replaced, because a late reply there would answer the next request.
-    pub fn abandon(&mut self, is_over: impl Fn(&T) -> bool) -> Option<T> {
-        let slot = self.slots.iter_mut().find(|slot| slot.call.as_ref().is_some_and(&is_over))?;
-        slot.own = None;
-        slot.call.take()
+    /// Ends a round. Passes on the calls that are `lost` with their link.
+    pub fn finish(&mut self, now: Instant, mut lost: impl FnMut(T)) {
+        self.socket
+            .finish(now, |worker| worker.slots.drain(..).filter_map(|slot| slot.call).for_each(&mut lost));
     }
-
-    /// Opens the connections that are missing. One that the system refuses is tried again at the next call.
-    pub fn reconnect(&mut self) {
-        for slot in self.slots.iter_mut().filter(|slot| self.is_router && slot.own.is_none()) {
-            slot.own = self.place.open(zmq::DEALER, false).ok();
-        }
-    }
-
-    /// Lists the sockets that can bring a reply, or room for the message or the request that waits.
-    pub fn awaits<'a>(&'a self, has_message: bool, has_request: bool, awaited: &mut Awaited<'a>) {
-        let wants_room =
-            has_message || has_request && !self.is_router && self.open_requests() < self.slots.len();
-        awaited.push(self.socket.awaited(if wants_room { zmq::POLLIN | zmq::POLLOUT } else { zmq::POLLIN }));
-        for slot in self.slots.iter().filter(|slot| slot.call.is_some() || has_request) {
-            let events = if slot.call.is_some() { zmq::POLLIN } else { zmq::POLLOUT };
-            awaited.extend(slot.own.as_ref().map(|own| own.awaited(events)));
-        }
-    }
-}
-
-fn without_delimiter(reply: &Record, has_delimiter: bool) -> &[zmq::Message] {
-    &reply[usize::from(has_delimiter && reply[0].is_empty())..]
 }

@@ -1,183 +1,229 @@
-//! The bridge's plain ZeroMQ sockets. No call blocks. This module must not know the engine.
+//! The bridge's plain socket: all its links, and how they are accepted or dialled. No call blocks.
+//!
+//! libzmq would hide the connections. The bridge needs them to slow one peer alone, to bound memory in bytes, to count what an
+//! end cuts off, and to close without destroying what is on its way.
 
 use std::error::Error;
-use std::os::unix::fs::FileTypeExt;
-use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-use smallvec::SmallVec;
-use zmq::{DONTWAIT, Message, PollEvents, PollItem, SNDMORE, SocketEvent, SocketType};
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
+use socket2::{Socket, TcpKeepalive};
 
 use super::Flags;
+use super::address::{Listener, Remote};
+use super::link::{Link, Own, State};
+use crate::node::pace::Pace;
+use crate::output::say;
 
-pub type Record = SmallVec<[Message; 4]>;
-pub type Awaited<'a> = SmallVec<[PollItem<'a>; 64]>;
+const LISTENER: Token = Token(0);
+const ACCEPTS_PER_ROUND: usize = 64;
+/// libzmq's default.
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn slices(parts: &[Message]) -> SmallVec<[&[u8]; 8]> {
-    parts.iter().map(|part| &**part).collect()
+pub struct Plain<T> {
+    /// In the order of their ids.
+    pub links: Vec<Link<T>>,
+    /// Messages that the end of their link has cut off.
+    pub dropped: u64,
+    own: Rc<Own>,
+    poll: Poll,
+    events: Events,
+    listener: Option<Listener>,
+    has_arrivals: bool,
+    dials: Vec<Dial>,
+    last_id: usize,
+    is_busy: bool,
+    tidying: Pace,
+    hints: Vec<&'static str>,
 }
 
-/// Returns about how much memory a record takes.
-pub fn cost(record: &Record) -> usize {
-    size_of::<Record>() + record.iter().map(|part| size_of::<Message>() + part.len()).sum::<usize>()
+struct Dial {
+    remote: Remote,
+    attempts: usize,
+    /// `None` while it has a link.
+    due: Option<Instant>,
 }
 
-fn retry<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<T> {
-    loop {
-        match call() {
-            Err(zmq::Error::EINTR) => {}
-            outcome => return outcome,
+/// What the bridge needs of the socket of any direction.
+pub trait AnyPlain {
+    fn endpoint(&self) -> Option<String>;
+
+    /// Returns what becomes readable when the socket has work, or `None` if it has work now.
+    fn awaited(&self) -> Option<BorrowedFd<'_>>;
+
+    /// Takes a step of the close: ends all output, and discards all input. Returns how many messages that were.
+    fn wind_down(&mut self) -> u64;
+
+    fn is_closed(&self) -> bool;
+
+    fn unsent(&self) -> usize;
+}
+
+impl<T: State> Plain<T> {
+    /// Listens, or dials each endpoint so many `times`.
+    pub fn open(flags: &Flags, own: Own, times: usize) -> Result<Self, Box<dyn Error>> {
+        let (poll, now, mut dials) = (Poll::new()?, Instant::now(), Vec::new());
+        let listener = flags
+            .plain_bind
+            .as_ref()
+            .map(|at| Listener::at(at).map_err(|error| format!("{at}: {error}")))
+            .transpose()?;
+        if let Some(listener) = &listener {
+            poll.registry().register(
+                &mut SourceFd(&listener.socket.as_raw_fd()),
+                LISTENER,
+                Interest::READABLE,
+            )?;
         }
-    }
-}
-
-/// Where the plain peers are.
-#[derive(Clone)]
-pub struct Place {
-    context: zmq::Context,
-    bind: Option<String>,
-    connect: Vec<String>,
-    queue: i32,
-}
-
-pub struct Plain {
-    socket: zmq::Socket,
-    monitor: Option<zmq::Socket>,
-    connections: usize,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-pub enum Refusal {
-    /// No peer has room now.
-    Full,
-    /// The peer that the record names is gone.
-    Gone,
-}
-
-impl Place {
-    pub fn of(flags: &Flags) -> Self {
-        let (bind, connect) =
-            (flags.plain_bind.as_ref().map(|at| at.as_str().to_owned()), flags.plain_connect.clone());
-        Self {
-            context: zmq::Context::new(),
-            bind,
-            connect,
-            queue: i32::try_from(flags.queue()).unwrap_or(i32::MAX),
+        for name in &flags.plain_connect {
+            let remote = Remote::of(name.clone())?;
+            dials.extend((0..times).map(|_| Dial { remote: remote.clone(), attempts: 0, due: Some(now) }));
         }
+        Ok(Self {
+            links: Vec::new(),
+            dropped: 0,
+            own: Rc::new(own),
+            poll,
+            events: Events::with_capacity(1_024),
+            listener,
+            has_arrivals: false,
+            dials,
+            last_id: LISTENER.0,
+            is_busy: false,
+            tidying: Pace::new(now, TIDY_INTERVAL),
+            hints: Vec::new(),
+        })
     }
 
-    /// Opens a socket. Only one of them may be monitored.
-    pub fn open(&self, kind: SocketType, is_monitored: bool) -> Result<Plain, Box<dyn Error>> {
-        let mut plain = Plain { socket: self.context.socket(kind)?, monitor: None, connections: 0 };
-        let socket = &plain.socket;
-        socket.set_linger(0)?;
-        socket.set_sndhwm(self.queue)?;
-        socket.set_rcvhwm(self.queue)?;
-        socket.set_backlog(4_096)?;
-        // Without these, libzmq would drop a reply in silence, and queue records for a peer that is not there.
-        match kind {
-            zmq::ROUTER => {
-                socket.set_router_mandatory(true).and_then(|()| socket.set_router_handover(true))?;
-            }
-            zmq::DEALER | zmq::PUSH => socket.set_immediate(true)?,
-            _ => {}
-        }
-        if is_monitored {
-            let events = SocketEvent::CONNECTED as i32
-                | SocketEvent::ACCEPTED as i32
-                | SocketEvent::DISCONNECTED as i32;
-            retry(|| socket.monitor("inproc://monitor", events))?;
-            // A full monitor would block libzmq's thread.
-            let monitor = plain.monitor.insert(self.context.socket(zmq::PAIR)?);
-            monitor.set_rcvhwm(0)?;
-            retry(|| monitor.connect("inproc://monitor"))?;
-        }
-        for at in self.bind.iter().chain(&self.connect) {
-            socket.set_ipv6(at.starts_with("tcp://["))?;
-            let opened = match self.bind {
-                Some(_) if is_taken(at) => Err(zmq::Error::EADDRINUSE),
-                Some(_) => retry(|| socket.bind(at)),
-                None => retry(|| socket.connect(at)),
-            };
-            opened.map_err(|error| format!("{at}: {error}"))?;
-        }
-        Ok(plain)
-    }
-}
-
-/// libzmq deletes any file at a path before it binds. Only a dead socket may go.
-fn is_taken(endpoint: &str) -> bool {
-    endpoint.strip_prefix("ipc://").is_some_and(|path| {
-        std::fs::symlink_metadata(path)
-            .is_ok_and(|it| !it.file_type().is_socket() || UnixStream::connect(path).is_ok())
-    })
-}
-
-impl Plain {
-    pub fn endpoint(&self) -> Option<String> {
-        self.socket.get_last_endpoint().ok()?.ok()
+    pub fn link(&mut self, id: usize) -> Option<&mut Link<T>> {
+        find(&mut self.links, id)
     }
 
-    pub fn subscribe(&self, prefix: &str) -> zmq::Result<()> {
-        self.socket.set_subscribe(prefix.as_bytes())
-    }
-
-    pub fn receive(&self) -> Option<Record> {
-        receive(&self.socket)
-    }
-
-    /// Sends all parts or none. libzmq refuses a later part only if its peer has gone meanwhile.
-    pub fn send<'a>(&self, parts: impl IntoIterator<Item = &'a [u8]>) -> Result<(), Refusal> {
-        let (mut parts, mut outcome, mut is_first) = (parts.into_iter().peekable(), Ok(()), true);
-        while let Some(part) = parts.next() {
-            let flags = if parts.peek().is_some() { DONTWAIT | SNDMORE } else { DONTWAIT };
-            match retry(|| self.socket.send(part, flags)) {
-                Ok(()) => is_first = false,
-                Err(zmq::Error::EAGAIN) if is_first => return Err(Refusal::Full),
-                Err(_) if is_first => return Err(Refusal::Gone),
-                // It then discards parts up to a last one, which must not be that of the next record.
-                Err(_) => outcome = Err(Refusal::Full),
+    /// Begins a round: polls, accepts and dials.
+    pub fn begin(&mut self, now: Instant) {
+        // After an interrupted poll, the descriptor is still readable.
+        let _ = self.poll.poll(&mut self.events, Some(Duration::ZERO));
+        for event in &self.events {
+            self.has_arrivals |= event.token() == LISTENER;
+            if let Some(link) = find(&mut self.links, event.token().0) {
+                link.note(event);
             }
         }
-        outcome
-    }
-
-    pub fn has_room(&self) -> bool {
-        retry(|| self.socket.get_events()).is_ok_and(|events| events.contains(zmq::POLLOUT))
-    }
-
-    /// Returns whether a monitored socket has a connection, with or without room.
-    pub fn is_connected(&mut self) -> bool {
-        while let Some(event) = self.monitor.as_ref().and_then(receive) {
-            let has_ended = event[0].starts_with(&(SocketEvent::DISCONNECTED as u16).to_ne_bytes());
-            self.connections = self.connections.saturating_add_signed(if has_ended { -1 } else { 1 });
+        for _ in 0..ACCEPTS_PER_ROUND {
+            let Some(listener) = self.listener.as_ref().filter(|_| self.has_arrivals) else { break };
+            match listener.socket.accept().and_then(|(socket, _)| self.add(socket, None)) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.has_arrivals = false,
+                Err(_) => {
+                    self.hint("a plain peer cannot be accepted; the limit of open files may be too low");
+                    break;
+                }
+            }
         }
-        self.connections > 0
+        for number in 0..self.dials.len() {
+            let dial = &mut self.dials[number];
+            if dial.due.is_some_and(|due| due <= now) {
+                dial.attempts += 1;
+                let added =
+                    dial.remote.dial(dial.attempts - 1).and_then(|socket| self.add(socket, Some(number)));
+                self.dials[number].due = added.is_err().then(|| now + REDIAL_PAUSE);
+            }
+        }
+        if self.tidying.is_due(now) {
+            self.links.iter_mut().for_each(|link| link.tidy(now));
+        }
     }
 
-    pub fn awaited(&self, events: PollEvents) -> PollItem<'_> {
-        self.socket.as_poll_item(events)
+    fn add(&mut self, socket: Socket, dial: Option<usize>) -> io::Result<()> {
+        socket.set_nonblocking(true)?;
+        // A Unix socket has neither option. Keep-alive frees the link of a peer whose machine has vanished.
+        let keep_alive =
+            TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5));
+        let _ = socket.set_tcp_nodelay(true).and_then(|()| socket.set_tcp_keepalive(&keep_alive));
+        self.last_id += 1;
+        self.poll.registry().register(
+            &mut SourceFd(&socket.as_raw_fd()),
+            Token(self.last_id),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
+        self.links.push(Link::new(self.last_id, dial, socket, Rc::clone(&self.own)));
+        Ok(())
     }
 
-    /// Gives the queued records so long to leave once the socket is dropped.
-    pub fn linger(&self, time: Duration) {
-        let _ = self.socket.set_linger(time.as_millis().try_into().unwrap_or(i32::MAX));
+    /// Ends a round: writes, and frees the links that have `ended`.
+    pub fn finish(&mut self, now: Instant, mut ended: impl FnMut(&mut T)) {
+        let mut fault = None;
+        self.is_busy = false;
+        self.links.retain_mut(|link| {
+            self.is_busy |= link.flush();
+            self.dropped += std::mem::take(&mut link.dropped);
+            if link.has_ended() {
+                fault = fault.or(link.fault);
+                ended(&mut link.state);
+                if let Some(dial) = link.dial.and_then(|number| self.dials.get_mut(number)) {
+                    dial.due = Some(now + REDIAL_PAUSE);
+                }
+            }
+            !link.has_ended()
+        });
+        if let Some(words) = fault {
+            self.hint(words);
+        }
+    }
+
+    /// Says each thing once, because a peer can repeat it.
+    pub fn hint(&mut self, words: &'static str) {
+        if !self.hints.contains(&words) {
+            self.hints.push(words);
+            say!("hint: {words}");
+        }
+    }
+
+    /// Makes no more links, and frees the address for a successor.
+    pub fn stop_opening(&mut self) {
+        self.listener = None;
+        self.dials.clear();
     }
 }
 
-impl Drop for Plain {
-    /// An event for a monitor whose reader is gone would block libzmq's thread. A monitor of no events replaces it.
-    fn drop(&mut self) {
-        if self.monitor.is_some() {
-            let _ = retry(|| self.socket.monitor("inproc://unmonitored", 0));
-        }
-    }
+fn find<T>(links: &mut [Link<T>], id: usize) -> Option<&mut Link<T>> {
+    links.binary_search_by_key(&id, |link| link.id).ok().map(|at| &mut links[at])
 }
 
-fn receive(socket: &zmq::Socket) -> Option<Record> {
-    let mut record = Record::new();
-    while record.last().is_none_or(Message::get_more) {
-        record.push(retry(|| socket.recv_msg(DONTWAIT)).ok()?);
+impl<T: State> AnyPlain for Plain<T> {
+    fn endpoint(&self) -> Option<String> {
+        self.listener.as_ref().map(|listener| listener.endpoint.clone())
     }
-    Some(record)
+
+    fn awaited(&self) -> Option<BorrowedFd<'_>> {
+        (!self.is_busy).then(|| self.poll.registry().as_fd())
+    }
+
+    fn wind_down(&mut self) -> u64 {
+        let (now, mut discarded) = (Instant::now(), 0);
+        self.stop_opening();
+        self.begin(now);
+        for link in &mut self.links {
+            link.end_writing();
+            while link.has_message() {
+                link.take();
+                discarded += 1;
+            }
+        }
+        self.finish(now, |_| {});
+        discarded
+    }
+
+    fn is_closed(&self) -> bool {
+        self.links.is_empty()
+    }
+
+    fn unsent(&self) -> usize {
+        self.links.iter().map(Link::unsent).sum()
+    }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use wakeful::{
-    ChannelName, Client, Codec, Completion, DeclineReason, Endpoint, Engine, Event, Failure, MeshName,
-    MeshNode, NoRoute, NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid, RouteState,
-    SecurityId, SendError, SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber, Target,
-    TlsFailure, host_fn,
+    ChannelName, Client, Codec, Completion, DeclineReason, Endpoint, Engine, Event, Failure, LastFailure,
+    MeshName, MeshNode, NoRoute, NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid,
+    RouteState, SecurityId, SendError, SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber,
+    Target, TlsFailure, host_fn,
 };
 use wakeful_dns::Follower;
 
@@ -27,7 +27,7 @@ const TROUBLES_MAX: usize = 8;
 /// The time from the beginning of a session to its first ping, whose answer shows that the listener is there.
 const SESSION_PING: Duration = Duration::from_millis(100);
 const SILENT: &str = "no answer in time; the host there may hang, or a firewall may drop the packets";
-const PLAIN: &str = "a plain ZeroMQ socket needs `wakeful bridge`, see docs/zeromq.md";
+const PLAIN: &str = "if it is a plain ZeroMQ socket, see docs/zeromq.md";
 
 #[derive(Clone, Copy)]
 pub enum Remote<'a> {
@@ -174,7 +174,11 @@ impl<'a> Caller<'a> {
         for intent in self.engine.snapshot().intents {
             let trouble =
                 troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| SILENT.to_owned());
-            if intent.is_connected && intent.state == RouteState::Connecting {
+            let is_foreign = matches!(
+                intent.last_failure,
+                Some(LastFailure::Failed(Failure::NotZeroMq | Failure::Protocol))
+            );
+            if intent.state == RouteState::Connecting && (intent.is_connected || is_foreign) {
                 *trouble = format!("{trouble} ({PLAIN})");
             }
         }
@@ -317,7 +321,6 @@ fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
-        Failure::Protocol => PLAIN,
         Failure::NotZeroMq => {
             "it is another kind of node, or the ends differ in --keys, --secret-file or TLS"
         }

@@ -150,7 +150,11 @@ pub fn run(flags: &Flags) -> Outcome {
                 records.at_line(records.taken() - later, &(why.explain(&caller) + &more))
             })?;
             // The peer would give up a caller that stands still for a slow reader.
-            match output::print_while(&reply, || drop(caller.turn(|event| open.on_event(event)))) {
+            let printed = output::print_while(&reply, || {
+                drop(caller.turn(|event| open.on_event(event)));
+                open.repeat(&mut caller, &records);
+            });
+            match printed {
                 Err(Failed::Closed) if later > 0 || !matches!(records.peek(), Ok(Next::End)) => {
                     return Err(Failed::ClosedEarly.into());
                 }

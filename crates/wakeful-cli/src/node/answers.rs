@@ -11,10 +11,20 @@ type Kept = Result<Vec<Vec<u8>>, DeclineReason>;
 /// The engine holds a caller's further requests back while its queue is full, which bounds what waits here.
 #[derive(Default)]
 pub struct Answers {
-    waiting: BTreeMap<ConnectionId, VecDeque<(ReplyToken, Kept)>>,
+    waiting: BTreeMap<ConnectionId, Backlog>,
     /// The replies that no caller got, and those among them that were larger than it accepts.
     pub dropped: u64,
     pub too_large: u64,
+}
+
+#[derive(Default)]
+struct Backlog {
+    answers: VecDeque<(ReplyToken, Kept)>,
+    bytes: usize,
+}
+
+fn bytes_of(kept: &Kept) -> usize {
+    kept.iter().flatten().map(Vec::len).sum()
 }
 
 impl Answers {
@@ -30,22 +40,33 @@ impl Answers {
             if self.waiting.contains_key(&caller) { Some(token) } else { self.send(token, answer, outbox) };
         if let Some(token) = unsent {
             let kept = answer.map(|parts| parts.iter().map(|part| part.to_vec()).collect());
-            self.waiting.entry(caller).or_default().push_back((token, kept));
+            let backlog = self.waiting.entry(caller).or_default();
+            backlog.bytes += bytes_of(&kept);
+            backlog.answers.push_back((token, kept));
         }
+    }
+
+    pub fn len(&self) -> usize {
+        self.waiting.values().map(|backlog| backlog.answers.len()).sum()
+    }
+
+    pub fn bytes_for(&self, caller: ConnectionId) -> usize {
+        self.waiting.get(&caller).map_or(0, |backlog| backlog.bytes)
     }
 
     pub fn look_at(&mut self, event: &Event<'_>, outbox: &mut Outbox<'_>) {
         let (Event::Writable { peer: Some(peer), .. } | Event::Lost { peer, .. }) = event else { return };
         let mut waiting = self.waiting.remove(&peer.connection()).unwrap_or_default();
-        while let Some((token, kept)) = waiting.pop_front() {
+        while let Some((token, kept)) = waiting.answers.pop_front() {
             let parts: Vec<&[u8]> = kept.iter().flatten().map(Vec::as_slice).collect();
             if let Some(token) =
                 self.send(token, kept.as_ref().map(|_| &parts[..]).map_err(|why| *why), outbox)
             {
-                waiting.push_front((token, kept));
+                waiting.answers.push_front((token, kept));
                 self.waiting.insert(peer.connection(), waiting);
                 return;
             }
+            waiting.bytes -= bytes_of(&kept);
         }
     }
 

@@ -110,7 +110,12 @@ fn execute(line: &[u8], engine: &mut Engine, node: &mut Node) -> Result<(), Box<
         }
         Command::CloseUntrusted => node.lines.print(Line::Untrusted { closed: engine.close_untrusted() }),
         Command::Snapshot => node.report(engine),
-        Command::Stop => node.is_done = true,
+        Command::Stop => {
+            if let Some(bridge) = &mut node.bridge {
+                bridge.drain(Duration::ZERO);
+            }
+            node.is_done = true;
+        }
     }
     Ok(())
 }

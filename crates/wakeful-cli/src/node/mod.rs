@@ -16,11 +16,13 @@ mod sessions;
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 use wakeful::{Engine, Generation};
 
 use crate::bridge::Bridge;
+use crate::input::{self, Command};
 use crate::lines::Line;
 use crate::logger::{CERTIFICATES, Logger, PLAIN_PEERS};
 use crate::signals;
@@ -51,7 +53,8 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     }
     (node.files, node.bridge) = (files, bridge);
     let mut monitor = Monitor::new(&common, &engine, &node)?;
-    let served = serve(&mut engine, &mut node, &mut monitor, &common);
+    let commands = commands::read();
+    let served = serve(&mut engine, &mut node, &mut monitor, &common, &commands);
     if let Some(bridge) = &mut node.bridge {
         bridge.give_up(&mut engine.outbox());
     }
@@ -59,7 +62,9 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     monitor.report(&engine, &node);
     // The last records leave before the entry in the registry goes, at which peers hang up.
     drop(engine);
-    node.bridge.take().map(Bridge::close).transpose()?;
+    let is_stop = |line: Vec<u8>| matches!(input::command(&line), Ok(Some(Command::Stop)));
+    let must_stop = || signals::caught().is_some() || commands.try_recv().is_ok_and(is_stop);
+    node.bridge.take().map(|bridge| bridge.close(must_stop)).transpose()?;
     served?;
     node.lines.failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
@@ -69,8 +74,9 @@ fn serve(
     node: &mut Node,
     monitor: &mut Monitor,
     common: &CommonFlags,
+    commands: &Receiver<Vec<u8>>,
 ) -> Result<(), Box<dyn Error>> {
-    let (commands, began) = (commands::read(), node.lines.began);
+    let began = node.lines.began;
     let (mut end, mut is_draining) = (common.seconds.map(|time| began + time), false);
     let mut report = common.report.map(|every| Pace::new(began, every));
     while signals::caught().is_none() && node.lines.failure.is_none() && !node.is_done {
@@ -107,7 +113,7 @@ fn serve(
             .map_or(RESPONSE_MAX, |at| at.duration_since(now));
         let sleep = next.min(node.sleep_max());
         match &mut node.bridge {
-            Some(bridge) => bridge.step(engine, &mut node.lines, sleep)?,
+            Some(bridge) => bridge.step(engine, &mut node.lines, sleep),
             None => engine.wait(Some(sleep))?,
         }
         let _ = engine.turn(node);

@@ -15,9 +15,14 @@ pub fn with_key(endpoint: Endpoint, key: Option<PublicKey>) -> Endpoint {
     key.into_iter().fold(endpoint, Endpoint::with_key)
 }
 
+/// A node must not leave peers that answer, only because a name server rotates its answers.
+pub fn known(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>> {
+    resolved(texts, listens).map(Names::sticky)
+}
+
 /// Resolves the names at the start. A name that does not resolve is an error only if there is nothing else to dial,
 /// and nobody can come by itself to a node that `listens`. In Kubernetes, a name has no address until its first node is ready.
-pub fn known(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>> {
+pub fn resolved(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>> {
     let mut names = Names::new(texts.into_iter().map(|text| text.parse()).collect::<Result<Vec<_>, _>>()?);
     let failures = names.look_up().into_iter().filter(|notice| matches!(notice, Notice::Unresolved { .. }));
     let failures = failures.map(|notice| notice.to_string()).collect::<Vec<_>>().join("; ");
@@ -27,6 +32,5 @@ pub fn known(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>>
         }
         crate::output::say!("{failures}");
     }
-    // A node must not leave peers that answer, only because a name server rotates its answers.
-    Ok(names.sticky())
+    Ok(names)
 }

@@ -18,7 +18,7 @@ use crate::node::flags::{
 };
 use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
-use crate::node::names::{known, with_key};
+use crate::node::names::{known, resolved, with_key};
 use crate::node::pace::Pace;
 use crate::node::random_generation;
 use crate::node::registry::{Part, Registry};
@@ -178,8 +178,9 @@ fn subscribe(
     is_bridge: bool,
 ) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
-    let targets = known(flags.connect, is_bridge)?;
-    let targets = if flags.numbered { targets } else { targets.one_family() };
+    let targets = resolved(flags.connect, is_bridge)?;
+    // A classic subscriber would get each record twice from a publisher's old and new address, too.
+    let targets = if flags.numbered { targets.sticky() } else { targets.one_family() };
     let mut subscriber = Subscriber::new(flags.channel.clone());
     subscriber = own.protect(subscriber, Subscriber::keys, Subscriber::secret);
     if flags.numbered {

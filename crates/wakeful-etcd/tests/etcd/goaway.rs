@@ -38,11 +38,18 @@ fn a_goaway_is_no_outage_unless_no_new_connection_works() {
         }
     });
     let mut hosts = [Host::client(&url), Host::server_with(&crate::options(&url), "a", 1)];
-    until(&mut hosts, |hosts| hosts[0].ready == 1);
+    let mut leaving = Host::server(&etcd, "b", 1);
+    until(&mut hosts, |hosts| {
+        leaving.turn();
+        hosts[0].ready == 2
+    });
+    crate::pass(&mut hosts, 4);
+    drop(leaving);
     until(&mut hosts, |hosts| {
         assert!(!hosts[0].is_degraded(), "{:?}", hosts[0].notices);
         proxy.is_finished()
     });
+    assert_eq!(hosts[0].intents(), 1);
     assert_eq!(hosts[0].notices, ["etcd is available"]);
     assert_eq!(hosts[1].notices, ["this host is registered", "etcd is available"]);
     until(&mut hosts, |hosts| hosts.iter().all(|host| host.told("is unavailable") == 1));

@@ -1,0 +1,98 @@
+//! The addresses of the plain side: one to listen at, or those of a name to dial.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::os::unix::fs::FileTypeExt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, thread};
+
+use socket2::{SockAddr, Socket, Type};
+use wakeful::{BindEndpoint, Endpoint};
+
+use crate::output::say;
+
+const LOOK_UP_INTERVAL: Duration = Duration::from_secs(5);
+
+fn address(endpoint: &str) -> io::Result<SockAddr> {
+    match endpoint.split_once("://") {
+        Some(("ipc", "*")) => Err(io::Error::other("give a path")),
+        Some(("ipc", path)) => {
+            SockAddr::unix(path.strip_prefix('@').map_or(path.to_owned(), |name| format!("\0{name}")))
+        }
+        other => {
+            other.unwrap_or_default().1.parse::<SocketAddr>().map(SockAddr::from).map_err(io::Error::other)
+        }
+    }
+}
+
+fn socket_for(address: &SockAddr) -> io::Result<Socket> {
+    let socket = Socket::new(address.domain(), Type::STREAM, None)?;
+    socket.set_nonblocking(true).map(|()| socket)
+}
+
+pub struct Listener {
+    pub socket: Socket,
+    /// It has the actual port.
+    pub endpoint: String,
+}
+
+impl Listener {
+    pub fn at(endpoint: &BindEndpoint) -> io::Result<Self> {
+        let address =
+            endpoint.socket_addr().map_or_else(|| address(endpoint.as_str()), |at| Ok(at.into()))?;
+        // Only the file of a dead socket may go.
+        if let Some(path) = address
+            .as_pathname()
+            .filter(|path| path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket()))
+        {
+            if socket_for(&address)?
+                .connect(&address)
+                .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+            {
+                fs::remove_file(path)?;
+            }
+        }
+        let socket = socket_for(&address)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&address).and_then(|()| socket.listen(4_096))?;
+        let bound = socket.local_addr()?.as_socket();
+        Ok(Self { socket, endpoint: bound.map_or(endpoint.as_str().to_owned(), |at| format!("tcp://{at}")) })
+    }
+}
+
+/// The last good answer for one endpoint. A thread looks a host name up again and again.
+#[derive(Clone)]
+pub struct Remote(Arc<Mutex<Vec<Endpoint>>>);
+
+impl Remote {
+    pub fn of(name: String) -> io::Result<Self> {
+        let found = wakeful::resolve(&name).inspect_err(|error| say!("warning: {name}: {error}"));
+        let remote = Self(Arc::new(Mutex::new(found.unwrap_or_default())));
+        let shared = Arc::downgrade(&remote.0);
+        if name.parse::<Endpoint>().is_err() {
+            thread::Builder::new().spawn(move || {
+                while let Some(answer) = shared.upgrade() {
+                    thread::sleep(LOOK_UP_INTERVAL);
+                    if let Ok(found) = wakeful::resolve(&name) {
+                        *answer.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                    }
+                }
+            })?;
+        }
+        Ok(remote)
+    }
+
+    /// Begins a connection. Each attempt takes the next address.
+    pub fn dial(&self, attempt: usize) -> io::Result<Socket> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = address(all[attempt.checked_rem(all.len()).ok_or(ErrorKind::NotFound)?].as_str())?;
+        let socket = socket_for(&address)?;
+        match socket.connect(&address) {
+            Err(error) if error.raw_os_error() != Some(rustix::io::Errno::INPROGRESS.raw_os_error()) => {
+                Err(error)
+            }
+            _ => Ok(socket),
+        }
+    }
+}

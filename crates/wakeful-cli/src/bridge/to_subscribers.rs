@@ -1,0 +1,105 @@
+//! From wakeful's publishers to plain SUB sockets. As in any fanout, a slow subscriber loses records, and slows nobody.
+
+use std::collections::HashSet;
+use std::error::Error;
+use std::time::Instant;
+
+use wakeful::{Event, Outbox};
+
+use super::link::{Own, Parts, State};
+use super::socket::{AnyPlain, Plain};
+use super::zmtp::Command;
+use super::{Counts, Direction, Drain, Flags, QUEUE_BYTES_MAX};
+use crate::lines::Lines;
+
+pub struct ToSubscribers {
+    socket: Plain<Filters>,
+    counts: Counts,
+}
+
+/// A SUB socket filters again, so a subscriber may get more than it wants: a long filter is cut, and too many match everything.
+#[derive(Default)]
+struct Filters {
+    prefixes: HashSet<Box<[u8]>>,
+    /// A bit for each length that a prefix has had.
+    lengths: u128,
+}
+
+const PREFIX_BYTES_MAX: usize = u128::BITS as usize - 1;
+const FILTERS_MAX: usize = 65_536;
+
+impl State for Filters {
+    fn obey(&mut self, command: Command<'_>) {
+        match command {
+            Command::Subscribe(prefix) => {
+                let length =
+                    if self.prefixes.len() < FILTERS_MAX { prefix.len().min(PREFIX_BYTES_MAX) } else { 0 };
+                self.prefixes.insert(prefix[..length].into());
+                self.lengths |= 1 << length;
+            }
+            Command::Cancel(prefix) if prefix.len() < PREFIX_BYTES_MAX => drop(self.prefixes.remove(prefix)),
+            _ => {}
+        }
+    }
+}
+
+impl Filters {
+    fn want(&self, topic: &[u8]) -> bool {
+        (0..=topic.len().min(PREFIX_BYTES_MAX))
+            .any(|length| self.lengths >> length & 1 == 1 && self.prefixes.contains(&topic[..length]))
+    }
+}
+
+impl ToSubscribers {
+    pub fn open(flags: &Flags) -> Result<Self, Box<dyn Error>> {
+        let own = Own { socket_type: "PUB", peer_types: &["SUB", "XSUB"], prefixes: Vec::new() };
+        Ok(Self { socket: Plain::open(flags, own, 1)?, counts: Counts::default() })
+    }
+}
+
+impl Direction for ToSubscribers {
+    fn on_event<'a>(&mut self, event: Event<'a>, _: &mut Outbox<'_>) -> Option<Event<'a>> {
+        let Event::Published { topic, parts, .. } = event else { return Some(event) };
+        let parts: Parts<'_> = [topic].into_iter().chain(parts.iter()).collect();
+        self.counts.forwarded += 1;
+        for link in self.socket.links.iter_mut().filter(|link| link.state.want(topic)) {
+            if link.unsent_bytes() < QUEUE_BYTES_MAX {
+                link.send(&[], &parts);
+            } else {
+                self.counts.dropped += 1;
+            }
+        }
+        None
+    }
+
+    fn pump(&mut self, _: &mut Outbox<'_>, _: &mut Lines, _: Option<Drain>) -> bool {
+        let now = Instant::now();
+        self.socket.begin(now);
+        for link in &mut self.socket.links {
+            // ZMTP 3.0 and XSUB send their filters as messages.
+            while link.has_message() {
+                let (parts, filters) = link.message();
+                if let Some(command) = parts.into_iter().next().and_then(Command::of_subscription) {
+                    filters.obey(command);
+                }
+                link.take();
+            }
+        }
+        self.socket.finish(now, |_| {});
+        true
+    }
+
+    fn give_up(&mut self, _: &mut Outbox<'_>) {}
+
+    fn counts(&self) -> Counts {
+        Counts {
+            dropped: self.counts.dropped + self.socket.dropped,
+            waiting: self.socket.unsent(),
+            ..self.counts
+        }
+    }
+
+    fn socket(&mut self) -> &mut dyn AnyPlain {
+        &mut self.socket
+    }
+}
