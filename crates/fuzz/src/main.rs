@@ -43,6 +43,8 @@ mod state {
 }
 #[path = "../../wakeful-cli/src/text.rs"]
 mod text;
+#[path = "../../wakeful-cli/src/time.rs"]
+mod time;
 #[path = "../../../src/wire/mod.rs"]
 mod wire;
 

@@ -30,6 +30,7 @@ pub(crate) struct Own {
     standing: Standing,
     /// How many leases in a row have replaced one that could not be kept alive.
     replacements: u64,
+    has_failed_read: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -41,7 +42,7 @@ enum Standing {
 
 impl Own {
     pub(crate) fn new(key: String, value: String) -> Self {
-        Self { key, value, lease: None, standing: Standing::New, replacements: 0 }
+        Self { key, value, lease: None, standing: Standing::New, replacements: 0, has_failed_read: false }
     }
 
     /// Renews the lease, and writes the entry if it has to. Returns the cluster's revision.
@@ -52,8 +53,13 @@ impl Own {
         mailbox: &Mailbox,
     ) -> Result<i64, Fault> {
         // The read comes first. It shows that the member works, so a keep-alive that then fails has a fault of its own.
+        // But reads that keep failing must not cost the lease.
+        let has_failed = std::mem::replace(&mut self.has_failed_read, true);
+        let kept = if has_failed { Some(self.keep_alive(client, time).await) } else { None };
         let (earlier, mut read) = (self.lease, client.get(&self.key).await?);
-        let lease = match (earlier, self.keep_alive(client, time).await) {
+        self.has_failed_read = false;
+        let kept = if let Some(kept) = kept { kept } else { self.keep_alive(client, time).await };
+        let lease = match (earlier, kept) {
             (Some(lease), Ok(true)) => lease,
             (_, kept) => {
                 let lease = *self.lease.insert(client.grant(time).await?);
