@@ -281,6 +281,15 @@ pub enum RegisterError {
     /// Sessions have settings of TLS, and an endpoint that would not use them.
     #[error("sessions under TLS need a tls:// or wss:// endpoint")]
     SchemeWithoutTls,
+    /// Each authority of its TLS has a kind of key that is not supported, so no peer could be verified.
+    #[error(
+        "the certificate authority uses {key}, which is not supported; use ECDSA on P-256 or P-384, Ed25519, or RSA"
+    )]
+    #[non_exhaustive]
+    TlsAuthoritiesUnsupported {
+        /// The kind of the first one's key.
+        key: &'static str,
+    },
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

@@ -58,7 +58,7 @@ fn review(
             );
         }
         Warning::UnsupportedAuthority(what) => {
-            warn!("{}: one of its authorities uses {}, which is not supported; the others count", name, what);
+            warn!("{}: one of its authorities uses {}, which is not supported", name, what);
         }
     });
     next.map(|next| now.plus(next.min(REVIEW_INTERVAL_MAX)))

@@ -54,6 +54,9 @@ impl Duties {
         if self.listens && !tls.has_certificate() {
             return Err(RegisterError::TlsCertificateMissing);
         }
+        if let Some(key) = tls.unusable_authorities(!self.listens) {
+            return Err(RegisterError::TlsAuthoritiesUnsupported { key });
+        }
         if tls.lacks_authorities(self.dials) { Err(RegisterError::TlsAuthoritiesMissing) } else { Ok(()) }
     }
 }

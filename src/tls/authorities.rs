@@ -33,8 +33,9 @@ pub(super) struct Authorities {
     has_hints: bool,
     of_diallers: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
-    /// The kind of key of an authority that cannot be used. A bundle may have one that nobody needs.
-    unsupported: Option<&'static str>,
+    /// The kind of key of an authority that cannot be used. A bundle may have one that nobody needs. It is an error if none
+    /// can be used.
+    pub(super) unsupported: Result<Option<&'static str>, &'static str>,
     is_reviewed: AtomicBool,
 }
 
@@ -49,8 +50,7 @@ impl Authorities {
         let has_hints =
             trusted.roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
         let algorithms = provider.signature_verification_algorithms;
-        let unsupported =
-            trusted.unsupported(algorithms.all).map_err(|key| TlsError::UnsupportedAuthority { key })?;
+        let unsupported = trusted.unsupported(algorithms.all);
         let of_diallers =
             WebPkiClientVerifier::builder_with_provider(trusted.roots.clone(), provider).build();
         let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
@@ -67,6 +67,7 @@ impl Authorities {
     /// Returns its warning, but only once.
     pub(super) fn review(&self) -> Option<Warning> {
         self.unsupported
+            .unwrap_or_else(Some)
             .filter(|_| !self.is_reviewed.swap(true, Ordering::Relaxed))
             .map(Warning::UnsupportedAuthority)
     }

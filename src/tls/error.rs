@@ -63,11 +63,4 @@ pub enum TlsError {
         "the expected name must be a DNS name or an IP address, without a port, or a URI such as spiffe://example.org/a"
     )]
     Name,
-    /// Each authority in the file has a kind of key that is not supported, so no peer could be verified.
-    #[error("the authority uses {key}, which is not supported; use ECDSA on P-256 or P-384, Ed25519, or RSA")]
-    #[non_exhaustive]
-    UnsupportedAuthority {
-        /// The kind of the first one's key.
-        key: &'static str,
-    },
 }

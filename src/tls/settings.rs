@@ -91,7 +91,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// The file has no certificate, a damaged one, or a revocation list. Or each of its authorities has an unsupported key.
+    /// The file has no certificate, a damaged one, or a revocation list. If each of its authorities has an unsupported key,
+    /// the registration fails.
     pub fn authorities(self, certificates: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         let authorities = Arc::new(Authorities::read(certificates.as_ref(), PROVIDER.clone())?);
         Ok(self.with(|settings| settings.authorities = Some(authorities)))
@@ -152,6 +153,11 @@ impl Tls {
     /// Returns whether this end needs authorities and has none.
     pub(crate) fn lacks_authorities(&self, dials: bool) -> bool {
         (dials || self.0.settings.requires_rid) && self.0.settings.authorities.is_none()
+    }
+
+    /// Names the unsupported kind of key for which this end could never have a peer.
+    pub(crate) fn unusable_authorities(&self, only_dials: bool) -> Option<&'static str> {
+        self.trusted()?.unsupported.err().filter(|_| only_dials || self.demands_certificates())
     }
 
     /// Returns whether the owner of a certificate may have this RID.

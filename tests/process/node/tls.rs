@@ -277,11 +277,8 @@ fn a_key_of_keytool_works_and_loading_names_an_unsupported_algorithm() {
         $new:P-256 -sha512 -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -keyout long.key -out long.pem",
     );
     let own = "--tls-cert orders.pem --tls-key orders.key";
-    says(
-        &format!("{own} --tls-ca large.pem"),
-        2,
-        "large.pem: the authority uses ECDSA on P-521, which is not supported",
-    );
+    says(&format!("{own} --tls-ca large.pem"), 2, "authority uses ECDSA on P-521, which is not supported");
+    says(&format!("{own} --tls-ca large.pem --tls-allow-anonymous"), 0, "uses ECDSA on P-521");
     says(&format!("{own} --tls-ca bundle.pem"), 0, "one of its authorities uses ECDSA on P-521");
     says("--tls-cert long.pem --tls-key long.key", 0, "needs ECDSA with SHA-512, which is not supported");
     for curve in ["secp256r1", "secp384r1"] {
