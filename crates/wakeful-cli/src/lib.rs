@@ -6,6 +6,8 @@ mod bridge;
 mod call;
 mod connection;
 mod credentials;
+mod errors;
+mod identity;
 pub mod input;
 mod lines;
 mod logger;

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, ValueEnum};
 use wakeful::{BindEndpoint, ChannelName, Endpoint, Generation, MeshName, Rid, Weight};
 
-use crate::call::usage;
 use crate::connection::prefer_direct;
+use crate::errors::usage;
+use crate::identity::unique_rid;
 use crate::node::flags::{
     AccessFlags, ClientFlags, CommonFlags, Membership, MeshFlags, ObjectRole, PublisherFlags, Role,
     ServerFlags, SubscriberFlags, generation, topic,
 };
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
-use crate::node::roles::unique_rid;
 use crate::time;
 
 /// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up.

@@ -12,7 +12,7 @@ use super::flags::Sender;
 use super::link::{Link, Own, State};
 use super::socket::{AnyPlain, Plain};
 use super::{CONCURRENCY, Counts, Direction, Drain, Flags, LAST_RECORDS, TIMEOUT, wait, zmtp};
-use crate::call::is_temporary;
+use crate::errors::is_temporary;
 use crate::lines::Lines;
 use crate::lines::words::capital;
 use crate::node::pace::Pace;

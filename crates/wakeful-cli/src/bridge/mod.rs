@@ -1,7 +1,6 @@
 //! `bridge`: a node whose records come from plain ZeroMQ sockets, or go to them. One thread serves both sides.
 
 mod address;
-mod counts;
 mod flags;
 mod from_plain;
 mod link;
@@ -24,7 +23,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use wakeful::{Engine, Event, Outbox};
 
 use crate::lines::Lines;
-pub use counts::Counts;
+use crate::lines::counts::Counts;
 pub use flags::Flags;
 use flags::Receiver;
 use from_plain::FromPlain;

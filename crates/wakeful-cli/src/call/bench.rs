@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use wakeful::{Event, RequestId, Transport};
 
 use crate::call::Outcome;
-use crate::call::caller::{Caller, NoReply, ended, is_temporary};
+use crate::call::caller::{Caller, NoReply, ended};
 use crate::call::flags::{DialFlags, ResponderFlags};
-use crate::call::records::usage;
+use crate::errors::{is_temporary, usage};
 use crate::output::{self, say};
 
 /// The most bytes of all requests that are on their way.

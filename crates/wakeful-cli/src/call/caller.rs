@@ -14,12 +14,12 @@ use wakeful::{
 use wakeful_dns::Follower;
 
 use crate::call::flags::DialFlags;
-use crate::call::records::{Record, usage};
+use crate::call::records::Record;
 use crate::call::{Outcome, wait};
+use crate::errors::usage;
+use crate::identity::{random_generation, unique_rid};
 use crate::node::names::known;
-use crate::node::random_generation;
 use crate::node::registry::{Part, Registry};
-use crate::node::roles::unique_rid;
 use crate::signals;
 
 /// The most peers that one error names.
@@ -232,11 +232,6 @@ fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDia
         .heartbeat(SESSION_PING, silence)
         .frame_time_max(silence)
         .write_time_max(silence))
-}
-
-/// Returns true if a later turn can make the same call succeed.
-pub fn is_temporary(error: SendError) -> bool {
-    matches!(error, SendError::RouteNotConnected(_) | SendError::WouldBlock | SendError::TooManyRequests)
 }
 
 /// Why a request has no reply.

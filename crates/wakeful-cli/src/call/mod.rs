@@ -18,8 +18,6 @@ use rustix::io::Errno;
 use wakeful::Engine;
 
 use crate::node::RESPONSE_MAX;
-pub use caller::is_temporary;
-pub use records::usage;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 

@@ -12,13 +12,14 @@ use wakeful::{
     host_fn,
 };
 
-use crate::call::records::{Next, PayloadFlags, Records, usage};
+use crate::call::records::{Next, PayloadFlags, Records};
 use crate::call::{Outcome, wait};
 use crate::connection::{ConnectionFlags, prefer_direct};
+use crate::errors::usage;
+use crate::identity::{random_generation, unique_rid};
 use crate::node::flags::{AccessFlags, topic};
-use crate::node::random_generation;
 use crate::node::registry::{Part, Registry, RegistryFlags};
-use crate::node::roles::{dialable, unique_rid};
+use crate::node::roles::dialable;
 use crate::output::say;
 use crate::signals;
 use crate::time;

@@ -12,6 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use smallvec::SmallVec;
 
 use crate::call::Outcome;
+use crate::errors::usage;
 
 /// The largest file or line. The command and the engine each hold a copy.
 const BYTES_MAX: usize = 1 << 30;
@@ -111,11 +112,6 @@ impl Records {
     pub fn at_next(&self, words: &str) -> String {
         self.at_line(self.taken + 1, words)
     }
-}
-
-/// Makes an error with the exit code of bad flags.
-pub fn usage(words: &str) -> Box<dyn std::error::Error> {
-    clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, words).into()
 }
 
 struct Source {

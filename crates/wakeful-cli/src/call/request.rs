@@ -8,9 +8,10 @@ use clap::Args;
 use wakeful::{Event, RequestId};
 
 use crate::call::Outcome;
-use crate::call::caller::{Caller, NoReply, ended, is_shutting_down, is_temporary};
+use crate::call::caller::{Caller, NoReply, ended, is_shutting_down};
 use crate::call::flags::{DialFlags, ResponderFlags};
-use crate::call::records::{Next, PayloadFlags, Records, usage};
+use crate::call::records::{Next, PayloadFlags, Records};
+use crate::errors::{is_temporary, usage};
 use crate::lines::{self, objects::Parts};
 use crate::output::{self, Failed};
 use crate::text::printable_lines;

@@ -10,9 +10,10 @@ use wakeful::{
 };
 
 use crate::call::Outcome;
-use crate::call::caller::{Caller, Remote, is_temporary};
+use crate::call::caller::{Caller, Remote};
 use crate::call::flags::DialFlags;
 use crate::call::records::{Next, PayloadFlags, Records};
+use crate::errors::is_temporary;
 
 #[derive(Args)]
 #[command(mut_arg("timeout", |flag| flag.help("The longest time without progress, in milliseconds")))]

@@ -1,5 +1,6 @@
 //! The JSON lines that a node writes and `watch` reads. The form of a line is a contract.
 
+pub mod counts;
 pub mod objects;
 #[cfg(test)]
 mod tests;
@@ -12,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wakeful::{Peer, PublisherInfo, Session};
 
-use crate::bridge::Counts;
 use crate::output;
 use crate::text::{is_unsafe, printable};
+use counts::Counts;
 use objects::{Certificate, Parts, Payload, Rid, Snapshot, Topic, Upgrade, ms};
 
 #[derive(Serialize)]

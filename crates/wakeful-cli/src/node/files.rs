@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::SIGHUP;
 use wakeful::{Engine, Registration};
 
-use crate::call::usage;
 use crate::credentials::read_allowed;
+use crate::errors::usage;
 use crate::input;
 use crate::lines::{Line, Lines};
 use crate::node::flags::Role;

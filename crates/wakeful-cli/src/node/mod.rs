@@ -15,11 +15,10 @@ pub mod roles;
 mod sessions;
 
 use std::error::Error;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
-use wakeful::{Engine, Generation};
+use wakeful::Engine;
 
 use crate::bridge::Bridge;
 use crate::input::{self, Command};
@@ -32,11 +31,6 @@ pub use host::RESPONSE_MAX;
 use host::{Node, Sends};
 use monitor::Monitor;
 use pace::Pace;
-
-/// Draws a generation below 2^53, which no JSON tool rounds.
-pub fn random_generation() -> Generation {
-    Generation::new(RandomState::new().hash_one(()) >> 11 | 1).expect("an odd number is not zero")
-}
 
 pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>> {
     signals::catch_after_drain(role.common().drain)?;

@@ -10,6 +10,7 @@ use wakeful::{
 };
 use wakeful_dns::Follower;
 
+use crate::identity::{random_generation, unique_rid};
 use crate::lines::Line;
 use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
 use crate::node::flags::{
@@ -20,7 +21,6 @@ use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::names::{known, resolved, with_key};
 use crate::node::pace::Pace;
-use crate::node::random_generation;
 use crate::node::registry::{Part, Registry};
 
 /// The time that a mesh node waits for a reply.
@@ -230,11 +230,6 @@ fn listening(
 
 fn own_rid(role: &str) -> Result<Rid, NameError> {
     Rid::new(format!("{role}-{}", std::process::id()))
-}
-
-/// Makes a RID for a registry. Process ids would not do, because they repeat among containers.
-pub fn unique_rid(role: &str) -> Result<Rid, NameError> {
-    Rid::new(format!("{role}-{:x}", random_generation().get()))
 }
 
 /// Returns the endpoint to register.
