@@ -174,6 +174,16 @@ fn a_drain_answers_the_open_request_and_counts_the_messages_that_it_cannot_deliv
     bridge.signal(Signal::TERM);
     assert_eq!(bridge.end().code(), Some(1));
     assert_eq!(bridge.all("bridged").pop().unwrap()["dropped"], 7);
+
+    let (mut server, at) = Node::server("");
+    let (mut bridge, push) = from(zmq::PUSH, &at, "--drain 100ms");
+    server.next("ready");
+    server.signal(Signal::STOP);
+    push.send("unconfirmed", 0).unwrap();
+    wait_until("the message", || counts(&mut bridge)["forwarded"] == 1);
+    bridge.signal(Signal::TERM);
+    assert_eq!(bridge.end().code(), Some(1));
+    assert_eq!(bridge.all("bridged").pop().unwrap()["unconfirmed"], 1);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
-use wakeful::{ChannelName, Completion, Event, MeshName, Outbox, RequestId, SendError, Target};
+use wakeful::{ChannelName, Completion, Event, LostReason, MeshName, Outbox, RequestId, SendError, Target};
 
 use super::flags::Sender;
 use super::link::{Link, Own, State};
@@ -238,9 +238,11 @@ impl Direction for FromPlain {
             Event::Message { .. } => {
                 self.forwarder.drop_record(&"the message of a server names no plain caller");
             }
-            Event::Lost { peer, .. } => {
+            Event::Lost { peer, reason } => {
                 let delivery = peer.delivery().unwrap_or_default();
                 self.forwarder.counts.unconfirmed += delivery.pending + delivery.discarded;
+                self.forwarder.counts.cut_off +=
+                    if reason == LostReason::Stopped { delivery.pending } else { 0 };
                 self.discarded = self.discarded.saturating_sub(delivery.discarded);
                 return Some(event);
             }
