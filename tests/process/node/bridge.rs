@@ -1,11 +1,12 @@
 //! The bridge between plain ZeroMQ sockets and wakeful.
 
+use std::io::{Read, Write};
 use std::thread;
 
 use rustix::process::Signal;
 use serde_json::Value;
 use wakeful_testkit::python::python;
-use wakeful_testkit::wait_until;
+use wakeful_testkit::{wait_until, zmtp};
 
 use super::call::{Call, numbers, refuses, side_by_side, times_out};
 use super::process::{Node, binary, vacant};
@@ -202,6 +203,28 @@ fn a_caller_that_reads_nothing_is_slowed_alone_and_loses_nothing() {
     assert_eq!(other.recv_multipart(0).unwrap(), [b"wakeful-error: TooLarge"]);
     assert!(counts(&mut bridge)["forwarded"].as_u64() < Some(400));
     (0..400).for_each(|_| assert_eq!(deaf.recv_bytes(0).unwrap().len(), 128 << 10));
+}
+
+#[test]
+fn a_ping_behind_a_waiting_message_is_answered_and_too_many_parts_cost_only_their_record() {
+    let (place, at) = (vacant(), vacant());
+    let mut bridge =
+        Node::start(&format!("bridge --from push --plain-bind {place} --channel orders --connect {at}"));
+    bridge.next("plain_listening");
+    let mut peer = zmtp::connect(&place.parse().unwrap());
+    zmtp::shake_hands(&mut peer, "PUSH", b"").unwrap();
+    let records =
+        [zmtp::record(&[b"one"]), zmtp::record(&[&b"part"[..]; 600]), zmtp::record(&[b"two"])].concat();
+    peer.write_all(&[&records[..], b"\x04\x07\x04PING\0\0"].concat()).unwrap();
+    let mut heard = Vec::new();
+    while !heard.ends_with(b"PONG") {
+        let mut byte = [0];
+        peer.read_exact(&mut byte).unwrap();
+        heard.extend(byte);
+    }
+    let mut server = Node::start(&format!("server --channel orders --bind {at}"));
+    assert_eq!([(); 2].map(|()| server.next("message")["parts"][0].clone()), ["one", "two"]);
+    assert_eq!(counts(&mut bridge)["dropped"], 1);
 }
 
 #[test]

@@ -36,6 +36,8 @@ struct Caller {
     open_requests: u16,
     /// Since when the engine refuses its next record.
     refused_since: Option<Instant>,
+    /// In a drain, since when it has sent nothing.
+    quiet_since: Option<Instant>,
 }
 
 impl State for Caller {}
@@ -100,12 +102,24 @@ impl FromPlain {
             if self.forwarder.counts.forwarded > before {
                 self.cursor = at + 1;
             }
-            // A sender that is blocked has messages half written, and libzmq drops those when the connection ends.
-            if self.forwarder.is_draining && link.state.open_requests == 0 && (link.is_idle() || at_once) {
-                link.end_writing();
+            if self.forwarder.is_draining && link.can_answer() && link.state.open_requests == 0 {
+                // When a connection ends, libzmq drops what it has half written. If it has accepted the connection, it drops its whole
+                // queue, too, so such a sender must have been quiet.
+                let loses_queue = link.dial.is_some() && self.forwarder.takes_messages();
+                link.state.quiet_since = (link.is_idle() && self.forwarder.counts.forwarded == before)
+                    .then(|| link.state.quiet_since.unwrap_or(now));
+                let is_quiet = link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS);
+                if at_once || link.is_idle() && (is_quiet || !loses_queue) {
+                    self.forwarder.counts.cut_off += u64::from(loses_queue && !link.is_idle());
+                    link.end_writing();
+                }
             }
         }
+        let dropped = self.socket.dropped;
         self.socket.finish(now, |_| {});
+        if self.forwarder.is_draining && self.forwarder.takes_messages() {
+            self.forwarder.counts.cut_off += self.socket.dropped - dropped;
+        }
     }
 }
 
@@ -124,6 +138,10 @@ impl Forwarder {
             link.take();
         }
         link.state.refused_since = None;
+    }
+
+    fn takes_messages(&self) -> bool {
+        self.timeout.is_none() && self.sender != Sender::Pub
     }
 
     fn target(&self) -> Target<'_> {
@@ -184,7 +202,7 @@ impl Forwarder {
         match sent {
             Ok(request) => {
                 self.counts.forwarded += 1;
-                link.state = Caller { open_requests: link.state.open_requests + 1, refused_since: None };
+                link.state = Caller { open_requests: link.state.open_requests + 1, ..Caller::default() };
                 self.pending.insert(request, (link.id, envelope));
             }
             Err(reason) => self.fail(link, &envelope, reason),
@@ -278,7 +296,7 @@ impl Direction for FromPlain {
         while !self.socket.is_closed() && begun.elapsed() < LAST_RECORDS {
             let discarded = self.socket.wind_down();
             self.forwarder.counts.dropped += discarded;
-            self.forwarder.counts.cut_off += if self.forwarder.sender == Sender::Pub { 0 } else { discarded };
+            self.forwarder.counts.cut_off += if self.forwarder.takes_messages() { discarded } else { 0 };
             wait(&self.socket, None, Duration::from_millis(5));
         }
         self.socket.links.clear();

@@ -15,6 +15,7 @@ use socket2::Socket;
 use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Greeting, Mechanism, Metadata};
 
 const READ_BYTES: usize = 64 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 256 << 10;
 const MESSAGE_BYTES_MAX: u32 = 1 << 30;
 /// While this much output waits, the peer is slow.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
@@ -78,6 +79,9 @@ pub struct Link<T> {
     decoder: Decoder,
     /// The size of the whole message at `taken`.
     message: Option<usize>,
+    is_skipping: bool,
+    /// Whether the input behind that message was searched for a PING.
+    is_searched: bool,
     is_readable: bool,
     has_hung_up: bool,
     /// A link is read once in a round, so that it cannot keep the others or the engine waiting.
@@ -107,6 +111,8 @@ impl<T: State> Link<T> {
             taken: 0,
             decoder: Decoder::default(),
             message: None,
+            is_skipping: false,
+            is_searched: false,
             is_readable: false,
             has_hung_up: false,
             has_read: false,
@@ -152,7 +158,7 @@ impl<T: State> Link<T> {
                 Err(fault) => {
                     self.fault = Some(match fault {
                         Fault::TooLarge => {
-                            "a plain peer is closed, because its message has over 256 parts or 1 GiB"
+                            "a plain peer is closed, because a part has over 1 GiB, or a command over 4 KiB"
                         }
                         Fault::Mechanism | Fault::Refusal => MISMATCH,
                         _ => {
@@ -180,6 +186,14 @@ impl<T: State> Link<T> {
         let input = &self.input[self.taken..];
         if self.stage == Stage::Greeting {
             let Some(greeting) = zmtp::read_greeting(input, Mechanism::Null)? else { return Ok(false) };
+            // Dialling a local port without a listener ends in this, once the kernel picks that same port as the source.
+            let [own, peer] =
+                [self.socket.local_addr(), self.socket.peer_addr()].map(|at| at.ok()?.as_socket());
+            if own.is_some() && own == peer {
+                let _ = self.socket.set_linger(Some(Duration::ZERO));
+                self.end();
+                return Ok(true);
+            }
             (self.stage, self.taken) = (Stage::Ready(greeting), self.taken + GREETING_BYTES);
             Command::Ready(Metadata { socket_type: self.own.socket_type.as_bytes(), identity: &[] })
                 .emit(&mut self.output);
@@ -188,7 +202,12 @@ impl<T: State> Link<T> {
         match self.decoder.next(input, MESSAGE_BYTES_MAX)? {
             Decoded::Needs(_) => return Ok(false),
             Decoded::Message(_) if matches!(self.stage, Stage::Ready(_)) => return Err(Fault::Command),
-            Decoded::Message(message) if message.is_truncated => return Err(Fault::TooLarge),
+            // The decoder takes the rest of such a message for the next one.
+            Decoded::Message(message) if message.is_truncated || self.is_skipping => {
+                self.dropped += u64::from(!std::mem::replace(&mut self.is_skipping, message.is_truncated));
+                (self.taken, self.fault) =
+                    (self.taken + message.encoded, Some("a record of over 256 parts or 1 GiB is dropped"));
+            }
             Decoded::Message(message) => self.message = Some(message.encoded),
             Decoded::Command { body, used } => {
                 match (self.stage, Command::parse(&input[body])?) {
@@ -218,11 +237,13 @@ impl<T: State> Link<T> {
         }
         self.input.drain(..std::mem::take(&mut self.taken));
         self.input.reserve(READ_BYTES / if self.input.capacity() == 0 { 1 } else { 2 });
+        self.is_searched = false;
         match rustix::io::read(&self.socket, spare_capacity(&mut self.input)) {
             // A short read has emptied the socket, except for an end that no further event will report.
             Ok(1..) => self.is_readable = self.input.len() == self.input.capacity() || self.has_hung_up,
             Err(Errno::AGAIN) => self.is_readable = false,
             Err(Errno::INTR) => {}
+            Ok(0) | Err(_) if self.message.is_some() => self.has_hung_up = true,
             Ok(0) | Err(_) => {
                 let has_spoken = matches!(self.stage, Stage::Ready(_))
                     || self.stage == Stage::Greeting && !self.input.is_empty();
@@ -307,12 +328,36 @@ impl<T: State> Link<T> {
         }
     }
 
+    /// Reads a little beyond a message that has to wait, because a peer with heartbeats hangs up unless its PING is answered.
+    fn answer_pings(&mut self) {
+        if self.input.len() - self.taken - self.message.unwrap_or(0) < READ_AHEAD_BYTES_MAX {
+            self.read();
+        }
+        if std::mem::replace(&mut self.is_searched, true) || !self.has_room() {
+            return;
+        }
+        let (mut decoder, mut rest) = (Decoder::default(), &self.input[self.taken..]);
+        loop {
+            rest = match decoder.next(rest, MESSAGE_BYTES_MAX) {
+                Ok(Decoded::Message(message)) => &rest[message.encoded..],
+                Ok(Decoded::Command { body, used }) => match Command::parse(&rest[body]) {
+                    Ok(Command::Ping { context }) => return Command::Pong { context }.emit(&mut self.output),
+                    _ => &rest[used..],
+                },
+                Ok(Decoded::Needs(_)) | Err(_) => return,
+            };
+        }
+    }
+
     /// Ends a handshake whose time is over, and frees what a large message has left.
     pub fn tidy(&mut self, now: Instant) {
         if matches!(self.stage, Stage::Greeting | Stage::Ready(_)) && now >= self.begun + HANDSHAKE_TIME_MAX {
             self.end();
         }
         self.input.drain(..std::mem::take(&mut self.taken));
+        if self.message.is_some() && self.is_open() {
+            self.answer_pings();
+        }
         for buffer in [&mut self.input, &mut self.output] {
             buffer.shrink_to(2 * buffer.len() + READ_BYTES);
         }
@@ -327,4 +372,23 @@ pub fn parts_of(mut message: &[u8]) -> Parts<'_> {
         message = rest;
     }
     parts
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    impl State for () {}
+
+    #[test]
+    fn a_socket_that_has_connected_to_itself_is_no_peer() {
+        let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        socket.connect(&socket.local_addr().unwrap()).unwrap();
+        let own = Own { socket_type: "DEALER", peer_types: &["DEALER"], prefixes: Vec::new() };
+        let mut link = Link::<()>::new(1, Some(0), socket, Rc::new(own));
+        (link.is_readable, link.is_writable) = (true, true);
+        link.flush();
+        assert!(!link.has_message() && link.has_ended());
+    }
 }

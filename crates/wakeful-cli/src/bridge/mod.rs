@@ -146,7 +146,7 @@ impl Bridge {
                 Err("the plain service has not read to the end".into())
             }
             0 => Ok(()),
-            lost => Err(format!("the stop has cut off {lost} records").into()),
+            lost => Err(format!("the stop has cut off at least {lost} records").into()),
         }
     }
 }

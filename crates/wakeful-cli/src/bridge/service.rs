@@ -5,7 +5,7 @@
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::flags::Receiver;
 use super::link::{Link, Own, State};
@@ -24,6 +24,10 @@ pub struct Service<T> {
     links_each: usize,
     cursor: usize,
     last_number: u64,
+    /// For each endpoint, the highest number that it has answered.
+    answered: Vec<u64>,
+    /// The moving average of the time until a reply.
+    pub reply_time: Duration,
     envelope: Vec<u8>,
 }
 
@@ -36,6 +40,7 @@ pub struct Worker<T> {
 /// What a worker has not answered yet. It stays when its caller has given up, because the worker is still busy with it.
 struct Slot<T> {
     number: u64,
+    sent_at: Instant,
     call: Option<T>,
     is_message: bool,
 }
@@ -66,6 +71,8 @@ impl<T> Service<T> {
             cursor: 0,
             // A worker that dials can bring a reply that was meant for the bridge's last run.
             last_number: RandomState::new().hash_one(()) >> 1,
+            answered: vec![0; flags.plain_connect.len()],
+            reply_time: Duration::ZERO,
             envelope: Vec::new(),
         })
     }
@@ -124,8 +131,14 @@ impl<T> Service<T> {
         link.send(&self.envelope, parts);
         // A REP socket must answer a message, too.
         if call.is_some() || is_rep {
-            link.state.slots.push(Slot { number: self.last_number, is_message: call.is_none(), call });
-            link.state.active_at = Instant::now();
+            let sent_at = Instant::now();
+            link.state.slots.push(Slot {
+                number: self.last_number,
+                sent_at,
+                is_message: call.is_none(),
+                call,
+            });
+            link.state.active_at = sent_at;
         }
     }
 
@@ -133,6 +146,7 @@ impl<T> Service<T> {
     pub fn receive(&mut self, now: Instant, mut take: impl FnMut(Option<T>, &[&[u8]])) {
         for link in &mut self.socket.links {
             while link.has_message() {
+                let answered = link.dial.map(|dial| &mut self.answered[dial / self.links_each]);
                 let (reply, Worker { slots, active_at }) = link.message();
                 let (at, parts) = match (self.kind, &reply[..]) {
                     (Receiver::Rep, [number, [], parts @ ..]) => {
@@ -144,6 +158,12 @@ impl<T> Service<T> {
                     (Receiver::Router, parts) => (slots.first().map(|_| 0), parts),
                     (_, parts) => (None, parts),
                 };
+                if let Some(slot) = at.map(|at| &slots[at]) {
+                    self.reply_time = (self.reply_time * 7 + (now - slot.sent_at)) / 8;
+                    if let Some(answered) = answered {
+                        *answered = slot.number.max(*answered);
+                    }
+                }
                 match at.map(|at| slots.remove(at)) {
                     Some(Slot { is_message: true, .. }) => {}
                     slot => take(slot.and_then(|slot| slot.call), parts),
@@ -161,6 +181,7 @@ impl<T> Service<T> {
     /// Passes each open call to `check`, which returns those that go on.
     pub fn review(&mut self, now: Instant, mut check: impl FnMut(T) -> Option<T>) {
         for link in &mut self.socket.links {
+            let answered = link.dial.map_or(0, |dial| self.answered[dial / self.links_each]);
             let (is_rep, Worker { slots, active_at }) = (link.is("REP"), &mut link.state);
             for slot in &mut *slots {
                 slot.call = slot.call.take().and_then(&mut check);
@@ -169,7 +190,7 @@ impl<T> Service<T> {
             if !is_rep
                 && !slots.is_empty()
                 && slots.iter().all(|slot| slot.call.is_none())
-                && now >= *active_at + TIMEOUT
+                && (now >= *active_at + TIMEOUT || slots.iter().all(|slot| slot.number < answered))
             {
                 slots.clear();
                 if self.kind == Receiver::Router {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use rustix::process::{Resource, getrlimit};
 use socket2::{Socket, TcpKeepalive};
 
 use super::Flags;
@@ -23,7 +24,7 @@ const LISTENER: Token = Token(0);
 const ACCEPTS_PER_ROUND: usize = 64;
 /// libzmq's default.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
-const TIDY_INTERVAL: Duration = Duration::from_secs(1);
+const TIDY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Plain<T> {
     /// In the order of their ids.
@@ -35,6 +36,7 @@ pub struct Plain<T> {
     events: Events,
     listener: Option<Listener>,
     has_arrivals: bool,
+    links_max: usize,
     dials: Vec<Dial>,
     last_id: usize,
     is_busy: bool,
@@ -92,6 +94,7 @@ impl<T: State> Plain<T> {
             events: Events::with_capacity(1_024),
             listener,
             has_arrivals: false,
+            links_max: links_max(),
             dials,
             last_id: LISTENER.0,
             is_busy: false,
@@ -116,7 +119,12 @@ impl<T: State> Plain<T> {
         }
         for _ in 0..ACCEPTS_PER_ROUND {
             let Some(listener) = self.listener.as_ref().filter(|_| self.has_arrivals) else { break };
-            match listener.socket.accept().and_then(|(socket, _)| self.add(socket, None)) {
+            let accepted = if self.links.len() < self.links_max {
+                listener.socket.accept()
+            } else {
+                Err(ErrorKind::Other.into())
+            };
+            match accepted.and_then(|(socket, _)| self.add(socket, None)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.has_arrivals = false,
                 Err(_) => {
@@ -162,8 +170,8 @@ impl<T: State> Plain<T> {
         self.links.retain_mut(|link| {
             self.is_busy |= link.flush();
             self.dropped += std::mem::take(&mut link.dropped);
+            fault = fault.or(link.fault.take());
             if link.has_ended() {
-                fault = fault.or(link.fault);
                 ended(&mut link.state);
                 if let Some(dial) = link.dial.and_then(|number| self.dials.get_mut(number)) {
                     dial.due = Some(now + REDIAL_PAUSE);
@@ -189,6 +197,11 @@ impl<T: State> Plain<T> {
         self.listener = None;
         self.dials.clear();
     }
+}
+
+/// Leaves a quarter of the file descriptors to the engine. Without one it could reach no server, and no link would ever be freed.
+fn links_max() -> usize {
+    getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| (files - files / 4) as usize)
 }
 
 fn find<T>(links: &mut [Link<T>], id: usize) -> Option<&mut Link<T>> {

@@ -61,18 +61,25 @@ impl Callers {
         self.answers.give(call.caller, call.token, answer, outbox);
     }
 
-    /// Declines a call whose time is over. One that `is_unsent` must have a quarter of its time left, or an overloaded service
-    /// would get only requests that expire while it handles them.
-    fn check(&mut self, call: Call, is_unsent: bool, outbox: &mut Outbox<'_>, now: Instant) -> Option<Call> {
+    /// Declines a call whose time is over. An unsent one must have the time left that it `needs`, and a quarter of all.
+    /// Otherwise an overloaded service would get only requests that expire while it handles them.
+    fn check(
+        &mut self,
+        call: Call,
+        needs: Option<Duration>,
+        outbox: &mut Outbox<'_>,
+        now: Instant,
+    ) -> Option<Call> {
         let status = outbox.request_status(&call.token).filter(|status| !status.is_expired());
         let left =
             status.and_then(|it| it.time_left).into_iter().chain(call.deadline.map(|at| at - now)).min();
         let reason = match status.zip(left) {
             None | Some((_, Duration::ZERO)) => DeclineReason::DeadlineExceeded,
             Some((status, left))
-                if is_unsent
-                    && (left < status.waited / 3
-                        || self.answers.bytes_for(call.caller) >= QUEUE_BYTES_MAX) =>
+                if needs.is_some_and(|needs| {
+                    left < needs.max(status.waited / 3)
+                        || self.answers.bytes_for(call.caller) >= QUEUE_BYTES_MAX
+                }) =>
             {
                 DeclineReason::CapacityExceeded
             }
@@ -111,7 +118,10 @@ impl ToService {
                 }
             }
             Work::Request(call) => {
-                let Some(call) = self.callers.check(call, true, outbox, Instant::now()) else { return };
+                let Some(call) = self.callers.check(call, Some(Duration::ZERO), outbox, Instant::now())
+                else {
+                    return;
+                };
                 self.service.send(link, Some(call), parts);
             }
         }
@@ -142,7 +152,10 @@ impl ToService {
                     self.callers.answer(call, Err(DeclineReason::ShuttingDown), outbox);
                     None
                 }
-                Work::Request(call) => self.callers.check(call, true, outbox, now).map(Work::Request),
+                Work::Request(call) => self
+                    .callers
+                    .check(call, Some(self.service.reply_time * 3 / 2), outbox, now)
+                    .map(Work::Request),
                 message @ Work::Message(_) => Some(message),
             };
             match kept {
@@ -224,7 +237,7 @@ impl Direction for ToService {
         });
         if self.reviews.is_due(now) {
             self.follow_service(outbox, lines, drain.is_some());
-            self.service.review(now, |call| self.callers.check(call, false, outbox, now));
+            self.service.review(now, |call| self.callers.check(call, None, outbox, now));
             self.review_queue(drain.is_some() || !self.is_connected, outbox, now);
         }
         self.forward(outbox);
@@ -238,6 +251,7 @@ impl Direction for ToService {
         self.review_queue(true, outbox, Instant::now());
         for (work, _) in self.queue.drain(..) {
             self.callers.counts.dropped += 1;
+            self.callers.counts.cut_off += 1;
             if let Work::Message(Some(confirmation)) = work {
                 outbox.confirm_discarded(confirmation);
             }

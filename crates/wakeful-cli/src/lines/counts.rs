@@ -13,7 +13,7 @@ pub struct Counts {
     pub failed: u64,
     /// Records and replies that had no way on.
     pub dropped: u64,
-    /// The messages that a stop has cut off, and whose senders cannot learn that.
+    /// The messages that a stop has cut off.
     #[serde(skip)]
     pub cut_off: u64,
     /// Forwarded messages that a wakeful peer had not confirmed when its connection ended.
