@@ -52,6 +52,8 @@ fn records_stay_readable_after_their_sender_has_disconnected() {
     await_disconnect(io, router);
     assert_eq!(unread(io, router), 99);
     wait(io, "the route to vanish", |io| {
+        // libzmq frees the route when a read meets the end of its queue, which can be written after the monitor's event.
+        assert_eq!(unread(io, router), 0);
         (io.send(router, Some(&peer), b"too late", &[]) == Err(SendRefused::NoRoute)).then_some(())
     });
 
