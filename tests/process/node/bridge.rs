@@ -72,13 +72,15 @@ fn a_plain_caller_gets_one_part_that_says_why_its_request_has_failed() {
     dealer.connect(&socket.get_last_endpoint().unwrap().unwrap()).unwrap();
     dealer.send("no envelope", 0).unwrap();
     wait_until("its count", || counts(&mut bridge)["dropped"] == 1);
+    socket.send_multipart(["part"; 256], 0).unwrap();
+    assert_eq!(socket.recv_multipart(0).unwrap(), [b"wakeful-error: TooLarge"]);
     server.next("request");
     server.signal(Signal::STOP);
     socket.send("two", 0).unwrap();
     wait_until("the request has left", || counts(&mut bridge)["forwarded"] == 2);
     server.signal(Signal::KILL);
     assert_eq!(socket.recv_multipart(0).unwrap(), [b"wakeful-error: RouteLost"]);
-    assert_eq!(counts(&mut bridge)["failed"], 2);
+    assert_eq!(counts(&mut bridge)["failed"], 3);
     let (_bridge, socket) = from(zmq::REQ, &at, r#"--timeout 20ms --error-reply {"error":"{reason}"}"#);
     assert_eq!(ask(&socket, "three"), r#"{"error":"Unavailable"}"#);
 }
@@ -88,7 +90,7 @@ fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
     // A ROUTER socket that returns the envelope stands for a proxy in front of REP sockets.
     for kind in ["rep", "router", "router --delimiter"] {
         let (at, service) = (vacant(), plain(zmq::ROUTER));
-        service.bind(&at).unwrap();
+        service.set_probe_router(true).and_then(|()| service.bind(&at)).unwrap();
         let flags = format!(
             "bridge --to {kind} --plain-connect {at} --channel orders --bind {} --concurrency 4",
             vacant()
@@ -111,6 +113,11 @@ fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
 #[test]
 fn a_bridge_serves_only_while_its_service_is_connected() {
     let (mut bridge, service, at) = to(zmq::REP, "");
+    for _ in 0..5 {
+        let call = request(&at, "too many parts", b"");
+        service.recv_multipart(0).and_then(|_| service.send_multipart(["part"; 300], 0)).unwrap();
+        call.fails(1, "InternalFailure");
+    }
     let (call, place) = (request(&at, "one", b""), service.get_last_endpoint().unwrap().unwrap());
     assert_eq!(service.recv_bytes(0).unwrap(), b"one");
     drop(service);

@@ -109,8 +109,7 @@ impl FromPlain {
                 link.state.quiet_since = (link.is_idle() && self.forwarder.counts.forwarded == before)
                     .then(|| link.state.quiet_since.unwrap_or(now));
                 let is_quiet = link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS);
-                if at_once || link.is_idle() && (is_quiet || !loses_queue) {
-                    self.forwarder.counts.cut_off += u64::from(loses_queue && !link.is_idle());
+                if is_quiet || !loses_queue && (at_once || link.is_idle()) {
                     link.end_writing();
                 }
             }
@@ -127,8 +126,17 @@ impl Forwarder {
     fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
         while link.has_message() {
             let is_taken = match self.timeout {
+                None if link.is_truncated => {
+                    self.drop_record(&"it has over 256 parts or 1 GiB");
+                    true
+                }
                 None => self.send(&link.message().0, outbox),
-                Some(_) if link.state.open_requests >= self.concurrency || !link.has_room() => return,
+                Some(_)
+                    if link.state.open_requests >= self.concurrency && !self.is_draining
+                        || !link.has_room() =>
+                {
+                    return;
+                }
                 Some(timeout) => self.request(link, timeout, outbox, now),
             };
             if !is_taken {
@@ -173,6 +181,7 @@ impl Forwarder {
         now: Instant,
     ) -> bool {
         let (has_envelope, can_answer) = (self.sender == Sender::Req || link.is("REQ"), link.can_answer());
+        let is_truncated = link.is_truncated;
         let (parts, caller) = link.message();
         let split = if has_envelope {
             parts.iter().position(|part| part.is_empty()).map(|at| at + 1)
@@ -186,6 +195,7 @@ impl Forwarder {
         let left = timeout.saturating_sub(now - caller.refused_since.unwrap_or(now));
         let sent = match left {
             _ if self.is_draining => Err("ShuttingDown"),
+            _ if is_truncated => Err("TooLarge"),
             _ if left.is_zero() || !can_answer => Err("Unavailable"),
             left => match outbox.request(self.target(), &parts[split..], left) {
                 Err(error) if is_temporary(error) => return false,
@@ -287,19 +297,29 @@ impl Direction for FromPlain {
     }
 
     fn give_up(&mut self, outbox: &mut Outbox<'_>) {
-        let begun = Instant::now();
-        self.forwarder.is_draining = true;
+        let (begun, was_draining) =
+            (Instant::now(), std::mem::replace(&mut self.forwarder.is_draining, true));
         if self.forwarder.timeout.is_some() {
             return self.round(outbox, true, begun);
         }
+        let loses_queue = |link: &&Link<Caller>| {
+            link.dial.is_some()
+                && link.is_open()
+                && link.state.quiet_since.is_none_or(|since| begun < since + LAST_RECORDS)
+        };
+        let queues = if was_draining { self.socket.links.iter().filter(loses_queue).count() } else { 0 };
+        let dropped = self.socket.dropped;
         // The senders close in answer, so the count is whole.
         while !self.socket.is_closed() && begun.elapsed() < LAST_RECORDS {
             let discarded = self.socket.wind_down();
-            self.forwarder.counts.dropped += discarded;
-            self.forwarder.counts.cut_off += if self.forwarder.takes_messages() { discarded } else { 0 };
+            self.socket.dropped += discarded;
             wait(&self.socket, None, Duration::from_millis(5));
         }
-        self.socket.links.clear();
+        self.socket.links.iter_mut().for_each(Link::end);
+        self.socket.finish(begun, |_| {});
+        if self.forwarder.takes_messages() {
+            self.forwarder.counts.cut_off += (self.socket.dropped - dropped).max(queues as u64);
+        }
     }
 
     fn counts(&self) -> Counts {

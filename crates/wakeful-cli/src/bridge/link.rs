@@ -15,7 +15,7 @@ use socket2::Socket;
 use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Greeting, Mechanism, Metadata};
 
 const READ_BYTES: usize = 64 << 10;
-const READ_AHEAD_BYTES_MAX: usize = 256 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 const MESSAGE_BYTES_MAX: u32 = 1 << 30;
 /// While this much output waits, the peer is slow.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
@@ -79,7 +79,10 @@ pub struct Link<T> {
     decoder: Decoder,
     /// The size of the whole message at `taken`.
     message: Option<usize>,
-    is_skipping: bool,
+    /// Whether that is only the beginning of a message with over 256 parts or 1 GiB. Its rest is skipped.
+    pub is_truncated: bool,
+    /// A second PONG could reach a peer that has closed, whose kernel would then drop its last messages.
+    pings_answered: usize,
     /// Whether the input behind that message was searched for a PING.
     is_searched: bool,
     is_readable: bool,
@@ -111,7 +114,8 @@ impl<T: State> Link<T> {
             taken: 0,
             decoder: Decoder::default(),
             message: None,
-            is_skipping: false,
+            is_truncated: false,
+            pings_answered: 0,
             is_searched: false,
             is_readable: false,
             has_hung_up: false,
@@ -202,13 +206,14 @@ impl<T: State> Link<T> {
         match self.decoder.next(input, MESSAGE_BYTES_MAX)? {
             Decoded::Needs(_) => return Ok(false),
             Decoded::Message(_) if matches!(self.stage, Stage::Ready(_)) => return Err(Fault::Command),
-            // The decoder takes the rest of such a message for the next one.
-            Decoded::Message(message) if message.is_truncated || self.is_skipping => {
-                self.dropped += u64::from(!std::mem::replace(&mut self.is_skipping, message.is_truncated));
-                (self.taken, self.fault) =
-                    (self.taken + message.encoded, Some("a record of over 256 parts or 1 GiB is dropped"));
+            // The decoder takes the rest of a truncated message for the next one.
+            Decoded::Message(message) => {
+                if std::mem::replace(&mut self.is_truncated, message.is_truncated) {
+                    self.taken += message.encoded;
+                } else {
+                    self.message = Some(message.encoded);
+                }
             }
-            Decoded::Message(message) => self.message = Some(message.encoded),
             Decoded::Command { body, used } => {
                 match (self.stage, Command::parse(&input[body])?) {
                     (Stage::Ready(greeting), Command::Ready(peer)) => {
@@ -219,6 +224,7 @@ impl<T: State> Link<T> {
                         }
                     }
                     (Stage::Ready(_), _) => return Err(Fault::Refusal),
+                    (_, Command::Ping { .. }) if self.pings_answered > 0 => self.pings_answered -= 1,
                     (_, Command::Ping { context }) if self.has_room() => {
                         Command::Pong { context }.emit(&mut self.output);
                     }
@@ -330,23 +336,34 @@ impl<T: State> Link<T> {
 
     /// Reads a little beyond a message that has to wait, because a peer with heartbeats hangs up unless its PING is answered.
     fn answer_pings(&mut self) {
-        if self.input.len() - self.taken - self.message.unwrap_or(0) < READ_AHEAD_BYTES_MAX {
+        while self.is_readable
+            && self.is_open()
+            && self.input.len() - self.taken - self.message.unwrap_or(0) < READ_AHEAD_BYTES_MAX
+        {
+            self.has_read = false;
             self.read();
         }
-        if std::mem::replace(&mut self.is_searched, true) || !self.has_room() {
+        if std::mem::replace(&mut self.is_searched, true) {
             return;
         }
-        let (mut decoder, mut rest) = (Decoder::default(), &self.input[self.taken..]);
+        let (mut decoder, mut rest, mut pings) =
+            (Decoder::default(), &self.input[self.taken + self.message.unwrap_or(0)..], 0);
         loop {
             rest = match decoder.next(rest, MESSAGE_BYTES_MAX) {
                 Ok(Decoded::Message(message)) => &rest[message.encoded..],
-                Ok(Decoded::Command { body, used }) => match Command::parse(&rest[body]) {
-                    Ok(Command::Ping { context }) => return Command::Pong { context }.emit(&mut self.output),
-                    _ => &rest[used..],
-                },
-                Ok(Decoded::Needs(_)) | Err(_) => return,
+                Ok(Decoded::Command { body, used }) => {
+                    if let Ok(Command::Ping { context }) = Command::parse(&rest[body]) {
+                        pings += 1;
+                        if pings > self.pings_answered && self.has_room() {
+                            Command::Pong { context }.emit(&mut self.output);
+                        }
+                    }
+                    &rest[used..]
+                }
+                Ok(Decoded::Needs(_)) | Err(_) => break,
             };
         }
+        self.pings_answered = pings;
     }
 
     /// Ends a handshake whose time is over, and frees what a large message has left.

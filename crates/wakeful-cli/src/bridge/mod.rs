@@ -78,6 +78,7 @@ pub struct Bridge {
     pub bound: Option<String>,
     /// Whether the node serves only once a plain service is connected.
     pub awaits_peer: bool,
+    takes_requests: bool,
     drain: Option<Drain>,
     is_engine_draining: bool,
     troubles_told: u64,
@@ -92,7 +93,15 @@ impl Bridge {
             (_, Some(kind)) => (Box::new(ToService::open(flags, kind)?), true),
         };
         let bound = direction.socket().endpoint();
-        Ok(Self { direction, bound, awaits_peer, drain: None, is_engine_draining: false, troubles_told: 0 })
+        Ok(Self {
+            direction,
+            bound,
+            awaits_peer,
+            takes_requests: flags.takes_requests(),
+            drain: None,
+            is_engine_draining: false,
+            troubles_told: 0,
+        })
     }
 
     pub fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
@@ -132,12 +141,13 @@ impl Bridge {
 
     /// Waits until each plain peer has read to the end and closed, or the drain's time is over.
     pub fn close(mut self, must_stop: impl Fn() -> bool) -> Result<(), Box<dyn Error>> {
-        let (before, begun, socket) = (self.counts(), Instant::now(), self.direction.socket());
+        let (mut before, begun, socket) = (self.counts(), Instant::now(), self.direction.socket());
         while !socket.is_closed()
             && (begun.elapsed() < LAST_RECORDS
                 || self.drain.is_some_and(|it| !it.left().is_zero()) && !must_stop())
         {
-            socket.wind_down();
+            // Only the input of callers is lost here. That of other peers is filters, or late replies.
+            before.cut_off += socket.wind_down() * u64::from(self.takes_requests);
             wait(socket, None, Duration::from_millis(5));
         }
         let is_closed = socket.is_closed();

@@ -19,6 +19,8 @@ pub struct Service<T> {
     pub socket: Plain<Worker<T>>,
     kind: Receiver,
     has_delimiter: bool,
+    /// Whether a ROUTER was seen to greet each link with an empty part, as `ZMQ_PROBE_ROUTER` does.
+    sends_probes: bool,
     concurrency: Option<u16>,
     /// How many links each endpoint has. Only the first takes messages, which keeps their order.
     links_each: usize,
@@ -35,6 +37,9 @@ pub struct Worker<T> {
     slots: Vec<Slot<T>>,
     /// When it last got a request, or gave a reply.
     active_at: Instant,
+    /// The highest number that it has answered, if it has dialled the bridge.
+    answered: u64,
+    has_spoken: bool,
 }
 
 /// What a worker has not answered yet. It stays when its caller has given up, because the worker is still busy with it.
@@ -47,7 +52,7 @@ struct Slot<T> {
 
 impl<T> Default for Worker<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), active_at: Instant::now() }
+        Self { slots: Vec::new(), active_at: Instant::now(), answered: 0, has_spoken: false }
     }
 }
 
@@ -68,6 +73,7 @@ impl<T> Service<T> {
             has_delimiter: flags.delimiter || kind == Receiver::Rep,
             concurrency: flags.concurrency,
             links_each,
+            sends_probes: false,
             cursor: 0,
             // A worker that dials can bring a reply that was meant for the bridge's last run.
             last_number: RandomState::new().hash_one(()) >> 1,
@@ -142,12 +148,20 @@ impl<T> Service<T> {
         }
     }
 
-    /// Passes on each reply that has arrived, with its call if that is still open.
-    pub fn receive(&mut self, now: Instant, mut take: impl FnMut(Option<T>, &[&[u8]])) {
+    /// Passes on each reply that has arrived, with its call if that is still open. One that is too large has no parts.
+    pub fn receive(&mut self, now: Instant, mut take: impl FnMut(Option<T>, Option<&[&[u8]]>)) {
         for link in &mut self.socket.links {
             while link.has_message() {
                 let answered = link.dial.map(|dial| &mut self.answered[dial / self.links_each]);
-                let (reply, Worker { slots, active_at }) = link.message();
+                let is_truncated = link.is_truncated;
+                let (reply, Worker { slots, active_at, answered: own, has_spoken }) = link.message();
+                let may_be_probe = !std::mem::replace(has_spoken, true) && matches!(reply[..], [[]]);
+                self.sends_probes |= may_be_probe && (slots.is_empty() || self.has_delimiter);
+                if may_be_probe && self.sends_probes {
+                    drop(reply);
+                    link.take();
+                    continue;
+                }
                 let (at, parts) = match (self.kind, &reply[..]) {
                     (Receiver::Rep, [number, [], parts @ ..]) => {
                         (slots.iter().position(|it| it.number.to_be_bytes() == **number), parts)
@@ -160,17 +174,13 @@ impl<T> Service<T> {
                 };
                 if let Some(slot) = at.map(|at| &slots[at]) {
                     self.reply_time = (self.reply_time * 7 + (now - slot.sent_at)) / 8;
-                    if let Some(answered) = answered {
-                        *answered = slot.number.max(*answered);
-                    }
+                    let answered = answered.unwrap_or(own);
+                    *answered = slot.number.max(*answered);
                 }
                 match at.map(|at| slots.remove(at)) {
                     Some(Slot { is_message: true, .. }) => {}
-                    slot => take(slot.and_then(|slot| slot.call), parts),
+                    slot => take(slot.and_then(|slot| slot.call), (!is_truncated).then_some(parts)),
                 }
-                // A proxy may have lost the requests that this one has overtaken, if nobody waits for them any more.
-                let mut earlier = 0..at.unwrap_or(0);
-                slots.retain(|slot| earlier.next().is_none() || slot.call.is_some() || slot.is_message);
                 *active_at = now;
                 drop(reply);
                 link.take();
@@ -181,22 +191,24 @@ impl<T> Service<T> {
     /// Passes each open call to `check`, which returns those that go on.
     pub fn review(&mut self, now: Instant, mut check: impl FnMut(T) -> Option<T>) {
         for link in &mut self.socket.links {
-            let answered = link.dial.map_or(0, |dial| self.answered[dial / self.links_each]);
-            let (is_rep, Worker { slots, active_at }) = (link.is("REP"), &mut link.state);
-            for slot in &mut *slots {
+            let answered =
+                link.dial.map_or(link.state.answered, |dial| self.answered[dial / self.links_each]);
+            let (is_rep, Worker { slots, active_at, .. }) = (link.is("REP"), &mut link.state);
+            let open = slots.len();
+            slots.retain_mut(|slot| {
                 slot.call = slot.call.take().and_then(&mut check);
+                // Only a REP socket is sure to answer in the end. Another may have lost what it has overtaken, or is silent about.
+                let is_overtaken =
+                    slot.number < answered && (!slot.is_message || now >= slot.sent_at + TIMEOUT);
+                slot.call.is_some() || is_rep || !is_overtaken && now < *active_at + TIMEOUT
+            });
+            // At a ROUTER, a late reply would answer the link's next request.
+            if self.kind == Receiver::Router && slots.len() < open {
+                link.end();
             }
-            // Only a REP socket is sure to answer in the end. At a ROUTER, a late reply would answer the link's next request.
-            if !is_rep
-                && !slots.is_empty()
-                && slots.iter().all(|slot| slot.call.is_none())
-                && (now >= *active_at + TIMEOUT || slots.iter().all(|slot| slot.number < answered))
-            {
-                slots.clear();
-                if self.kind == Receiver::Router {
-                    link.end();
-                }
-            }
+        }
+        if self.socket.links.iter().all(|link| link.state.slots.is_empty()) {
+            self.reply_time = Duration::ZERO;
         }
     }
 

@@ -82,6 +82,9 @@ impl<T: State> Plain<T> {
                 Interest::READABLE,
             )?;
         }
+        if flags.plain_connect.len() * times > links_max() {
+            return Err("the limit of open files is too low for so many connections; raise it, or lower --concurrency".into());
+        }
         for name in &flags.plain_connect {
             let remote = Remote::of(name.clone())?;
             dials.extend((0..times).map(|_| Dial { remote: remote.clone(), attempts: 0, due: Some(now) }));

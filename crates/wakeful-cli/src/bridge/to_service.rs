@@ -232,7 +232,7 @@ impl Direction for ToService {
         let now = Instant::now();
         self.service.socket.begin(now);
         self.service.receive(now, |call, parts| match call {
-            Some(call) => self.callers.answer(call, Ok(parts), outbox),
+            Some(call) => self.callers.answer(call, parts.ok_or(DeclineReason::InternalFailure), outbox),
             None => self.callers.counts.dropped += 1,
         });
         if self.reviews.is_due(now) {
