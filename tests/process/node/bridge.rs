@@ -111,6 +111,17 @@ fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
 }
 
 #[test]
+fn an_empty_acknowledgement_of_a_router_is_a_reply_and_no_probe() {
+    let (mut bridge, service, at) = to(zmq::ROUTER, "");
+    for (command, printed) in [("send", ""), ("request", "\n")] {
+        let call = Call::start(&format!("{command} --channel orders --connect {at} --timeout 1m hi"), b"");
+        service.send_multipart([&service.recv_multipart(0).unwrap()[0][..], b""], 0).unwrap();
+        assert_eq!(call.succeeds(), printed.as_bytes());
+        wait_until("the answer to the message", || counts(&mut bridge)["dropped"] == 1);
+    }
+}
+
+#[test]
 fn a_bridge_serves_only_while_its_service_is_connected() {
     let (mut bridge, service, at) = to(zmq::REP, "");
     for _ in 0..5 {

@@ -109,7 +109,8 @@ impl FromPlain {
                 link.state.quiet_since = (link.is_idle() && self.forwarder.counts.forwarded == before)
                     .then(|| link.state.quiet_since.unwrap_or(now));
                 let is_quiet = link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS);
-                if is_quiet || !loses_queue && (at_once || link.is_idle()) {
+                if is_quiet || at_once || link.is_idle() && !loses_queue {
+                    self.forwarder.counts.cut_off += u64::from(loses_queue && !is_quiet && link.is_open());
                     link.end_writing();
                 }
             }
@@ -124,6 +125,8 @@ impl FromPlain {
 
 impl Forwarder {
     fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
+        // The refusals of a drain must not overtake replies, because a DEALER may match them by their order.
+        let open_max = if self.is_draining { 1 } else { self.concurrency };
         while link.has_message() {
             let is_taken = match self.timeout {
                 None if link.is_truncated => {
@@ -131,10 +134,7 @@ impl Forwarder {
                     true
                 }
                 None => self.send(&link.message().0, outbox),
-                Some(_)
-                    if link.state.open_requests >= self.concurrency && !self.is_draining
-                        || !link.has_room() =>
-                {
+                Some(_) if link.state.open_requests >= open_max || !link.has_room() => {
                     return;
                 }
                 Some(timeout) => self.request(link, timeout, outbox, now),
@@ -297,17 +297,11 @@ impl Direction for FromPlain {
     }
 
     fn give_up(&mut self, outbox: &mut Outbox<'_>) {
-        let (begun, was_draining) =
-            (Instant::now(), std::mem::replace(&mut self.forwarder.is_draining, true));
+        let begun = Instant::now();
+        self.forwarder.is_draining = true;
         if self.forwarder.timeout.is_some() {
             return self.round(outbox, true, begun);
         }
-        let loses_queue = |link: &&Link<Caller>| {
-            link.dial.is_some()
-                && link.is_open()
-                && link.state.quiet_since.is_none_or(|since| begun < since + LAST_RECORDS)
-        };
-        let queues = if was_draining { self.socket.links.iter().filter(loses_queue).count() } else { 0 };
         let dropped = self.socket.dropped;
         // The senders close in answer, so the count is whole.
         while !self.socket.is_closed() && begun.elapsed() < LAST_RECORDS {
@@ -318,7 +312,7 @@ impl Direction for FromPlain {
         self.socket.links.iter_mut().for_each(Link::end);
         self.socket.finish(begun, |_| {});
         if self.forwarder.takes_messages() {
-            self.forwarder.counts.cut_off += (self.socket.dropped - dropped).max(queues as u64);
+            self.forwarder.counts.cut_off += self.socket.dropped - dropped;
         }
     }
 

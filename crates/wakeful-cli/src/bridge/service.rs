@@ -40,6 +40,7 @@ pub struct Worker<T> {
     /// The highest number that it has answered, if it has dialled the bridge.
     answered: u64,
     has_spoken: bool,
+    was_used: bool,
 }
 
 /// What a worker has not answered yet. It stays when its caller has given up, because the worker is still busy with it.
@@ -52,7 +53,7 @@ struct Slot<T> {
 
 impl<T> Default for Worker<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), active_at: Instant::now(), answered: 0, has_spoken: false }
+        Self { slots: Vec::new(), active_at: Instant::now(), answered: 0, has_spoken: false, was_used: false }
     }
 }
 
@@ -135,6 +136,7 @@ impl<T> Service<T> {
             zmtp::put_frame_header(&mut self.envelope, 0, true);
         }
         link.send(&self.envelope, parts);
+        link.state.was_used = true;
         // A REP socket must answer a message, too.
         if call.is_some() || is_rep {
             let sent_at = Instant::now();
@@ -154,9 +156,10 @@ impl<T> Service<T> {
             while link.has_message() {
                 let answered = link.dial.map(|dial| &mut self.answered[dial / self.links_each]);
                 let is_truncated = link.is_truncated;
-                let (reply, Worker { slots, active_at, answered: own, has_spoken }) = link.message();
+                let (reply, Worker { slots, active_at, answered: own, has_spoken, was_used }) =
+                    link.message();
                 let may_be_probe = !std::mem::replace(has_spoken, true) && matches!(reply[..], [[]]);
-                self.sends_probes |= may_be_probe && (slots.is_empty() || self.has_delimiter);
+                self.sends_probes |= may_be_probe && (!*was_used || self.has_delimiter);
                 if may_be_probe && self.sends_probes {
                     drop(reply);
                     link.take();
@@ -206,9 +209,6 @@ impl<T> Service<T> {
             if self.kind == Receiver::Router && slots.len() < open {
                 link.end();
             }
-        }
-        if self.socket.links.iter().all(|link| link.state.slots.is_empty()) {
-            self.reply_time = Duration::ZERO;
         }
     }
 

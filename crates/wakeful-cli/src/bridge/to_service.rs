@@ -239,6 +239,10 @@ impl Direction for ToService {
             self.follow_service(outbox, lines, drain.is_some());
             self.service.review(now, |call| self.callers.check(call, None, outbox, now));
             self.review_queue(drain.is_some() || !self.is_connected, outbox, now);
+            // The times of an earlier load say nothing about the next.
+            if self.queue.is_empty() && self.service.open_requests() == 0 {
+                self.service.reply_time = Duration::ZERO;
+            }
         }
         self.forward(outbox);
         // The service may have handled such a request, so the reason must not invite a repeat.
