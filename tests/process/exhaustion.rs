@@ -121,7 +121,10 @@ pub fn serve(limit: u64) {
         }
     }
     println!("events: {exhausted} {free}");
-    println!("logged: {}", child::logged("wakeful"));
+    // libzmq cannot tell the strangers that hang up from plain sockets of another type.
+    let of_strangers = usize::from(engine.transport() == wakeful::Transport::Libzmq);
+    assert_eq!(child::logged("wakeful::plain"), of_strangers);
+    println!("logged: {}", child::logged("wakeful") - of_strangers);
     println!("longest turn in ms: {}", longest.as_secs_f64() * 1e3);
 }
 
