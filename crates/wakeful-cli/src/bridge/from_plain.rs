@@ -117,7 +117,7 @@ impl FromPlain {
         }
         let dropped = self.socket.dropped;
         self.socket.finish(now, |_| {});
-        if self.forwarder.is_draining && self.forwarder.takes_messages() {
+        if self.forwarder.is_draining && self.forwarder.sender != Sender::Pub {
             self.forwarder.counts.cut_off += self.socket.dropped - dropped;
         }
     }
@@ -288,7 +288,9 @@ impl Direction for FromPlain {
             self.forwarder.is_draining = true;
             self.socket.stop_opening();
         }
-        self.round(outbox, drain.is_some_and(|drain| drain.left() <= drain.time / 2), now);
+        // Messages need the second half of the time to pass. Unread requests need only their refusals.
+        let is_late = drain.is_some_and(|drain| drain.left() <= drain.time / 2);
+        self.round(outbox, is_late && self.forwarder.timeout.is_none(), now);
         let is_ending = drain.is_some_and(Drain::is_ending);
         if is_ending {
             self.give_up(outbox);

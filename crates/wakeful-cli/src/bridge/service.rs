@@ -19,8 +19,8 @@ pub struct Service<T> {
     pub socket: Plain<Worker<T>>,
     kind: Receiver,
     has_delimiter: bool,
-    /// Whether a ROUTER was seen to greet each link with an empty part, as `ZMQ_PROBE_ROUTER` does.
-    sends_probes: bool,
+    /// For each endpoint, whether its ROUTER was seen to greet each link with an empty part, as `ZMQ_PROBE_ROUTER` does.
+    sends_probes: Vec<bool>,
     concurrency: Option<u16>,
     /// How many links each endpoint has. Only the first takes messages, which keeps their order.
     links_each: usize,
@@ -74,7 +74,7 @@ impl<T> Service<T> {
             has_delimiter: flags.delimiter || kind == Receiver::Rep,
             concurrency: flags.concurrency,
             links_each,
-            sends_probes: false,
+            sends_probes: vec![false; flags.plain_connect.len().max(1)],
             cursor: 0,
             // A worker that dials can bring a reply that was meant for the bridge's last run.
             last_number: RandomState::new().hash_one(()) >> 1,
@@ -155,12 +155,13 @@ impl<T> Service<T> {
         for link in &mut self.socket.links {
             while link.has_message() {
                 let answered = link.dial.map(|dial| &mut self.answered[dial / self.links_each]);
-                let is_truncated = link.is_truncated;
+                let (is_truncated, endpoint) = (link.is_truncated, link.dial.unwrap_or(0) / self.links_each);
                 let (reply, Worker { slots, active_at, answered: own, has_spoken, was_used }) =
                     link.message();
                 let may_be_probe = !std::mem::replace(has_spoken, true) && matches!(reply[..], [[]]);
-                self.sends_probes |= may_be_probe && (!*was_used || self.has_delimiter);
-                if may_be_probe && self.sends_probes {
+                let sends_probes = &mut self.sends_probes[endpoint];
+                *sends_probes |= may_be_probe && (!*was_used || self.has_delimiter);
+                if may_be_probe && *sends_probes {
                     drop(reply);
                     link.take();
                     continue;
@@ -214,6 +215,10 @@ impl<T> Service<T> {
 
     /// Ends a round. Passes on the calls that are `lost` with their link.
     pub fn finish(&mut self, now: Instant, mut lost: impl FnMut(T)) {
+        // An endpoint's first link ends only with its service, whose successor may have other options.
+        for dial in self.socket.links.iter().filter(|link| link.has_ended()).filter_map(|link| link.dial) {
+            self.sends_probes[dial / self.links_each] &= dial % self.links_each != 0;
+        }
         self.socket
             .finish(now, |worker| worker.slots.drain(..).filter_map(|slot| slot.call).for_each(&mut lost));
     }
