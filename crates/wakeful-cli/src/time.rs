@@ -7,7 +7,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const FORM: &str = "it must be a whole number, or have one of the units ms, s, m, h and d, as in 1.5s";
 
 /// Reads a text in which each number has its unit.
-pub fn with_units(text: &str) -> Option<Duration> {
+fn with_units(text: &str) -> Option<Duration> {
     let (mut rest, mut sum) = (text.trim(), Duration::ZERO);
     loop {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);

@@ -462,7 +462,7 @@ impl Topologies {
 
     /// Returns the topology that listens or publishes on a lane.
     pub(crate) fn listening_on(&self, lane: LaneIx) -> Option<&Topology> {
-        self.list.iter().find(|topology| topology.end.listening().contains(&Some(lane)))
+        self.index_listening_on(lane).map(|index| self.get(index))
     }
 
     pub(crate) fn index_listening_on(&self, lane: LaneIx) -> Option<TopologyIx> {
@@ -472,7 +472,7 @@ impl Topologies {
     }
 
     pub(crate) fn listening_on_mut(&mut self, lane: LaneIx) -> Option<&mut Topology> {
-        self.list.iter_mut().find(|topology| topology.end.listening().contains(&Some(lane)))
+        self.index_listening_on(lane).map(|index| self.get_mut(index))
     }
 
     /// Returns a topology. A topology keeps its index while anything is left of it.
