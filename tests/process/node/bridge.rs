@@ -86,6 +86,15 @@ fn a_plain_caller_gets_one_part_that_says_why_its_request_has_failed() {
 }
 
 #[test]
+fn without_error_replies_a_failed_request_is_only_counted() {
+    let (_server, at) = Node::server("--echo");
+    let (mut bridge, socket) = from(zmq::DEALER, &at, "--timeout 1m --no-error-reply");
+    socket.send_multipart(["part"; 256], 0).unwrap();
+    assert_eq!(ask(&socket, "next"), "next");
+    assert_eq!(counts(&mut bridge)["failed"], 1);
+}
+
+#[test]
 fn replies_find_their_requests_in_any_order_and_a_late_one_finds_none() {
     // A ROUTER socket that returns the envelope stands for a proxy in front of REP sockets.
     for kind in ["rep", "router", "router --delimiter"] {

@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 use std::error::Error;
+use std::fmt::Display;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
@@ -14,7 +16,6 @@ use super::socket::{AnyPlain, Plain};
 use super::{CONCURRENCY, Counts, Direction, Drain, Flags, LAST_RECORDS, TIMEOUT, wait, zmtp};
 use crate::errors::is_temporary;
 use crate::lines::Lines;
-use crate::lines::words::capital;
 use crate::node::pace::Pace;
 use crate::output::say;
 
@@ -220,19 +221,22 @@ impl Forwarder {
         true
     }
 
-    fn drop_record(&mut self, why: &dyn std::fmt::Display) {
+    fn drop_record(&mut self, why: &dyn Display) {
         self.counts.dropped += 1;
         if !std::mem::replace(&mut self.has_hinted, true) {
             say!("hint: a record is dropped: {why}");
         }
     }
 
-    fn fail(&mut self, link: &mut Link<Caller>, envelope: &[u8], reason: &str) {
+    fn fail(&mut self, link: &mut Link<Caller>, envelope: &[u8], reason: impl Display) {
         self.counts.failed += 1;
         if let Some(text) = &self.error_reply {
             self.scratch.clear();
             for (number, piece) in text.split("{reason}").enumerate() {
-                self.scratch.extend(reason.bytes().filter(|_| number > 0).chain(piece.bytes()));
+                if number > 0 {
+                    let _ = write!(self.scratch, "{reason}");
+                }
+                self.scratch.extend(piece.bytes());
             }
             link.send(envelope, &[&self.scratch]);
         }
@@ -240,16 +244,19 @@ impl Forwarder {
 
     fn complete(&mut self, link: &mut Link<Caller>, envelope: &[u8], outcome: Completion<'_>) {
         link.state.open_requests -= 1;
-        let reason = match outcome {
+        match outcome {
             Completion::Reply(parts) => {
                 self.counts.replied += 1;
-                return link.send(envelope, &parts.slices());
+                link.send(envelope, &parts.slices());
             }
-            Completion::Declined(why) => why.to_string(),
-            Completion::Unanswered(why) => capital(why.name()),
-            _ => "Unknown".to_owned(),
-        };
-        self.fail(link, envelope, &reason);
+            Completion::Declined(why) => self.fail(link, envelope, why),
+            Completion::Unanswered(why) => {
+                let (first, rest) = why.name().split_at(1);
+                let first = char::from(first.as_bytes()[0].to_ascii_uppercase());
+                self.fail(link, envelope, format_args!("{first}{rest}"));
+            }
+            _ => self.fail(link, envelope, "Unknown"),
+        }
     }
 }
 
