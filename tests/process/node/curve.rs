@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use rustix::process::Signal;
+
 use super::keys::File;
 use super::process::{Node, binary, text};
 
@@ -88,4 +90,22 @@ fn a_mesh_and_a_fanout_channel_work_with_keys() {
     let mut open = Node::subscriber(&[&plain], "--subscribe EUR");
     let refused = open.next("refused");
     assert!(refused["reason"] == "KeysWanted" || refused["reason"] == "NotZeroMq", "{refused}");
+}
+
+#[test]
+#[ignore = "needs a libzmq with CURVE"]
+fn an_allow_list_is_read_again_at_sighup() {
+    let ((own, own_public), (known, public)) = (keys(), keys());
+    let allowed = File::new(&public);
+    let mut server = Node::start(&format!(
+        "server --channel orders --bind tcp://127.0.0.1:0 --keys {} --allow {}",
+        own.path(),
+        allowed.path()
+    ));
+    let at = endpoint(&server.next("listening"));
+    let _trader = Node::client("trader", &at, &format!("--keys {}", known.path()));
+    server.next("ready");
+    allowed.say(&own_public);
+    server.signal(Signal::HUP);
+    assert_eq!(server.next("lost")["reason"], "KeyRevoked");
 }
