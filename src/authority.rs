@@ -33,7 +33,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The state of an owner's lease, from the host's Store. No probe, ACK or beacon renews a lease.
+/// The state of an owner's lease, from the host's registry. No probe, ACK or beacon renews a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lease {
     /// The lease holds.
@@ -108,7 +108,7 @@ pub enum AuthorityError {
 /// let owner = Owner { rid: Rid::new("game-3")?, generation: Generation::new(7)? };
 /// assert_eq!(authority.resolve("room 12", |_| unreachable!("the object has no owner")), Lookup::Missing);
 /// authority.grant("room 12", owner.clone())?;
-/// // The lease comes from the Store, the evidence from `Engine::evidence`.
+/// // The lease comes from the registry, the evidence from `Engine::evidence`.
 /// let silent = authority.resolve("room 12", |_owner| (Lease::Valid, Evidence::NotReady));
 /// assert!(matches!(silent, Lookup::Unavailable { .. }));
 /// // Only an explicit release ends the ownership.
@@ -166,7 +166,7 @@ impl<K: Ord> Authority<K> {
     }
 
     /// Looks up an object. If the object has an owner, `facts` must return two facts about that owner: its
-    /// lease, from the host's Store, and its evidence, from [`Engine::evidence`](crate::Engine::evidence).
+    /// lease, from the host's registry, and its evidence, from [`Engine::evidence`](crate::Engine::evidence).
     pub fn resolve<Q: Ord + ?Sized>(
         &self,
         object: &Q,

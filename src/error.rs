@@ -270,7 +270,8 @@ pub enum RegisterError {
     /// The registration listens under TLS, and its settings have no certificate.
     #[error("an end that listens under TLS needs a certificate and its key")]
     TlsCertificateMissing,
-    /// The registration dials under TLS or requires RIDs in certificates, and its settings have no authorities.
+    /// The registration dials under TLS or requires RIDs in certificates, and its settings have no certificate
+    /// authorities.
     #[error(
         "an end that dials under TLS, or that checks its peers' RIDs, needs the authorities that it trusts"
     )]
@@ -281,7 +282,7 @@ pub enum RegisterError {
     /// Sessions have settings of TLS, and an endpoint that would not use them.
     #[error("sessions under TLS need a tls:// or wss:// endpoint")]
     SchemeWithoutTls,
-    /// Each authority of its TLS has a kind of key that is not supported, so no peer could be verified.
+    /// No certificate authority in its TLS settings has a supported kind of key, so no peer could be verified.
     #[error(
         "the certificate authority uses {key}, which is not supported; use ECDSA on P-256 or P-384, Ed25519, or RSA"
     )]
@@ -345,7 +346,7 @@ pub enum SendError {
     /// The record is larger than the peer accepts.
     #[error("the record has {bytes} bytes; the peer accepts at most {bytes_max}")]
     TooLarge {
-        /// The size of the head and the parts together.
+        /// The size of the header and the parts together.
         bytes: usize,
         /// The peer's limit.
         bytes_max: u32,
@@ -379,6 +380,9 @@ pub enum SendError {
 pub enum NoRoute {
     /// For a call by channel: no member is known, or all have weight 0 or have left service. For a call by
     /// RID: the node is not known.
+    ///
+    /// A member has left service if it relocates, drains or is in error. A node is known while a descriptor
+    /// names it, while it is connected, and once this host has reached it by dialling.
     #[error("no such node is known, or no node serves the channel")]
     NotFound,
     /// For a call by channel: members are known, but none is ready and serves. For a call by RID: the node is

@@ -164,7 +164,7 @@ pub enum Event<'a> {
     /// connections are neither accepted nor dialled until file descriptors are free. Existing connections go
     /// on. This event does not come again before [`Event::DescriptorsFree`].
     ///
-    /// While a connection waits to be accepted, ZeroMQ's I/O thread keeps one processor busy. So raise the
+    /// While a connection waits to be accepted, ZeroMQ's I/O thread keeps one CPU busy. So raise the
     /// limit, or close what the host can spare.
     DescriptorsExhausted,
     /// The process has free file descriptors again. Waiting connections are accepted at once.
@@ -244,6 +244,10 @@ pub enum Event<'a> {
     /// peer's next run is admitted at once.
     ///
     /// If nothing waits, only [`Event::Lost`] comes.
+    ///
+    /// While a restarted peer waits for this backlog, the snapshot of the old connection shows
+    /// `has_waiting_successor`. Unlike [`SessionEnd::Disconnected`](crate::SessionEnd::Disconnected), this
+    /// event is not the last of its connection.
     #[non_exhaustive]
     Disconnected {
         /// The peer.
@@ -254,6 +258,9 @@ pub enum Event<'a> {
         unhandled: u64,
     },
     /// A ready publisher is gone, but records of it still wait. [`Event::PublisherLost`] follows them.
+    ///
+    /// The subscriber dials again only after this backlog. To discard the backlog, remove the publisher from
+    /// the subscriber's list and add it again.
     #[non_exhaustive]
     PublisherDisconnected {
         /// The publisher.

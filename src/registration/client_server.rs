@@ -127,13 +127,13 @@ macro_rules! says_of_itself {
                 self
             }
 
-            /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+            /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
             pub fn secret(mut self, secret: Secret) -> Self {
                 self.node.secret = Some(secret);
                 self
             }
 
-            /// Sets the largest record that this end accepts, head and parts together, in bytes. 0 means no
+            /// Sets the largest record that this end accepts, header and parts together, in bytes. 0 means no
             /// limit and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`]. The peers
             /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
             /// connection.

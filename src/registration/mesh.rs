@@ -175,18 +175,18 @@ impl MeshNode {
         self
     }
 
-    /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+    /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
     pub fn secret(mut self, secret: Secret) -> Self {
         self.secret = Some(secret);
         self
     }
 
-    /// Sets the largest record that this node accepts, head and parts together, in bytes. 0 means no limit and is
+    /// Sets the largest record that this node accepts, header and parts together, in bytes. 0 means no limit and is
     /// the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers learn
     /// the limit and refuse to send larger records. An older peer does not, and loses its connection if it
     /// sends one.
     ///
-    /// This also bounds a frame that a stranger sends before it is authenticated: to the limit, but at least 1 MiB.
+    /// This also bounds a frame that a client sends before it is authenticated: to the limit, but at least 1 MiB.
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
         self.bytes_max = bytes;
         self

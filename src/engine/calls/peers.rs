@@ -20,6 +20,9 @@ calls!(
     /// [`Client::expected_server`](crate::Client::expected_server), that server must still show the expected
     /// identity. This holds even if the list gives the address another key. A new address accepts any server.
     ///
+    /// If a removed server has been sending messages to this client, the engine also waits for the last of
+    /// them, as long as they keep arriving at most 2 s apart.
+    ///
     /// # Errors
     ///
     /// `UnknownChannel`, `MixedSources` where the client has descriptors, `NoEndpoint`, `EndpointTwice` and
@@ -55,6 +58,12 @@ calls!(
     /// does not dial that endpoint again while the endpoint's entry in this list and the `configuration`
     /// number stay the same. To have it dialled, change the endpoint, its expected RID or that number. The
     /// `configuration` number is 0 at first.
+    ///
+    /// The host gets one [`Event::Failed`](crate::Event::Failed) for such an endpoint. A snapshot shows it as
+    /// `not_required` instead of `not_connected`, and [`Counters`](crate::Counters) counts it neither as
+    /// refused nor as lost. The engine does dial again if it knows that the connection is needed: a
+    /// descriptor names the peer, this node serves a channel, or its object role is not `Client`. A client of
+    /// ClientServer always dials again, and every other reason for a refusal is always retried.
     ///
     /// # Errors
     ///

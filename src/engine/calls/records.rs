@@ -56,7 +56,8 @@ calls!(
     }
 
     /// Sends a message as [`send`](Self::send) does, and returns where it went. Compare the receipt with
-    /// [`confirmed`](Self::confirmed), and at the end of its connection with [`Peer::confirmed`].
+    /// [`confirmed`](Self::confirmed), and at the end of its connection with [`Peer::confirmed`]. The receipt
+    /// needs no allocation.
     ///
     /// # Errors
     ///
@@ -75,6 +76,15 @@ calls!(
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
     /// [`Event::Completed`](crate::Event::Completed), at the latest when `timeout` of clock time is over and a turn has time for it.
+    ///
+    /// A reply that is only waiting for this host is not late. So before a request times out, the engine
+    /// handles what has arrived on its connection: the records that it has already read, and from the socket
+    /// at most one record for each pending request plus 1,024 more. If it is already doing this for earlier
+    /// requests, it finishes that first. A pause that holds back replies cuts it short. At most one window of
+    /// replies can arrive between two turns.
+    ///
+    /// A request that times out or is ended by a stop while it is still queued is not sent, with the
+    /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.
     ///
     /// # Errors
     ///
@@ -149,8 +159,11 @@ calls!(
         calls::forget(outbox.core, &token) || session::calls::forget(outbox.core, &token)
     }
 
-    /// Cancels a request. The request ends now, and a late reply is dropped. If it has not begun to leave, it
-    /// never does. Otherwise the next turn tells the peer. Returns whether the request was still pending.
+    /// Cancels a request. The request ends now, and a late reply is dropped. Returns whether the request was
+    /// still pending.
+    ///
+    /// A request that is still in the send queue is taken out, unless part of it has left or a draining peer
+    /// was already told to expect it. In all other cases, the next turn tells the peer of the cancellation.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         let outbox = &mut self.lend();
         if outbox.core.sessions.requests.cancel(request).is_some() {
@@ -190,7 +203,7 @@ calls!(
         publishing::send_beacon(self.lend().core, channel)
     }
 
-    /// Sends what the calls so far have left in unfinished packs, as far as flow control allows. Without this call, that
+    /// Sends what the calls so far have left in unfinished batches, as far as flow control allows. Without this call, that
     /// happens soon in a turn, when an outbox is dropped between turns, or as
     /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says. Under a
     /// [strict budget](crate::EngineBuilder::strict_budget), this also writes all that earlier calls have left to the turns.

@@ -26,6 +26,19 @@ calls!(
     /// A client of this host that is in a handshake with a server cannot notify that server. The server ends
     /// the connection after 20 s, and the client dials again.
     ///
+    /// # Dead peers during preparation
+    ///
+    /// A preparing host sends no probes on new connections, but answers those of its peers. So that a dead
+    /// peer does not keep its RID, the host ends an accepted connection that brings no first probe within 20
+    /// s of watched time, or no further probe for 15 s. A dialler that is itself preparing sends no probes,
+    /// and may keep its connection without limit.
+    ///
+    /// If a second connection arrives with the same RID, the next probe on the first connection refuses it.
+    /// If both ends of the first connection are preparing, there are no probes, and the engine decides within
+    /// 20 s of watched time. The newcomer wins if it has another generation or says that it serves, because a
+    /// serving dialler would have probed a connection that still worked. Otherwise it is refused. Unless RIDs
+    /// are bound to keys or certificates, any client can displace a preparing dialler in this way.
+    ///
     /// # Errors
     ///
     /// `Already` and `Stopped` of [`StateError`].
@@ -74,6 +87,10 @@ calls!(
     /// pause before you drain the host. [`Peer::unhandled`](crate::Peer::unhandled) counts what the deadline has cut off. A host that must
     /// forward its accepted work first [drains its front](Self::drain_registration).
     ///
+    /// A peer with flow control tells this host how many records it had sent before it learned of the drain.
+    /// So that a peer that does not tell cannot prolong the drain, the engine accepts at most its window and
+    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control.
+    ///
     /// # Errors
     ///
     /// `Already`, `DeadlinePassed` and `Stopped` of [`StateError`].
@@ -112,6 +129,10 @@ calls!(
     /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier messages, has answered
     /// each request that it got, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
     /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
+    ///
+    /// As in any drain, requests that have not reached the host yet are declined. A peer without flow control
+    /// cannot say which message is its last, so the engine waits 2 s for it. No message follows an event
+    /// whose `is_complete` is true.
     ///
     /// # Errors
     ///
@@ -157,14 +178,21 @@ calls!(
     ///
     /// A peer without flow control is lost as `NoAnswerPaused` if its answers lie behind its own held records
     /// for 15 s. If it fills `pause_records_max` or `pause_bytes_max` of [`EngineBuilder`](crate::EngineBuilder), the
-    /// engine stops reading that listening endpoint, and loses all peers there.
+    /// engine stops reading its socket. On libzmq, that loses all peers of the same listening endpoint. The
+    /// direct transport loses only that peer.
     /// [`Server::require_flow_control`](crate::Server::require_flow_control) refuses such peers.
+    ///
+    /// If such a peer is gone while the pause holds back its records, the engine keeps them for 15 s more.
+    /// Then it drops them and reports the loss, so that the peer can connect again.
+    ///
+    /// After a pause, the engine resumes reading before the host has handled the whole backlog, so that one
+    /// peer's backlog does not delay another peer's ACK.
     pub fn set_pressure(&mut self, pressure: Pressure) {
         pressure::set(self.lend().core, None, pressure);
     }
 
-    /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front, and still get the
-    /// replies of its back. A registration is paused while this pressure or that of [`set_pressure`](Self::set_pressure) says so.
+    /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front end, and still get
+    /// the replies of its back end. A registration is paused while this pressure or that of [`set_pressure`](Self::set_pressure) says so.
     ///
     /// # Errors
     ///
