@@ -31,6 +31,21 @@ pub struct PublicKey([u8; KEY_BYTES]);
 pub struct SecretKey([u8; KEY_BYTES]);
 
 /// A public key and the secret key that belongs to it.
+///
+/// Each key can be read from bytes with `from_bytes`, or from Z85 text with `parse`. If the two keys do not belong
+/// together, the handshake fails. An end that only dials needs no pair: the engine generates one if its endpoints
+/// have keys.
+///
+/// A mesh node applies its allow list both to the peers that it accepts and to those that it dials. If a descriptor
+/// or an endpoint names a key for a RID, that peer must use that key.
+///
+/// A registration with keys fails with one of these [`RegisterError`](crate::RegisterError)s where they cannot be
+/// used:
+///
+/// * `NoCurve` if libzmq was built without CURVE;
+/// * `KeysNeedLibzmq` on the direct transport;
+/// * `PeerKeyMissing` if an endpoint to dial has no key;
+/// * `KeysOverIpc` for an `ipc` path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPair {
     /// The key to give to peers.

@@ -13,6 +13,8 @@ pub const SECRET_BYTES_MAX: usize = 255;
 /// With a secret and default settings, a server or mesh node takes no frame above 2 MiB. Under flow control, larger
 /// records travel in pieces. If peers without it send such records, set `message_bytes_max`.
 ///
+/// Secrets are compared in constant time. Wrong guesses are counted, but not rate-limited.
+///
 /// ```
 /// use wakeful::Secret;
 /// // During a change: present the old secret, and accept the new one, too.

@@ -45,7 +45,7 @@ impl EngineBuilder {
     ///
     /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
     /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
-    /// it holds at most this many bytes plus two records or packs, except in and after a pause.
+    /// it holds at most this many bytes plus two records or batches, except in and after a pause.
     pub fn share_bytes_max(mut self, bytes: u64) -> Self {
         self.config.share_bytes_max = bytes;
         self
@@ -99,19 +99,19 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the most records that the engine holds for each lane while the host is paused (contract §9). Default
-    /// 10,000, 1 to 1,000,000.
+    /// Sets the most records that the engine holds for each socket while the host is paused (contract §9). Default
+    /// 10,000, 1 to 1,000,000. On libzmq all peers of a listener share one socket, and on the direct transport each
+    /// has its own.
     ///
-    /// Only records of peers without flow control count. When a lane reaches this number, the engine stops
-    /// reading the lane. The engine then reads no ACKs from the peers on this lane, and answers none of their
-    /// probes. So the peers on this lane are lost after 15 s of watched time, as `NoAnswerPaused` (contract
-    /// §3).
+    /// Only records of peers without flow control count. When a socket reaches this number, the engine stops
+    /// reading it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched
+    /// time, as `NoAnswerPaused` (contract §3).
     pub fn pause_records_max(mut self, count: u32) -> Self {
         self.config.pause_records_max = count;
         self
     }
 
-    /// Sets the most bytes of record content that the engine holds for each lane while the host is paused. The
+    /// Sets the most bytes of record content that the engine holds for each socket while the host is paused. The
     /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
     /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
     pub fn pause_bytes_max(mut self, bytes: u64) -> Self {
@@ -190,11 +190,11 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the ceiling of each receive window: how much a peer may send on one lane before this host has
+    /// Sets the ceiling of each receive window: how much a peer may send on one connection before this host has
     /// handled it. Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB. A registration can
     /// [set its own](crate::Server::window_bytes_max).
     ///
-    /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A lane carries at most one
+    /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A connection carries at most one
     /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
     /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
     pub fn window_bytes_max(mut self, bytes: u32) -> Self {
@@ -204,8 +204,8 @@ impl EngineBuilder {
 
     /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
     ///
-    /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each lane of a peer with
-    /// flow control. Each lane can also have one large record whose pieces are arriving. Idle senders give
+    /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
+    /// flow control. Each connection can also have one large record whose pieces are arriving. Idle senders give
     /// their credit back.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;
@@ -216,8 +216,8 @@ impl EngineBuilder {
     /// leaves at once, or each outbox when it is dropped.
     ///
     /// Single calls then share a frame and a system call. The first of them makes a turn due and the engine's file
-    /// descriptor readable. A full pack leaves at once, and so does a record that is too large for one. Whatever ends a
-    /// connection in order sends its deferred records first.
+    /// descriptor readable. A full batch leaves at once, and so does a record that is too large for one. Whatever ends a
+    /// connection gracefully sends its deferred records first.
     ///
     /// ```
     /// # use wakeful::EngineBuilder;
@@ -265,7 +265,7 @@ impl EngineBuilder {
     }
 
     /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
-    /// time is seen without the delay of a wake-up. The price is a busy processor.
+    /// time is seen without the delay of a wake-up. The price is a busy CPU.
     pub fn spin_time_max(mut self, time: Duration) -> Self {
         self.tuning.spin_time_max = time;
         self

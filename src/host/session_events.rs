@@ -29,7 +29,12 @@ pub enum SessionEvent<'a> {
         packet: Packet<'a>,
     },
     /// A request arrived. Answer it with [`Outbox::session_reply`] or [`Outbox::session_fail`], now or after a
-    /// [claim](Unclaimed::claim). Otherwise the engine fails it.
+    /// [claim](Unclaimed::claim). Otherwise the engine fails it as `NotConfigured`.
+    ///
+    /// All sessions together may have [`replies_max`](crate::EngineBuilder::replies_max) unanswered requests,
+    /// counted separately from those of other peers, and one session at most a quarter of that. Further requests
+    /// fail as `CapacityExceeded`. Once the session has ended, using its token returns an error and never reaches
+    /// another session.
     #[non_exhaustive]
     Request {
         /// The session.
@@ -56,6 +61,8 @@ pub enum SessionEvent<'a> {
         packet: Packet<'a>,
     },
     /// A call met `WouldBlock`, and the queue is now at most half full.
+    ///
+    /// Send again, or give up on the slow client with [`Outbox::reset_session`].
     #[non_exhaustive]
     Writable {
         /// The session.

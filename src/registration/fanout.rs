@@ -56,6 +56,25 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Closing
+///
+/// To deliver the last records, [`drain`](crate::Engine::drain) with a deadline. If you call `stop` or `unregister`
+/// during the drain, the records still have until that deadline. Dropping the engine during a drain waits until the
+/// deadline too, but for 700 ms at most.
+///
+/// The direct transport counts what was lost. The counts are final once [`Engine::sockets`](crate::Engine::sockets)
+/// shows no open socket:
+///
+/// * [`Counters::published_dropped`](crate::Counters::published_dropped) counts each unsent record once for each
+///   subscriber. It includes records that met a full queue, and those queued for subscribers that went away.
+/// * [`Sockets::reset`](crate::Sockets::reset) counts the subscribers that went away with unread records in the
+///   kernel.
+///
+/// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
+/// expires (see `docs/security.md`), and only a socket that never closes would be safe from that. The engine
+/// therefore adds a random 30 to 100 ms to that time, so that a subscriber with the same deadline does not trigger
+/// the abort.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
 pub struct Publisher {
@@ -107,6 +126,9 @@ impl Publisher {
 
     /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes for each change, 15 ms after it,
     /// so that the first filters of a new subscriber in a local network have arrived.
+    ///
+    /// At most 1,024 changes wait for their events. Even without this setting, the publisher's entry in
+    /// [`Snapshot::topologies`](crate::Snapshot::topologies) shows the number of subscribers as `ready`.
     pub fn report_subscribers(mut self) -> Self {
         self.reports = true;
         self
@@ -135,6 +157,11 @@ impl Publisher {
     ///
     /// A subscriber whose machine vanishes keeps its place until TCP gives up, on Linux after some 15 minutes. On libzmq,
     /// a handshake with any listener of the engine may then wait for a turn.
+    ///
+    /// libzmq does not say which connection a finished handshake belongs to, so its count is approximate. A
+    /// connection that never finishes its handshake may occupy a slot until it is closed after 20 s. If an
+    /// unauthenticated client's handshake overlaps a subscriber's, the count can be too low until that subscriber
+    /// leaves.
     pub fn subscribers_max(mut self, subscribers: u32) -> Self {
         self.subscribers_max = Some(subscribers);
         self
@@ -261,20 +288,46 @@ macro_rules! queues {
             /// [`Event::Gap`](crate::Event::Gap) for what it misses, and no record twice or from another channel.
             /// Records of one topic that follow each other through one [`Outbox`](crate::Outbox) share a frame of
             /// up to 32 KiB, which counts as one record in a queue.
+            ///
+            /// When the subscriber's host ends a connection, the records that had arrived but were not delivered
+            /// are reported as gaps at once, up to 4,096 frames. Each removal of a filter excuses one jump in a
+            /// topic's sequence numbers, until the second beacon after the filter is restored.
+            ///
+            /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one run, and each adds 8 bytes
+            /// to every beacon. A subscriber keeps up to 64 bytes for each of the publisher's topics. For a topic
+            /// that it has received, it also keeps the name and some 50 bytes more. It remembers this for up to 64
+            /// disconnected runs, after which a new run displaces the oldest.
             pub fn numbered(mut self) -> Self {
                 self.queue.is_numbered = true;
                 self
             }
 
-            /// Keeps only the newest record of each topic in this end's queue for each connection. A subscriber then catches up
-            /// before it gives the host a record. A publisher replaces a record that waits for a slow subscriber, but only on the
-            /// direct transport. Set it at both ends. [`queue_records_max`](Self::queue_records_max) bounds the topics.
+            /// Keeps only the newest record of each topic in this end's queue for each connection. Set it at both
+            /// ends. A newer record takes the older one's position in the queue, so no topic starves. Beacons are
+            /// never skipped.
+            ///
+            /// A subscriber reads all that has arrived before it delivers, or delivers every 20 ms if the input
+            /// never ends. It counts replaced records in
+            /// [`Counters::published_skipped`](crate::Counters::published_skipped). A publisher's last records are
+            /// delivered before `PublisherLost`, unless a protocol error or this host ended the connection. If your
+            /// host has a queue of its own, check
+            /// [`PublisherInfo::keeps_latest`](crate::PublisherInfo::keeps_latest) and report what you replace with
+            /// [`note_skipped`](crate::Outbox::note_skipped).
+            ///
+            /// A publisher on the direct transport replaces the records that wait for a slow subscriber, whatever
+            /// that subscriber has set, and hands the kernel only about one record in advance. It counts them in
+            /// [`Counters::published_replaced`](crate::Counters::published_replaced), which is part of
+            /// `published_dropped`. libzmq's queues keep every record.
+            ///
+            /// [`queue_records_max`](Self::queue_records_max) limits how many topics can wait. With more topics, a
+            /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
+            /// behind.
             pub fn keep_latest(mut self) -> Self {
                 self.queue.keeps_latest = true;
                 self
             }
 
-            /// Sets the [`Secret`] that all ends share. It keeps strangers out, and encrypts nothing.
+            /// Sets the [`Secret`] that all ends share. It keeps other clients out, but encrypts nothing.
             pub fn secret(mut self, secret: Secret) -> Self {
                 self.secret = Some(secret);
                 self
@@ -282,6 +335,9 @@ macro_rules! queues {
 
             /// Sets this end's queue for each connection, in place of
             /// [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max). 2 to 1,000,000.
+            ///
+            /// A publisher holds up to twice this number, so that a burst of this size always fits. On the direct
+            /// transport, a subscriber has a queue only with [`keep_latest`](Self::keep_latest).
             pub fn queue_records_max(mut self, records: u32) -> Self {
                 self.queue.records_max = Some(records);
                 self
@@ -290,6 +346,8 @@ macro_rules! queues {
             /// Also bounds that queue in bytes, given the largest record with its topic: 4,096 bytes or more. The
             /// queue must have room for four. A publisher refuses a larger record, and is sure of only half of the
             /// queue for a burst. A subscriber loses a publisher that sends a larger record.
+            ///
+            /// The kernel's buffers are not included.
             pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {
                 (self.queue.bytes_max, self.queue.record_bytes_max) = (Some(bytes), record_bytes_max);
                 self

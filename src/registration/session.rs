@@ -57,6 +57,22 @@ const DEFAULTS: Limits = Limits {
 /// engine.turn(&mut echo).polled()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # While the host is not serving
+///
+/// | the host | new clients | new requests | messages | open sessions |
+/// |---|---|---|---|---|
+/// | drains or relocates | are refused | fail as `ShuttingDown` | are delivered | are [drained](crate::Outbox::drain_sessions), or closed at the deadline |
+/// | prepares or is in error | are refused | fail as `Unavailable` | are dropped | stay open |
+///
+/// # WebSocket
+///
+/// An upgrade request may have up to 16 KiB and 100 header fields. WebSocket extensions are declined.
+///
+/// A `GET`, `HEAD` or `OPTIONS` request without an upgrade is a health check, and opens no session. It gets the
+/// status 200 while the host is serving and the listener is not draining, and 503 otherwise.
+///
+/// The WebSocket library logs each frame at `Trace`, under the target `tungstenite`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
 pub struct SessionListener {
@@ -67,7 +83,16 @@ pub struct SessionListener {
     tls: Option<Tls>,
 }
 
-/// Keeps one session to a [`SessionListener`], and dials again after each end.
+/// Keeps one session to a [`SessionListener`] open, and reconnects whenever it ends, until you call
+/// [`unregister_sessions`](crate::Engine::unregister_sessions).
+///
+/// Each attempt to connect times out after 5 s. The back-off starts at 100 to 200 ms, grows to
+/// [`retry_wait_max`](crate::EngineBuilder::retry_wait_max), and is reset by a session that lasts 5 s. Sessions
+/// over `tcp://` have no handshake, so a dialler that the listener refuses sees `Opened` and then `Closed`.
+///
+/// To dial a URL by name, get the endpoint from [`resolve`](crate::resolve()), as in
+/// `resolve("wss://game.example")`, and pass the rest of the URL to [`path`](Self::path). The port defaults to 80
+/// for `ws://` and 443 for `wss://`. Like a browser, the dialler omits a default port from its `Host` header.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
 pub struct SessionDialler {
@@ -85,6 +110,19 @@ impl SessionListener {
     }
 
     /// Sets the most open sessions. A further client is refused. Default 16,384, 1 to 1,000,000.
+    ///
+    /// The listener accepts within the budget of a turn. Up to 4,096 connections wait in the kernel's backlog, if
+    /// `net.core.somaxconn` allows. Connections that are opening or closing have limits of their own:
+    ///
+    /// * Connections in their handshake may use the free session slots and 1,024 more. Beyond that, a new
+    ///   connection displaces the oldest, though not before the engine has read what the oldest has sent.
+    /// * Closing connections may also use the free slots and 1,024 more. Those of one address are limited to
+    ///   [`sessions_per_address_max`](Self::sessions_per_address_max) plus 64. Any further one is closed without
+    ///   waiting for its client.
+    ///
+    /// Some clients reconnect immediately after any connection that was accepted. To slow them down, a `tcp://`
+    /// listener delays a refusal by a second if it has just refused another client, or if the client's address is
+    /// at its limit. If a slot becomes free during that second, the client gets it.
     pub fn sessions_max(mut self, sessions: u32) -> Self {
         self.limits.sessions_max = sessions;
         self
@@ -98,16 +136,31 @@ impl SessionListener {
         self
     }
 
-    /// Sets the memory for the queues of all sessions together. Beyond it, a session takes a packet only while it has less
-    /// than an equal share, so those who hold the memory pay. Default 256 MiB, or four times `queue_bytes_max` if that is more;
-    /// 64 KiB to 1 TiB.
+    /// Sets the memory for the send queues of all sessions together. Default 256 MiB, or four times
+    /// `queue_bytes_max` if that is more; 64 KiB to 1 TiB.
+    ///
+    /// Once the budget is used up, a queue accepts packets only while it holds less than an equal share. With 256
+    /// MiB and 4,096 sessions, for example, queues of 64 KiB or more refuse packets, and clients that keep up are
+    /// unaffected. Queues that only begin to fill at that point also share a reserve of an eighth of the budget.
+    ///
+    /// This is a soft limit. The shares shrink once the queues hold twice the budget, so the worst case is about
+    /// three times the budget. On top of that, each session may queue one frame, or two frames and 4 KiB if it
+    /// pipelines requests.
     pub fn queue_budget_bytes(mut self, bytes: u64) -> Self {
         self.limits.queue_budget_bytes = Some(bytes);
         self
     }
 
-    /// Sets the memory for the input of all sessions together, besides 1 KiB for each. A frame that finds no room waits in
-    /// the kernel, and that time does not count against it. Default none; four times `payload_bytes_max` and at least 256 KiB, to 1 TiB.
+    /// Sets the memory for the input of all sessions together. No limit by default; at least 256 KiB and four times
+    /// `payload_bytes_max`, and at most 1 TiB.
+    ///
+    /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
+    /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. The
+    /// smallest frames get room first, so a large one waits for as long as smaller ones fill the budget. A client
+    /// that stops in the middle of a frame keeps its reservation until [`frame_time_max`](Self::frame_time_max).
+    ///
+    /// The budget excludes 1 KiB for each session, the last frame of a session that has ended, HTTP upgrade
+    /// requests and TLS buffers. `input_memory` in a snapshot shows how much is reserved.
     pub fn input_budget_bytes(mut self, bytes: u64) -> Self {
         self.limits.input_budget_bytes = Some(bytes);
         self
@@ -167,8 +220,9 @@ impl SessionDialler {
 macro_rules! limits {
     ($($end:ident)+) => {$(
         impl $end {
-            /// Sets the certificate and the authorities of a `tls://` or `wss://` endpoint, on either transport. A
-            /// listener for players has no authorities, because they would make it demand a certificate of each.
+            /// Sets the certificate and the certificate authorities of a `tls://` or `wss://` endpoint, on either
+            /// transport. Give a public listener no certificate authorities, because it would then demand a
+            /// certificate from every client.
             #[cfg(feature = "tls")]
             pub fn tls(mut self, tls: Tls) -> Self {
                 self.tls = Some(tls);
@@ -177,6 +231,8 @@ macro_rules! limits {
 
             /// Sets the largest payload in each direction. Default 64 KiB, 1 KiB to 16 MiB. A session holds at
             /// most one unfinished frame and 16 KiB of input, or 64 KiB while its requests wait.
+            ///
+            /// A peer that sends a larger payload is closed as soon as its frame announces the length.
             pub fn payload_bytes_max(mut self, bytes: u32) -> Self {
                 self.limits.payload_bytes_max = bytes;
                 self
@@ -184,6 +240,12 @@ macro_rules! limits {
 
             /// Sets how many bytes may wait for one socket, besides those in the kernel. The frame that crosses
             /// the limit is accepted, and the next call gets `WouldBlock`. Default 256 KiB, 1 KiB to 1 GiB.
+            ///
+            /// A full queue also applies backpressure to a listener's client. After another 4 KiB of answers, the
+            /// engine holds back the client's requests and the packets behind them. That leaves room for every
+            /// reply from a request's own handler, and for the engine's own errors. The engine reads up to 64 KiB
+            /// ahead, and still handles the heartbeats in that input. Beyond that, TCP stops the client, which then
+            /// cannot time out as silent, only by [`write_time_max`](Self::write_time_max).
             pub fn queue_bytes_max(mut self, bytes: u32) -> Self {
                 self.limits.queue_bytes_max = bytes;
                 self
@@ -197,15 +259,18 @@ macro_rules! limits {
                 self
             }
 
-            /// Sets the slowest link that is waited for. The other end gets the time that the bytes before its next ping take at this
-            /// rate: at most 256 KiB and one frame.
-            /// Default 32 KiB a second, from 1 KiB.
+            /// Sets the slowest link that the time-outs allow for. Default 32 KiB a second, at least 1 KiB.
+            ///
+            /// A client cannot answer a ping until it has read everything ahead of it. The engine therefore sends
+            /// an extra ping after every 256 KiB, and extends the time-out for silence by the time that the data
+            /// between two pings takes at this rate. That data is at most 256 KiB and one frame. At the default
+            /// rate, 256 KiB add about 8 s.
             pub fn bytes_per_second_min(mut self, bytes: u32) -> Self {
                 self.limits.bytes_per_second_min = bytes;
                 self
             }
 
-            /// Sets the watched time for all that comes before a session: the PROXY header, TLS and the HTTP upgrade.
+            /// Sets the watched time for all that comes before a session: the PROXY header, then TLS, then the HTTP upgrade.
             /// Default 5 s, 10 ms to a day.
             pub fn handshake_time_max(mut self, time: Duration) -> Self {
                 self.limits.handshake_time_max = time;
@@ -215,6 +280,9 @@ macro_rules! limits {
             /// Sets the time between two pings, and the watched time without input that ends a session. Defaults
             /// 1 s and 5 s. The first is at least 10 ms, the second two intervals to a day. All time limits of a
             /// session are checked when a ping is due.
+            ///
+            /// A session counts as silent only if pings have gone unanswered and none of its input is waiting to be
+            /// read.
             pub fn heartbeat(mut self, ping_time_apart: Duration, silence_time_max: Duration) -> Self {
                 (self.limits.ping_interval, self.limits.silence_time_max) = (ping_time_apart, silence_time_max);
                 self
@@ -226,8 +294,14 @@ macro_rules! limits {
                 self
             }
 
-            /// Sets the watched time for which a socket may take none of its queued bytes, unless pongs show that the other end
-            /// reads. Default 10 s, 10 ms to a day.
+            /// Sets the write time-out: the connection is reset if its socket accepts none of the queued bytes for
+            /// this much watched time. Default 10 s, 10 ms to a day.
+            ///
+            /// Pongs extend the time-out, because they suggest that the other end is still reading what the kernel
+            /// has buffered. The extension ends when the data in flight should have arrived at
+            /// [`bytes_per_second_min`](Self::bytes_per_second_min). At most 16 MiB are counted, which is about
+            /// nine minutes at the default rate. A client can send pongs without reading, so give every drain a
+            /// deadline.
             pub fn write_time_max(mut self, time: Duration) -> Self {
                 self.limits.write_time_max = time;
                 self

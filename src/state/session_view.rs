@@ -115,6 +115,10 @@ pub enum SessionEnd {
     /// The other end sent a closing notice, with this reason.
     PeerClosed(CloseReason),
     /// The connection ended without a notice. Most clients leave in this way.
+    ///
+    /// This is final: the session has no further events. It is unrelated to
+    /// [`Event::Disconnected`](crate::Event::Disconnected), after which a peer's last records and `Event::Lost`
+    /// still follow.
     Disconnected,
     /// Nothing arrived, although pings were sent.
     Silent,

@@ -31,7 +31,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 });
 const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 
-/// The certificate that an end shows, and the authorities that it trusts. Needs the feature `tls`.
+/// The certificate that an end presents, and the certificate authorities that it trusts. Needs the feature `tls`.
 ///
 /// An end that listens needs a [certificate](Self::certificate), and an end that dials needs
 /// [authorities](Self::authorities). **A listener with authorities demands a certificate of each dialler.** Nothing
@@ -44,6 +44,19 @@ const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 /// let engine = EngineBuilder::new().transport(Transport::Direct).tls(tls).build()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Connections
+///
+/// A peer's validity dates are checked against the system clock, during the handshake only. Afterwards,
+/// `certificate()` of a `Peer`, `Session`, `PublisherInfo` or `SubscriberStatus` returns its verified names.
+///
+/// A peer may send up to 128 KiB in a handshake. The limits on the number and duration of opening connections apply
+/// to TLS handshakes too. A listener accepts only as fast as its handshakes progress, and up to 4,096 further
+/// connections wait in the kernel's backlog. A connection that closes without sending a byte, as a TCP health check
+/// does, is not counted as a TLS failure.
+///
+/// Input that is decrypted but not yet handled counts as unread: it makes a turn due, and is examined before a
+/// verdict. rustls allocates once for each TLS record, at each end.
 #[derive(Clone, Default)]
 #[must_use = "it does nothing until an engine or a registration has it"]
 pub struct Tls(Arc<Configured>);
@@ -77,6 +90,16 @@ impl Tls {
     /// Sets this end's certificate and its key, from the contents of PEM files. `chain` also has the intermediate
     /// certificates. The key may be PKCS#8, PKCS#1 or SEC1. If one file has both, pass it twice.
     ///
+    /// The blocks may come in any order. Line endings, indentation, a byte order mark, UTF-16 and text around the
+    /// blocks make no difference, and lines that begin with `#` are ignored.
+    ///
+    /// If the certificate has an extended key usage, it needs `serverAuth` to listen and `clientAuth` to dial. If
+    /// it was signed with P-521, Ed448, or ECDSA with SHA-512, wakeful's peers refuse it. The engine only logs a
+    /// warning for that, because peers with another TLS library may accept it.
+    ///
+    /// The engine also warns when the certificate enters the last fifth of its life, but no earlier than 14 days
+    /// before it expires, and again when it has expired. An idle engine logs these warnings at its next turn.
+    ///
     /// # Errors
     ///
     /// A file cannot be used, or the key does not belong to the certificate. Only the peers refuse a certificate
@@ -86,8 +109,22 @@ impl Tls {
         Ok(self.with(|settings| settings.own = Some(own)))
     }
 
-    /// Sets the authorities that this end trusts, from the contents of a PEM file. No other is trusted, not even
-    /// those of the system. A peer's self-signed certificate can be its own authority.
+    /// Sets the certificate authorities (CAs) that this end trusts, from the contents of a PEM file. No other is
+    /// trusted, not even those of the system. You can also list a peer's self-signed certificate. Create that with
+    /// `CA:FALSE`, or its owner can issue certificates for any name.
+    ///
+    /// Every issuer in a peer's chain, whether trusted or intermediate, must meet these conditions, or the chain is
+    /// refused as `UnknownAuthority`. `wakeful-etcd` checks the members of etcd in the same way.
+    ///
+    /// * It has `CA:TRUE`, or is a trusted, self-signed root of X.509 version 1.
+    /// * If it has a key usage, that includes `keyCertSign`.
+    /// * It has no more CAs below it than its `pathlen` allows.
+    ///
+    /// The peer's own certificate is also refused as `UnknownAuthority` if a CA issued it with `CA:TRUE`. A peer
+    /// may send up to ten certificates besides its own, at most two of them with the same subject.
+    ///
+    /// Unlike `openssl verify`, the engine does not check the dates or the extended key usage of a trusted CA. If
+    /// some of the CAs have an unsupported key, it logs a warning.
     ///
     /// # Errors
     ///
@@ -103,6 +140,8 @@ impl Tls {
     ///
     /// By default that is the [host name](crate::Endpoint::host_name) of the endpoint. Without one it is the
     /// endpoint's IP address, and `localhost` for a path.
+    ///
+    /// A certificate that names a URI is refused if its chain has name constraints on URIs.
     ///
     /// # Errors
     ///

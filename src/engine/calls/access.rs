@@ -49,6 +49,10 @@ calls!(
 
     /// Replaces the secret of a registration, for all later connections. Existing connections stay.
     ///
+    /// To end the connections that used the old secret, or to give a secret to a listener that has none, unregister
+    /// the listener and register it again. Its port stays in use for some milliseconds, so turn and retry while you
+    /// get `IoError::AddressInUse`.
+    ///
     /// # Errors
     ///
     /// `ListenerWithoutSecret`, `SecretWithKeys`, `UnknownChannel`, `UnknownMesh` and `ShuttingDown`.

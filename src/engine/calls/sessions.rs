@@ -42,6 +42,10 @@ calls!(
     ///
     /// The first call limits the unsent bytes in the kernel to 16 KiB, unless `unsent_bytes_max` is set.
     ///
+    /// Data that has left the engine cannot be replaced. A client can therefore still see stale state after a lost
+    /// TCP segment, behind a router or proxy with large buffers, or if it handles packets slowly. On systems other
+    /// than Linux, the kernel's buffer holds stale state too.
+    ///
     /// # Errors
     ///
     /// The errors of [`push`](Self::push). A packet that replaces one of at least its size never meets a full queue.
@@ -101,7 +105,7 @@ calls!(
     }
 
     /// Fails the request of a session. The client gets the first 512 bytes of the code and of the message. The code
-    /// stands in for a blank message.
+    /// stands in for a blank message, which zlink's Java client would refuse.
     ///
     /// # Errors
     ///
@@ -122,6 +126,15 @@ calls!(
     ///
     /// Within the handler of [`Opened`](crate::SessionEvent::Opened), and before any push, this refuses the upgrade of a
     /// WebSocket client: with the HTTP status 503 for [`CloseReason::Drain`], and otherwise 403.
+    ///
+    /// So that the last packets arrive, the engine keeps the socket until the other end closes it. It waits for 2 s
+    /// plus the time that the outstanding data takes at
+    /// [`bytes_per_second_min`](crate::SessionListener::bytes_per_second_min), or less if the other end falls
+    /// silent or stops reading. If much data may still be buffered after that, it resets the connection.
+    /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms.
+    ///
+    /// Packets that arrive after the close are counted in [`Counters::unhandled`](crate::Counters::unhandled). The
+    /// engine reads up to 4 MiB to count them.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         let key = self.core.sessions.key(session);
         closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
@@ -138,6 +151,20 @@ calls!(
     /// session when its requests are answered. The host may still make calls.
     /// [`SessionEvent::Drained`](crate::SessionEvent::Drained) comes once: after the last session, or at the deadline.
     /// The listener drains until it is unregistered or stopped.
+    ///
+    /// Unlike the deadline of `drain`, this deadline closes no session.
+    ///
+    /// In both kinds of drain, a client may keep sending until the closing notice reaches it. Its session therefore
+    /// stays open until the client closes, and `Closed` follows its last message. Pushes fail with `WouldBlock`
+    /// meanwhile. The engine gives up on the client after the sum of these times:
+    ///
+    /// * the wait that [`close_session`](Self::close_session) describes;
+    /// * the time that the data which the client still sends takes at `bytes_per_second_min`, counting at most 16
+    ///   MiB. At the default rate, each MiB adds 32 s;
+    /// * the time that the host needs to handle that data.
+    ///
+    /// Packets that have arrived but are unread by then count in
+    /// [`Counters::unhandled`](crate::Counters::unhandled). Packets still in flight are not counted.
     ///
     /// # Errors
     ///
