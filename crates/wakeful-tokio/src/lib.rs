@@ -61,5 +61,5 @@ pub use records::{Message, Published, Request, Responder};
 pub use wakeful_dns::{Name, Names};
 
 #[cfg(doctest)]
-#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
+#[doc = include_str!("../../../docs/tokio.md")]
 struct Manual;
