@@ -696,8 +696,9 @@ typedef struct wakeful_report {
     uint64_t was_overdue;
 } wakeful_report;
 
-// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts
-// have no control characters, and are valid until it returns. It must return: no exception or `longjmp` may leave it.
+// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. In both
+// texts, control characters are escaped, as in `\n`. The texts are valid until the callback returns. It must
+// return: no exception or `longjmp` may leave it.
 typedef void (*wakeful_on_log)(void *context, uint32_t level, wakeful_text target, wakeful_text text);
 
 // A channel that a mesh node serves.
@@ -987,7 +988,7 @@ wakeful_status wakeful_engine_new(const struct wakeful_config *config, struct wa
 // Stops and frees an engine, which may be null. Waits up to 1 s for its last records. Not inside a callback.
 wakeful_status wakeful_engine_free(struct wakeful_engine *engine);
 
-// Does the work that is due, and calls `on_event` for each event. It never sleeps. `report` may be null.
+// Does the work that is due, and calls `on_event` for each event. It does not wait for input. `report` may be null.
 // After `WAKEFUL_ERROR_SYSTEM` the turn has run, but the poller has failed. Not inside a callback.
 wakeful_status wakeful_turn(struct wakeful_engine *engine,
                             wakeful_on_event on_event,
@@ -1004,7 +1005,7 @@ wakeful_status wakeful_turn_for(struct wakeful_engine *engine,
 // Sleeps until a turn is due, a signal arrives, a waker is used or `timeout` is over. Not inside a callback.
 wakeful_status wakeful_wait(struct wakeful_engine *engine, uint64_t timeout);
 
-// Sends the calls that were deferred, or that wait in a pack for the end of a callback.
+// Sends the calls that were deferred, or that wait in a batch for the end of a callback.
 wakeful_status wakeful_flush(struct wakeful_engine *engine);
 
 // Gives the file descriptor for the host's own poller: turn when it is readable. It stays the same, and belongs
@@ -1014,7 +1015,7 @@ wakeful_status wakeful_descriptor(struct wakeful_engine *engine, int *descriptor
 // Gives the time until the next turn is due, or `WAKEFUL_FOREVER`. Ask before each sleep. Not inside a callback.
 wakeful_status wakeful_next_due(struct wakeful_engine *engine, uint64_t *time);
 
-// Stops in order, within 200 ms. `on_event` gets the end of every request and connection. Not inside a callback.
+// Stops gracefully, within 200 ms. `on_event` gets the end of every request and connection. Not inside a callback.
 wakeful_status wakeful_stop(struct wakeful_engine *engine, wakeful_on_event on_event, void *context);
 
 // Gives the metrics as OpenMetrics text. The engine owns the text until the next `wakeful_metrics`,
@@ -1045,7 +1046,7 @@ wakeful_status wakeful_register(struct wakeful_engine *engine,
                                 const char **bound,
                                 const char **bound_completion);
 
-// Removes a registration, and ends its connections in order. Either role of sessions removes both the listener and
+// Removes a registration, and ends its connections gracefully. Either role of sessions removes both the listener and
 // the dialler of that name. Not inside a callback.
 wakeful_status wakeful_unregister(struct wakeful_engine *engine, uint32_t role, wakeful_text name);
 
@@ -1150,6 +1151,8 @@ wakeful_status wakeful_set_state(struct wakeful_engine *engine, uint32_t state);
 
 // Takes no new work, finishes the accepted work, and stops, at the latest after `time`. Go on turning until
 // `WAKEFUL_EVENT_STOPPED`. With `WAKEFUL_FOREVER`, the engine does not stop by itself.
+//
+// A draining host makes no new calls: `wakeful_send` and `wakeful_request` return `WAKEFUL_ERROR_STATE`.
 wakeful_status wakeful_drain(struct wakeful_engine *engine, uint64_t time);
 
 // Works like `wakeful_drain`, but the host may still call mesh nodes by RID.
@@ -1158,8 +1161,8 @@ wakeful_status wakeful_relocate(struct wakeful_engine *engine, uint64_t time);
 // Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
 wakeful_status wakeful_set_paused(struct wakeful_engine *engine, bool is_paused);
 
-// Pauses one server, client or mesh node. So a gateway can pause its front, and still get the replies of its back. A
-// registration is paused while this call or `wakeful_set_paused` says so.
+// Pauses one server, client or mesh node. So a gateway can pause its front end, and still get replies from its
+// back end. A registration is paused while this call or `wakeful_set_paused` says so.
 wakeful_status wakeful_set_registration_paused(struct wakeful_engine *engine,
                                                uint32_t role,
                                                wakeful_text name,

@@ -91,7 +91,7 @@ inline const std::string& intern(std::string_view text) {
 
 }  // namespace hpp_detail
 
-// It borrows its arguments, except a temporary `std::string`.
+// It borrows its arguments, except a temporary `std::string`. A string passed with `std::move` counts as temporary.
 inline wakeful_registration registration(wakeful_role role, const char* name, std::string_view rid = {}) noexcept {
     auto value = sized<wakeful_registration>();
     value.role = role;
@@ -191,6 +191,7 @@ private:
 };
 
 // It borrows its arguments, except a temporary `std::string`. As a template, the second form is taken only for that.
+// A payload that is sent within its own expression, as in `engine.push(id, packet("tick", encode()))`, is not copied.
 inline wakeful_packet packet(hpp_detail::Lasting name, hpp_detail::Lasting payload) noexcept {
     auto value = sized<wakeful_packet>();
     value.name = bytes(name.text);
@@ -223,7 +224,7 @@ private:
     size_t size_;
 };
 
-// The same as a variable. It copies a temporary `std::string`.
+// The same as a variable. It copies a temporary `std::string`, and keeps the copy while it lives.
 class Parts : public PartsView {
 public:
     template <class Text, class = std::enable_if_t<hpp_detail::is_text<const Text&>>>

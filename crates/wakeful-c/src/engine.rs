@@ -179,7 +179,7 @@ pub unsafe extern "C" fn wakeful_engine_free(engine: *mut wakeful_engine) -> wak
     })
 }
 
-/// Does the work that is due, and calls `on_event` for each event. It never sleeps. `report` may be null.
+/// Does the work that is due, and calls `on_event` for each event. It does not wait for input. `report` may be null.
 /// After `WAKEFUL_ERROR_SYSTEM` the turn has run, but the poller has failed. Not inside a callback.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_turn(
@@ -244,7 +244,7 @@ pub extern "C" fn wakeful_wait(engine: Option<&wakeful_engine>, timeout: u64) ->
     enter(engine, |handle| handle.engine(|engine| Ok(engine.wait(time_limit(timeout))?)))
 }
 
-/// Sends the calls that were deferred, or that wait in a pack for the end of a callback.
+/// Sends the calls that were deferred, or that wait in a batch for the end of a callback.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_flush(engine: Option<&wakeful_engine>) -> wakeful_status {
     with_outbox(engine, |outbox| {
@@ -279,7 +279,7 @@ pub extern "C" fn wakeful_next_due(
     })
 }
 
-/// Stops in order, within 200 ms. `on_event` gets the end of every request and connection. Not inside a callback.
+/// Stops gracefully, within 200 ms. `on_event` gets the end of every request and connection. Not inside a callback.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_stop(
     engine: Option<&wakeful_engine>,

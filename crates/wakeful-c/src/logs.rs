@@ -29,8 +29,9 @@ const LEVELS: [(u32, LevelFilter); 5] = [
     (wakeful_log_level::WAKEFUL_LOG_DEBUG as u32, LevelFilter::Debug),
 ];
 
-/// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. Both texts
-/// have no control characters, and are valid until it returns. It must return: no exception or `longjmp` may leave it.
+/// Takes one line with its `wakeful_log_level`. `target` names the subject, such as `wakeful::connection`. In both
+/// texts, control characters are escaped, as in `\n`. The texts are valid until the callback returns. It must
+/// return: no exception or `longjmp` may leave it.
 pub type wakeful_on_log =
     Option<extern "C" fn(context: *mut c_void, level: u32, target: wakeful_text, text: wakeful_text)>;
 

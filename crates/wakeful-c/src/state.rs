@@ -59,6 +59,8 @@ pub extern "C" fn wakeful_set_state(engine: Option<&wakeful_engine>, state: u32)
 
 /// Takes no new work, finishes the accepted work, and stops, at the latest after `time`. Go on turning until
 /// `WAKEFUL_EVENT_STOPPED`. With `WAKEFUL_FOREVER`, the engine does not stop by itself.
+///
+/// A draining host makes no new calls: `wakeful_send` and `wakeful_request` return `WAKEFUL_ERROR_STATE`.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_drain(engine: Option<&wakeful_engine>, time: u64) -> wakeful_status {
     with_outbox(engine, |outbox| Ok(outbox.drain(deadline(time))?))
@@ -79,8 +81,8 @@ pub extern "C" fn wakeful_set_paused(engine: Option<&wakeful_engine>, is_paused:
     })
 }
 
-/// Pauses one server, client or mesh node. So a gateway can pause its front, and still get the replies of its back. A
-/// registration is paused while this call or `wakeful_set_paused` says so.
+/// Pauses one server, client or mesh node. So a gateway can pause its front end, and still get replies from its
+/// back end. A registration is paused while this call or `wakeful_set_paused` says so.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_set_registration_paused(
     engine: Option<&wakeful_engine>,

@@ -31,9 +31,11 @@ impl<T> FromFile<T> {
 pub struct Credentials {
     /// A file with this node's keys, from `keys` or in ZeroMQ's .key_secret form. All traffic is encrypted then.
     /// Each endpoint to dial needs the public key of the other side, after a #.
+    ///
+    /// The public and the secret key in the file must belong together.
     #[arg(long, value_name = "FILE", value_parser = |file: &str| input::read(file, input::key_pair))]
     keys: Option<KeyPair>,
-    /// A file with the password that all ends share. It keeps strangers out, and encrypts nothing.
+    /// A file with the password that all ends share. It authenticates clients, and encrypts nothing.
     #[arg(long, value_name = "FILE", conflicts_with = "keys", value_parser = |file: &str| input::read(file, input::secret).map(FromFile::at(file)))]
     pub secret_file: Option<FromFile<Secret>>,
 }

@@ -43,19 +43,83 @@ pub use watch::main as watch_main;
 enum Task {
     #[command(flatten)]
     Node(Box<node::flags::Role>),
-    /// Carry records between plain ZeroMQ sockets and a wakeful channel.
+    /// Carry records between plain ZeroMQ sockets and a wakeful channel
+    ///
+    /// Requests and messages:
+    /// * With --from req, each reply gets the envelope of its request. With --from dealer, replies from
+    ///   different servers can arrive out of order. A reply without parts becomes one empty part.
+    /// * While no server accepts requests, --timeout runs from the first request of that plain caller
+    ///   that had to wait, and not from each later one.
+    /// * With --to rep, the bridge discards the replies to one-way messages.
+    /// * With --to router, the bridge sends as a DEALER does, or with --delimiter as REQ does. It opens
+    ///   a connection for each request in flight, so the ROUTER must bind, and must answer each request
+    ///   at most once. A request can overtake messages, and its connection may close after a time-out.
+    /// * With --to pull, the bridge declines requests as NotConfigured.
+    ///
+    /// A numbered channel limits its topics, so --numbered does not suit records of one part, where the
+    /// whole record is the topic.
+    ///
+    /// If a name in --plain-connect has several addresses, the bridge dials one, and tries the next if
+    /// that fails.
+    ///
+    /// When the bridge stops, a record that a PUSH socket has only partly written counts once in
+    /// `dropped`. A sender that binds and never falls quiet adds nothing to that count, but the exit
+    /// code is 1.
+    #[command(verbatim_doc_comment)]
     Bridge(Box<bridge::Flags>),
-    /// Send a request, or one for each line, and print only the replies.
+    /// Send a request, or one for each line, and print only the replies
+    ///
+    /// Each part of a reply is printed as a line. On a terminal, control characters appear as dots. A
+    /// pipe or a file gets every byte.
+    ///
+    /// With --lines, the replies are printed in input order, and each request has its own --timeout. A
+    /// request that is declined as ShuttingDown is retried within that time, so later lines may be
+    /// handled before it. Any other failure ends the command, and the error names the line.
+    #[command(verbatim_doc_comment)]
     Request(call::request::Flags),
-    /// Send a one-way message, or one for each line, and wait until the receiver has confirmed all.
+    /// Send a one-way message, or one for each line, and wait until the receiver has confirmed all
+    ///
+    /// A peer without flow control sends no confirmations. The command then waits until that peer has
+    /// answered the next probe, which takes up to 5 s.
+    #[command(verbatim_doc_comment)]
     Send(call::send::Flags),
-    /// Wait for subscribers, publish a record or one for each line, and wait until they have read all.
+    /// Wait for subscribers, publish a record or one for each line, and wait until they have read all
+    ///
+    /// A subscriber counts only after it has stayed connected for --settle. That leaves time for a
+    /// numbered subscriber to hang up if it wants another channel, or if this command lacks --numbered.
+    /// The command also stays for at least that long after its first record. If a subscriber hangs up
+    /// only after the last record, the exit code is 0, with a hint if --numbered may be missing.
+    ///
+    /// Like a pipe, the command goes at the pace of its slowest reader, and waits without a limit until
+    /// each subscriber has read everything and closed its connection. It fails if one leaves earlier.
+    /// Fanout has no confirmations, so success does not prove that a subscriber has handled what it
+    /// read.
+    ///
+    /// All this needs the direct transport, which is the default here. On libzmq, which --keys
+    /// requires, every subscriber counts whatever its topics, up to 1,000,000 records of input wait in
+    /// memory, and the command ends once the kernel has taken the last one.
+    #[command(verbatim_doc_comment)]
     Publish(call::publish::Flags),
-    /// Print the round trips of probes, or say why the endpoint does not become ready.
+    /// Print the round trips of probes, or say why the endpoint does not become ready
+    ///
+    /// With a registry, one peer that answers is enough. --fanout and --session print no round trip. A
+    /// classic (unnumbered) publisher does not state its channel, so it passes --fanout with any name.
+    #[command(verbatim_doc_comment)]
     Ping(call::ping::Flags),
-    /// Measure round trips and throughput against a node that runs with --echo --quiet.
+    /// Measure round trips and throughput against a node that runs with --echo --quiet
+    ///
+    /// Each run checks every reply, and prints one row: the requests per second, the payload's MB/s in
+    /// each direction, and the minimum, 50th, 90th, 99th and 99.9th percentile and maximum of the round
+    /// trip, to three significant digits. A timed run begins with a warm-up. Ctrl-C prints the results
+    /// so far.
+    #[command(verbatim_doc_comment)]
     Bench(call::bench::Flags),
-    /// Show a dashboard of the lines that nodes print with --report.
+    /// Show a dashboard of the lines that nodes print with --report
+    ///
+    /// Each source holds the lines of one node. The dashboard lists the node's peers and counts its
+    /// sessions. A node that has stopped or fallen silent shows no peers. Long names are shortened so
+    /// that they still differ from each other.
+    #[command(verbatim_doc_comment)]
     Watch(watch::Arguments),
     /// Print a new pair of keys for --keys.
     Keys {

@@ -18,8 +18,8 @@ pub struct TlsFlags {
     /// The PEM file with the certificate's key, unless that is in the file of --tls-cert.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// Use TLS, and trust only the authorities in this PEM file. An end that dials needs them. A listener that has them
-    /// demands a certificate of each peer.
+    /// Use TLS, and trust only the certificate authorities in this PEM file. An end that dials needs them. A
+    /// listener that has them requires a certificate from each peer.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// The name or URI that each dialled certificate must have, in place of the host name or address of its endpoint.

@@ -20,11 +20,14 @@ const THREADS_MAX: usize = 16;
 /// The pause between the look-ups of a name that leads to no peer.
 const HURRIED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps the endpoints of one registration equal to those of its [`Names`]. Connections to an address that has left
-/// the answer are retired in order.
+/// Keeps the endpoints of one registration equal to those of its [`Names`]. When an address leaves the answer, its
+/// connection closes gracefully. A mesh node that finds its own address in the answer reports one failed attempt
+/// for it.
 ///
 /// The constructors start a thread for each host name, 16 at most, and fail only if the system gives none. Neither they
 /// nor dropping the value wait for the resolver. After the drop, the registration keeps its last endpoints.
+///
+/// With up to 16 names, a look-up that hangs therefore delays no other name.
 #[derive(Debug)]
 #[must_use = "dropping it ends the look-ups"]
 pub struct Follower {

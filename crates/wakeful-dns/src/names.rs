@@ -68,11 +68,15 @@ impl Names {
         self
     }
 
-    /// Keeps an address that has left the answer for as long as its peer serves. It goes with the first look-up after the peer
-    /// has begun to drain or to prepare, was lost, or could not be reached, once this host's calls to it have ended.
-    /// An added address is always dialled. Use it with a
-    /// name server that gives another part of the addresses each time, because connections would come and go with its answers.
-    /// While none of its peers serves, a name is looked up at once, and then up to once a second.
+    /// Keeps an address that has left the answer for as long as its peer is serving. Use this with a name server
+    /// that returns a different subset of the addresses each time, or connections would come and go with its
+    /// answers.
+    ///
+    /// Such an address is dropped at the first look-up after its peer has stopped serving or become unreachable,
+    /// once this host's calls to it have ended. A new address is always dialled. While none of a name's peers is
+    /// serving, the name is looked up at once, and then up to once a second.
+    ///
+    /// Avoid this for a classic subscriber, which could hear one publisher at both its old and its new address.
     pub fn sticky(mut self) -> Self {
         self.is_sticky = true;
         self
@@ -81,6 +85,8 @@ impl Names {
     /// Dials the IPv6 addresses of a name only while none of its IPv4 addresses connects.
     /// Use it for a subscriber of a classic channel, which cannot tell that two addresses
     /// lead to one publisher, and would get each record twice.
+    ///
+    /// When it switches back to IPv4, the subscriber can miss the records of one round trip.
     pub fn one_family(mut self) -> Self {
         self.has_one_family = true;
         self

@@ -23,6 +23,28 @@ use crate::worker::Worker;
 /// A descriptor must have the generation that the registration was given. Dropping the value removes this
 /// host's entry, through any member. That waits up to 1 s, or up to 5 s if a member answers but has no leader. Peers
 /// then close their connections, so drain first.
+///
+/// # Failures
+///
+/// Each `Discovery` has one thread, which recovers from failures by itself, and reports them as [`Notice`]s.
+///
+/// * A call to etcd times out after a fifth of the [lease time](Options::lease_time), clamped to between 1 and 10
+///   s.
+/// * During an outage, the thread tries all addresses in turn. Its pauses grow from about 0.25 s to 1 s, or to 5 s
+///   if access is denied.
+/// * If a member hangs when the host starts, the thread also tries the next address after 0.25 s.
+/// * The names of members are looked up again after a failure. A name that does not resolve keeps its last
+///   addresses.
+/// * If the authentication token expires, the thread logs in again and repeats the call.
+/// * After a graceful GOAWAY from a member or a proxy, it reconnects without a notice.
+/// * If the watch is lost or compacted, it reads all entries again.
+/// * If the thread panics, it reports [`Notice::Crashed`] and starts over after 1 s.
+/// * After etcd was restored from a backup, hosts register again, missing entries are kept for one lease time, and
+///   entries that may be [outdated](EntryError::Outdated) are skipped.
+///
+/// If you monitor etcd's count of failed requests: registering and renewing add nothing to it. An expired token
+/// adds one. So does the end of a watch, which etcd offers no graceful way to close, and a slow removal that is
+/// repeated.
 #[derive(Debug)]
 #[must_use = "dropping it removes the entry"]
 pub struct Discovery {

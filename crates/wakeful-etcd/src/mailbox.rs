@@ -51,6 +51,9 @@ pub enum Notice {
     },
     /// etcd answers, but does not keep this host's lease alive. The host registers anew under a fresh lease at each renewal,
     /// so its entry stays. This comes once, until a keep-alive has worked again.
+    ///
+    /// It happens behind `etcd grpc-proxy` with a password, from etcd 3.4.42 and 3.5.28 on. Each renewal then adds
+    /// a revision, so enable etcd's automatic compaction.
     #[non_exhaustive]
     Unrenewed {
         /// The client's words for the failure.

@@ -76,8 +76,9 @@ impl Options {
         self
     }
 
-    /// Uses TLS, and trusts these certificate authorities in place of the system's. A member's certificate must have the
-    /// host name or address by which the options name it.
+    /// Uses TLS, and trusts these certificate authorities in place of the system's. A member's certificate must
+    /// have the host name or address from the URL among its subject alternative names. It may be self-signed, if it
+    /// is one of `certificates`.
     ///
     /// # Errors
     ///
@@ -90,6 +91,9 @@ impl Options {
 
     /// Uses TLS, and shows this client certificate, which its intermediate authorities may follow. Without a password,
     /// etcd takes the certificate's common name for the user.
+    ///
+    /// The certificate must be X.509 v3, and the key unencrypted. Older versions of `openssl x509 -req` write v1
+    /// unless you pass `-extfile`.
     ///
     /// # Errors
     ///

@@ -231,6 +231,10 @@ record!(Request with origin {
     }
 
     /// Answers with 0 to 255 parts. Returns false if the caller's connection has ended.
+    ///
+    /// If the caller's queue is full, the engine keeps the reply and sends it later. Once it keeps 64 times
+    /// `inbox_bytes_max` of replies, this raises `WouldBlockError`, and you can try again after the event
+    /// `Writable`.
     #[pyo3(signature = (*parts))]
     fn reply(&self, parts: &Bound<'_, PyTuple>) -> PyResult<bool> {
         self.duty.answer(Answer::Parts(&Parts::read(parts)?.slices()))

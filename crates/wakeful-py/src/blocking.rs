@@ -28,6 +28,16 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 /// An engine whose calls block. With `thread=True` it also runs while the program does other things.
 /// Any number of threads may use it.
 ///
+/// Without `thread=True`, the engine still starts a helper thread for bursts and backlogs, which sleeps while
+/// nothing waits. It runs the engine between your calls while sent records are queued, and until all messages are
+/// confirmed or 15 s have passed since the last confirmation. When you take a message, its confirmation leaves with
+/// a later call.
+///
+/// With `strict_budget=True`, no turn takes much longer than `receiving_time_max`. A call that reaches many peers
+/// then writes to only a few, and leaves the rest to later turns or to `flush`. Bursts are not batched.
+///
+/// While packets of sessions fill the inbox, the engine turns only ten times a second, unless a call is waiting.
+///
 /// Settings: `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
 /// `published_records_max`, `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
 /// `window_bytes_max`, `window_budget_bytes`, `spin_time_max`, `receiving_time_max`, `strict_budget`,
@@ -79,6 +89,9 @@ impl Engine {
     }
 
     /// Sends a message. Waits for a ready peer and for room.
+    ///
+    /// By default it waits up to 5 s for a peer, and indefinitely for room. A `timeout` limits both waits, and 0
+    /// means not to wait. Threads that wait for the same target take turns.
     #[pyo3(signature = (to, /, *parts, timeout = None))]
     fn send(&self, to: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>, timeout: Option<f64>) -> PyResult<()> {
         let call = Call::read(to, parts)?;
@@ -86,6 +99,9 @@ impl Engine {
     }
 
     /// Sends a request, and waits for its reply.
+    ///
+    /// The `timeout` includes the wait for a ready peer and for room. The reply of a session arrives without the
+    /// name of its `Packet`.
     #[pyo3(signature = (to, /, *parts, timeout = 10.0))]
     #[pyo3(text_signature = "($self, to, /, *parts, timeout=10.0)")]
     fn request<'py>(
@@ -133,8 +149,14 @@ impl Engine {
         self.0.wake()
     }
 
-    /// Waits for what was sent, stops the engine, and frees its sockets. Without a time-out it waits as long as the
-    /// backlog moves. Returns the final value of `unconfirmed`. Any thread may call this.
+    /// Waits for what was sent, stops the engine, and frees its sockets. Any thread may call this.
+    ///
+    /// It waits until all messages are confirmed, the queues are empty, and the accepted sessions of each listener
+    /// that has sent packets have ended. It gives up at Ctrl-C or after `timeout`, and without a time-out when
+    /// nothing has moved for 5 s. Meanwhile it discards what arrives, and tells the senders so.
+    ///
+    /// Returns the final value of `unconfirmed`. It logs a warning about those messages, and about received
+    /// messages that the program never took.
     #[pyo3(signature = (timeout = None))]
     fn close(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.0.close(py, time_out(timeout)?)

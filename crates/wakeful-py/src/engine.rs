@@ -137,6 +137,9 @@ impl BaseEngine {
 
     /// Becomes a client of a channel, with one or more servers.
     ///
+    /// Host names are looked up every 5 s. `NoRouteError` and the event `Failed` report a name that does not
+    /// resolve.
+    ///
     /// Settings: `rid`, `secret`, `tls`, `message_bytes_max`, `window_bytes_max`, `queue_bytes_max`, `balancing`,
     /// `keep_key_order`.
     #[pyo3(signature = (channel, servers, **options))]
@@ -192,6 +195,11 @@ impl BaseEngine {
     }
 
     /// Subscribes to one or more publishers of a channel. Without `filters`, it gets all topics.
+    ///
+    /// With `keep_latest=True`, which the publisher should set too, the inbox holds only the newest record of each
+    /// publisher and topic. A record is no longer replaced once the program has taken its `Gap`.
+    ///
+    /// With `one_family=True`, the IPv6 addresses of a host name are dialled only while no IPv4 address connects.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters`,
     /// `message_bytes_max`, `one_family`.
@@ -290,7 +298,7 @@ impl BaseEngine {
         self.0.manage(endpoints.py(), |state| register::dial(state, &end, remotes))
     }
 
-    /// Replaces the secret of a registration, for later connections.
+    /// Replaces the secret of a registration, for later connections. During a rotation, pass two secrets.
     fn set_secret(&self, role: &str, name: &str, secret: &Bound<'_, PyAny>) -> PyResult<()> {
         let (end, new) = (named(role, name)?.ok_or_else(|| not_for(role))?, read("secret", secret)?);
         self.register(secret.py(), |engine| engine.set_secret(&end, new))
@@ -376,6 +384,9 @@ impl BaseEngine {
     }
 
     /// Sends the rest of a burst now.
+    ///
+    /// A call normally leaves at once. But in a run of calls that are less than 20 µs apart, the fifth and later
+    /// ones are batched. They leave with the next `wait`, `turn` or `flush`, or about 1 ms after the last call.
     fn flush(&self) -> PyResult<()> {
         self.0.with(|state| state.engine.flush())
     }
@@ -440,8 +451,8 @@ impl BaseEngine {
         self.0.log(py)
     }
 
-    /// The number of sent messages that their receivers have not confirmed as taken, since the start of the engine. After
-    /// a loss it never returns to 0.
+    /// The number of sent messages that no receiver has confirmed, since the start of the engine. It includes
+    /// pending, discarded and lost messages, so after a loss it never returns to 0.
     #[getter]
     fn unconfirmed(&self) -> PyResult<u64> {
         self.0.with(|state| {

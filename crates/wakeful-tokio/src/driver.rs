@@ -29,6 +29,8 @@ type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 /// until the runtime shuts down. After the last drop it has up to 60 s to deliver its records. A shutdown leaves only
 /// the 200 ms of [`Engine::stop`], so drain a sender before `main` returns.
 ///
+/// The engine follows the real clock, even if a test has paused tokio's.
+///
 /// # Errors
 ///
 /// This is called outside a tokio runtime, or the system refuses another file descriptor.

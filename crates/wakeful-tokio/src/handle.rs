@@ -32,6 +32,16 @@ use crate::state::{Call, Dispatcher, State};
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The access to an engine that a task drives. Clones are cheap, and any task or thread may use them.
+///
+/// # Calls that wait
+///
+/// A call that waits for a peer or for room keeps its own bytes. Calls to the same target are served first come,
+/// first served, with two exceptions: messages do not wait behind requests, and records of up to 4 KiB do not wait
+/// behind larger ones. A future that is woken but not polled within about 30 ms loses its place until its next
+/// poll. So a pinned call in a `select!` whose other arm is busy does not hold up other calls.
+///
+/// Calls and streams that never have to wait still yield to other tasks, after 128 records or soon after 10 ms.
+/// Once the engine has stopped, calls fail as `ShuttingDown`.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 
@@ -195,6 +205,10 @@ impl Handle {
     ///
     /// Without a stream, a full queue makes the senders wait, too. But it holds up no other stream and no reply: for
     /// those it takes a [reserve](Incoming::bounded), and then [discards](Incoming::discarded) the oldest messages.
+    ///
+    /// A queued message delays the confirmation of all later messages on its connection. So if it has waited for
+    /// about 10 s without a stream, or has no stream when the engine drains or stops, its sender is told that it
+    /// was discarded. A stream that is opened later still yields it.
     pub fn messages<'a>(&self, to: impl Into<Address<'a>>) -> Incoming<Message> {
         Incoming::open(self, queue_of(to.into()))
     }

@@ -72,6 +72,12 @@ impl Record for OwnedEvent {
 /// Like a [`Handle`], it keeps the engine running.
 ///
 /// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
+///
+/// A record of up to four parts costs one allocation, for the copy of its payload.
+///
+/// The layer warns through `log` when a queue discards messages or published records. It also warns once about a
+/// stream that no registration fills, as with a misspelt channel, and about requests or messages that nobody takes
+/// for 3 s.
 pub struct Incoming<T> {
     handle: Handle,
     // These stand for `T: Record`, which a public type cannot name.
@@ -122,7 +128,7 @@ impl<T> Incoming<T> {
         self
     }
 
-    /// Returns how many records wait in the queue.
+    /// Returns how many records wait in the queue. This includes requests that will be declined when they leave it.
     pub fn queued(&self) -> usize {
         self.queue(&mut self.handle.lock().host).len()
     }

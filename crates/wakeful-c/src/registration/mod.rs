@@ -184,7 +184,7 @@ pub unsafe extern "C" fn wakeful_register(
     })
 }
 
-/// Removes a registration, and ends its connections in order. Either role of sessions removes both the listener and
+/// Removes a registration, and ends its connections gracefully. Either role of sessions removes both the listener and
 /// the dialler of that name. Not inside a callback.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_unregister(

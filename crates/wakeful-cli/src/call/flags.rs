@@ -17,12 +17,19 @@ use crate::time;
 #[derive(Args)]
 #[command(group = ArgGroup::new("peers").args(["connect", "registry", "registry_file"]).required(true))]
 pub struct DialFlags {
-    /// The address or host name of a peer. Repeat the flag for more.
+    /// The address or host name of a peer. Repeat the flag for more. A WebSocket URL may have a path.
     #[arg(long, value_name = "EP", value_parser = url)]
     pub connect: Vec<Url>,
     #[command(flatten)]
     pub registry: RegistryFlags,
     /// A JSON file with the servers of the channel.
+    ///
+    /// Numbers may be quoted, field names are case-insensitive, and unknown fields are ignored.
+    ///
+    /// If a field occurs twice, the last one counts, with a warning.
+    ///
+    /// An invalid `key` or `security` is ignored, with a warning. But an invalid `key` of 38 to 42 characters is
+    /// probably a typing mistake, so it is an error.
     #[arg(long, value_name = "FILE", conflicts_with = "mesh", value_parser = servers)]
     pub registry_file: Option<Box<[ServerDescriptor]>>,
     /// The caller's routing id [default: cli- and a random number].

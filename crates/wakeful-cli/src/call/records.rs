@@ -26,10 +26,12 @@ pub struct PayloadFlags {
     /// The parts of the record. They come before those of --file and --lines. A - is only a dash.
     #[arg(value_name = "TEXT")]
     parts: Vec<OsString>,
-    /// A file whose bytes are one part, or - for standard input. Repeat the flag for more parts.
+    /// A file of at most 1 GiB whose bytes are one part, or - for standard input. Repeat the flag for more parts.
     #[arg(long, short, value_name = "FILE")]
     file: Vec<PathBuf>,
     /// Make one record of each line of standard input, or of the last --file. The LF or CRLF is not sent.
+    ///
+    /// Each record is sent as soon as its line is complete. An empty line is a record too.
     #[arg(long, short)]
     pub lines: bool,
 }

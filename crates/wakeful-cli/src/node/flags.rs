@@ -216,6 +216,8 @@ pub struct SubscriberFlags {
     #[arg(long)]
     pub numbered: bool,
     /// Skip to the newest record of each topic when the output is slower than the publisher.
+    ///
+    /// If the output is a pipe, the node waits up to 1 s for the reader to take each record.
     #[arg(long)]
     pub keep_latest: bool,
     #[command(flatten)]

@@ -34,10 +34,15 @@ pub struct RegistryFlags {
         help = "Register and find peers in etcd: etcd://HOST[:PORT][,HOST[:PORT]...][/PREFIX], or etcds://... for TLS"
     )]
     registry: Option<Options>,
-    /// Use TLS with etcd, and trust the authorities in this PEM file in place of the system's.
+    /// Use TLS with etcd, and trust the certificate authorities in this PEM file in place of the system's.
+    ///
+    /// A member's certificate must have the host of the URL among its subject alternative names.
     #[arg(long, value_name = "FILE", requires = "registry")]
     registry_ca: Option<PathBuf>,
     /// Use TLS with etcd, and show the client certificate in this PEM file.
+    ///
+    /// It must be X.509 v3, with an unencrypted key. Older versions of `openssl x509 -req` write v1 unless you pass
+    /// -extfile.
     #[arg(long, value_name = "FILE", requires = "registry")]
     registry_cert: Option<PathBuf>,
     /// A PEM file with the private key of that certificate [default: the certificate's file].
@@ -46,7 +51,7 @@ pub struct RegistryFlags {
     /// Log in to etcd as this user.
     #[arg(long, value_name = "NAME", requires = "registry", requires = "registry_password_file")]
     registry_user: Option<String>,
-    /// A file whose only line is that user's password.
+    /// A file whose only line is that user's password. Spaces and quotes are part of the password.
     #[arg(long, value_name = "FILE", requires = "registry_user", value_parser = |file: &str| input::read(file, input::password))]
     registry_password_file: Option<String>,
 }
