@@ -5,6 +5,7 @@
 //! is a function that returns the violations in one file. Its test first runs the rule on small samples: some
 //! must be caught and some must pass. Then the test runs the rule on all of `src`.
 
+mod links;
 mod source;
 
 use std::sync::OnceLock;
