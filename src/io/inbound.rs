@@ -195,10 +195,10 @@ impl<'a> Received<'a> {
 }
 
 impl Inbound {
-    /// Returns the routing id of the record's connection; empty unless a ROUTER received the record.
+    /// Returns the routing id of the record's connection, if a ROUTER of libzmq received the record.
     #[inline]
-    pub(crate) fn peer(&self) -> &[u8] {
-        if self.routed && self.len > 0 { &self.messages[0] } else { &[] }
+    pub(crate) fn route(&self) -> Option<&[u8]> {
+        (self.routed && self.len > 0).then(|| &self.messages[0][..])
     }
 
     /// Returns the record's content.

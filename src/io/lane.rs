@@ -118,7 +118,7 @@ pub(crate) enum LaneEvent {
     /// The connection of a dialled lane is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
     /// addressed.
     Connected,
-    /// A listening lane accepted a connection. ZeroMQ's own handshake is still to come.
+    /// A listening lane of libzmq accepted a connection. ZeroMQ's own handshake is still to come.
     Accepted {
         /// The connection's file descriptor. The kernel may reuse the number as soon as the connection is
         /// closed.
@@ -127,11 +127,12 @@ pub(crate) enum LaneEvent {
     /// The attempt to connect failed: nothing answers at the endpoint. The dialled lane is useless now.
     Unreachable,
     /// The other side did not complete ZeroMQ's own handshake. A dialled lane is useless now. A listening
-    /// lane continues. `Disconnected` follows.
+    /// lane continues. `Disconnected` or `Departed` follows.
     HandshakeFailed(Handshake),
-    /// An established connection is gone. Records that arrived before may still be readable, or become
-    /// readable only now.
-    Disconnected {
+    /// The one connection of a lane is gone. Records that arrived before may still be readable, or become readable only now.
+    Disconnected,
+    /// The same for a connection that a listening lane of libzmq has [accepted](Self::Accepted).
+    Departed {
         /// The file descriptor that the connection had.
         fd: i32,
     },

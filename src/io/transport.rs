@@ -491,6 +491,11 @@ impl Io {
         matches!(self.lanes, Lanes::Libzmq(_))
     }
 
+    /// Returns whether libzmq's thread has read records of a lane that the caller has not received yet.
+    pub(crate) fn has_queued_input(&mut self, lane: LaneId) -> bool {
+        if let Lanes::Libzmq(lanes) = &mut self.lanes { lanes.refresh(lane) } else { false }
+    }
+
     /// Returns whether the transport queues frames for each connection, as many as [`Limits`] say.
     pub(crate) fn queues_frames(&self) -> bool {
         matches!(self.lanes, Lanes::Libzmq(_))

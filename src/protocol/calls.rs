@@ -215,7 +215,7 @@ fn peer_channel(
     let TopologyName::ClientServer(channel) = &core.topologies.get(connection.topology).name else {
         return Ok(None);
     };
-    if connection.route().is_some() {
+    if connection.is_accepted() {
         if is_request || !connection.calls.is_extended {
             return Err(SendError::Unsupported);
         }

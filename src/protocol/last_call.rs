@@ -130,7 +130,7 @@ fn patience(has_credit: bool, revision: u64) -> Duration {
 /// message before, so that a frozen one delays no ordinary client.
 pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
-        && (connection.route().is_some()
+        && (connection.is_accepted()
             || connection.ledger.fates.has_any()
             || topologies.get(connection.topology).is_mesh())
 }

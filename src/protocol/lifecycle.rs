@@ -120,7 +120,7 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     connection.peer = Some(peer);
     // The dialler chooses the number that links the two lanes of a pair, and sends it in its hello. So only
     // an accepted connection takes the number from its peer.
-    if connection.route().is_some() {
+    if connection.is_accepted() {
         connection.pair = admission.pair();
     }
     remember(connection, admission);
@@ -152,17 +152,9 @@ pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
 /// Moves an accepted connection to its next phase after our admit was sent.
 fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
-    let Some(connection) = core.table.get_mut(index) else { return };
-    let Side::Accepted { fd, .. } = connection.side else { return };
-    let id = connection.id;
-    // If `bind_fd` returns a connection, the transport of that connection has ended. It is an older
-    // connection with the same file descriptor number, or the new one if the monitor has already reported its
-    // end.
-    if let Some(gone) = core.table.bind_fd(index, fd) {
-        transport_lost(core, gone);
-        if gone == index {
-            return;
-        }
+    let Some(id) = core.table.get(index).filter(|it| it.is_accepted()).map(|it| it.id) else { return };
+    if !watch_transport(core, index) {
+        return;
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     match (connection.pair_lane, core.topologies.get(connection.topology).is_mesh()) {
@@ -265,7 +257,7 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
 /// probes, so each probe of the peer starts the peer's deadline again.
 pub(super) fn probed_early(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
-    let Some(connection) = core.table.get_mut(index).filter(|each| each.route().is_some()) else { return };
+    let Some(connection) = core.table.get_mut(index).filter(|each| each.is_accepted()) else { return };
     match connection.check {
         Some(key) => core.liveness.heard(key, &moment),
         None => connection.check = Some(core.liveness.begin_passive(index.number(), &moment)),
@@ -337,7 +329,7 @@ fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     let is_fanout = matches!(core.topologies.get(connection.topology).name, TopologyName::Fanout(_));
     let lane = core.table.lane(connection.lane).map(|entry| entry.id);
-    is_fanout && core.io.queues_frames() && lane.is_some_and(|lane| core.io.refresh(lane))
+    is_fanout && lane.is_some_and(|lane| core.io.has_queued_input(lane))
 }
 
 /// Takes an admitted connection out of use, but still delivers its remaining records.
@@ -347,9 +339,6 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
     let soon = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
-    // libzmq holds at most `queue_frames_max` frames of a connection. The rest is a margin.
-    let frames_left =
-        if core.io.queues_frames() { 2 * u32::from(core.config.queue_frames_max) } else { u32::MAX };
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
         if let Phase::HalfClosed(half_closed) = connection.phase() {
@@ -358,7 +347,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             continue;
         }
         confirmation::forget(&mut core.topologies, connection);
-        connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until, frames_left)));
+        connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until)));
         core.ends.half_closed.push(each);
         core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));
         core.ends.touch(connection);
@@ -451,23 +440,23 @@ pub(crate) fn refuse(core: &mut Core, index: ConnectionIx, reason: RejectReason)
     end_as(core, index, LostReason::Protocol, Failure::Refused(reason));
 }
 
-/// Refuses a hello, and binds the connection to its file descriptor. The monitor then reports the end of its
-/// transport.
-pub(crate) fn refuse_and_track(core: &mut Core, index: ConnectionIx, reason: RejectReason) {
+/// Refuses a hello. The connection may be fenced then, so the engine must learn of the end of its transport.
+pub(crate) fn refuse_and_watch(core: &mut Core, index: ConnectionIx, reason: RejectReason) {
     refuse(core, index, reason);
-    claim_fd(core, index);
+    watch_transport(core, index);
 }
 
-/// Binds a refused connection to its file descriptor, so that the monitor's event finds it.
-pub(crate) fn claim_fd(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get(index) else { return };
-    let Side::Accepted { fd, .. } = connection.side else { return };
-    if connection.transport_is_lost {
-        return;
+/// Makes sure that the engine learns when the transport of an accepted connection ends. Returns false if it has ended. Only
+/// a connection with a route needs this: a socket of its own reports its end.
+pub(crate) fn watch_transport(core: &mut Core, index: ConnectionIx) -> bool {
+    if core.table.get(index).is_none_or(|connection| connection.transport_is_lost) {
+        return false;
     }
-    if let Some(loser) = core.table.bind_fd(index, fd) {
-        transport_lost(core, loser);
+    let gone = core.table.routes_of(index).and_then(|routes| routes.bind(index));
+    if let Some(gone) = gone {
+        transport_lost(core, gone);
     }
+    gone != Some(index)
 }
 
 /// Sends a reject to an accepted connection, at most once a second. A dialled connection gets none: the
@@ -476,7 +465,7 @@ pub(crate) fn reject(core: &mut Core, index: ConnectionIx, reason: RejectReason)
     let now = core.watch.moment().now;
     let Some(connection) = core.table.get_mut(index) else { return };
     let is_told = connection.rejected.is_some_and(|at| now.since(at) < REJECT_INTERVAL);
-    if is_told || connection.route().is_none() {
+    if is_told || !connection.is_accepted() {
         return;
     }
     connection.rejected = Some(now);

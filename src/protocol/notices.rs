@@ -41,7 +41,7 @@ pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     }
     let is_caller = connection.pair_lane == PairLane::Application
         && connection.may_bring_work()
-        && (topology.is_mesh() || connection.route().is_some() || connection.has_credit());
+        && (topology.is_mesh() || connection.is_accepted() || connection.has_credit());
     let is_told =
         connection.stands() || connection.is_opening() || connection.phase() == Phase::CompletionAdmitted;
     if is_told && notices.update > known {

@@ -2,7 +2,7 @@
 
 use super::closing::teardown;
 use super::fanout::publishing;
-use super::handshake::dialling;
+use super::handshake::{dialling, routes};
 use super::lifecycle;
 use crate::liveness::{Due, Look};
 use crate::rotation::Looked;
@@ -85,7 +85,7 @@ pub(super) fn end_handshake(core: &mut Core) {
 /// Repeats the reject to a connection that the engine has ended, but the peer has not closed.
 pub(super) fn remind(core: &mut Core) {
     if let Some(id) = core.timers.next_reminder(core.watch.moment().now) {
-        teardown::remind(core, id);
+        routes::remind(core, id);
     }
 }
 

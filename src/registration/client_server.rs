@@ -15,7 +15,6 @@ use crate::protocol::transfer::credit;
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
-use crate::state::connection::listener::Listener;
 use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
@@ -289,7 +288,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let topology =
         Topology::new(topology, body, bytes_max, None, end).under(keys, node.secret).with_allowed(allowed);
     core.add_topology(index, Topology { policy, ..topology });
-    let attached = Attached::Listener(Listener::new(index));
+    let attached = Attached::Listener { topology: index, routes: Box::default() };
     core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application }, None);
     tls::apply(core, index, secured);
     Ok(bound)

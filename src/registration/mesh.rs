@@ -17,7 +17,6 @@ use crate::rng::random;
 use crate::rotation::AccountKey;
 use crate::secret::Secret;
 use crate::state::Core;
-use crate::state::connection::listener::Listener;
 use crate::state::connection::phase::{End, Phase};
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
@@ -331,7 +330,7 @@ fn listen(
         match core.io.listen(kind, endpoint, lane.number(), frames.at(endpoint, &core.tuning), mechanism) {
             Ok((id, at)) => {
                 let key = core.rotation.add_shared(lane.number());
-                let attached = Attached::Listener(Listener::new(topology));
+                let attached = Attached::Listener { topology, routes: Box::default() };
                 let traffic = if pair_lane == PairLane::Application {
                     Traffic::Application
                 } else {

@@ -447,7 +447,7 @@ fn ready_for(watch: &Watch, connection: &Connection) -> Option<Duration> {
 }
 
 fn is_unadmitted(connection: &Connection) -> bool {
-    let is_accepted = connection.route().is_some();
+    let is_accepted = connection.is_accepted();
     is_accepted
         && matches!(
             connection.phase(),

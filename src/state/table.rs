@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use slab::Slab;
 
-use super::connection::listener::{Listener, Transport};
+use super::connection::routes::Routes;
 use super::connection::{Connection, Side};
 use super::dial::intents::{Intent, IntentPhase};
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
@@ -45,8 +45,8 @@ pub(crate) enum Attached {
     Dialled { connection: ConnectionIx },
     /// One peer whose connection that listening lane accepted, and gave a lane of its own.
     Accepted { connection: ConnectionIx, listener: LaneIx },
-    /// All peers whose connections this listening lane accepted, unless they have lanes of their own.
-    Listener(Listener),
+    /// A lane that accepts connections. On libzmq they all stay behind it, and have routes.
+    Listener { topology: TopologyIx, routes: Box<Routes> },
     /// The subscribers of our publisher. They send no records.
     Publisher,
     /// No peer. The socket is closed, and its last event has not arrived yet.
@@ -154,11 +154,8 @@ impl Table {
     pub(crate) fn insert(&mut self, connection: Connection) -> ConnectionIx {
         let id = connection.id;
         let index = id.index();
-        if let Side::Accepted { route, .. } = &connection.side {
-            let route = route.clone();
-            if let Some(listener) = self.listener_mut(connection.lane) {
-                listener.routes.insert(route, index);
-            }
+        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.lane)) {
+            routes.insert(route.clone(), index);
         }
         if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
             intent.open_lanes += 1;
@@ -202,17 +199,13 @@ impl Table {
     pub(crate) fn remove(&mut self, index: ConnectionIx) -> Option<Connection> {
         self.unbind_rid(index);
         self.unlink_pair(index);
-        self.bind_fd(index, None);
         let connection = self.connections.remove_at(index.number())?;
         if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
             intent.open_lanes -= 1;
             intent.connection.take_if(|own| *own == index);
         }
-        if let Side::Accepted { route, .. } = &connection.side {
-            if let Some(listener) = self.listener_mut(connection.lane) {
-                listener.routes.remove(route);
-                listener.last_found = None;
-            }
+        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.lane)) {
+            routes.remove(route, index);
         }
         Some(connection)
     }
@@ -239,69 +232,13 @@ impl Table {
         }
     }
 
-    /// Binds an accepted connection to its file descriptor, or unbinds it.
-    ///
-    /// Returns a connection if the binding shows that its transport has ended. If the descriptor was closed
-    /// meanwhile, this is the connection `index`. Otherwise it is an older connection that was bound to the
-    /// same descriptor.
-    pub(crate) fn bind_fd(&mut self, index: ConnectionIx, fd: Option<i32>) -> Option<ConnectionIx> {
-        let connection = self.connections.at_mut(index.number())?;
-        let lane = connection.lane;
-        let Side::Accepted { fd: bound, .. } = &mut connection.side else { return None };
-        let before = std::mem::replace(bound, fd);
-        let listener = self.listener_mut(lane)?;
-        if let Some(before) = before.filter(|before| listener.at_fd(*before) == Some(index)) {
-            listener.transports.remove(&before);
-        }
-        let number = fd?;
-        let loser = if listener.is_gone(number) {
-            Some(index)
-        } else {
-            let before = listener.at_fd(number).filter(|&loser| loser != index);
-            listener.transports.insert(number, Transport::Claimed(index));
-            before
-        };
-        if let Some(Connection { side: Side::Accepted { fd, .. }, .. }) =
-            loser.and_then(|loser| self.get_mut(loser))
-        {
-            *fd = None;
-        }
-        loser
-    }
-
-    /// Notes that a listening lane accepted a connection with this file descriptor. Returns the connection
-    /// that was bound to the descriptor before. Its transport has ended, because the system reused the
-    /// descriptor.
-    pub(crate) fn accepted(&mut self, lane: LaneIx, fd: i32) -> Option<ConnectionIx> {
-        self.observe(lane, fd, Transport::Unclaimed)
-    }
-
-    /// Notes that the transport with this file descriptor has ended. Returns the connection that was bound to
-    /// the descriptor. The end is remembered until the system reuses the descriptor.
-    pub(crate) fn disconnected(&mut self, lane: LaneIx, fd: i32) -> Option<ConnectionIx> {
-        self.observe(lane, fd, Transport::Gone)
-    }
-
-    fn observe(&mut self, lane: LaneIx, fd: i32, transport: Transport) -> Option<ConnectionIx> {
-        let listener = self.listener_mut(lane)?;
-        let claimed = listener.at_fd(fd);
-        if let Some(claimed) = claimed {
-            self.bind_fd(claimed, None);
-        }
-        self.listener_mut(lane)?.transports.insert(fd, transport);
-        claimed
-    }
-
-    /// Counts the accepted transports that have sent no record yet.
+    /// Counts the transports that libzmq has accepted, and that have sent no record yet.
     pub(crate) fn silent(&self) -> usize {
-        let lanes = self.lanes().filter_map(|(lane, _)| self.listener(lane));
-        let unclaimed: usize = lanes.map(Listener::unclaimed).sum();
-        let spoke = |connection: &Connection| {
-            let Side::Accepted { fd: Some(number), .. } = connection.side else { return false };
-            self.listener(connection.lane)
-                .is_some_and(|listener| listener.transports.get(&number) == Some(&Transport::Unclaimed))
+        let silent = |entry: &LaneEntry| match &entry.attached {
+            Attached::Listener { routes, .. } => routes.silent(),
+            _ => 0,
         };
-        unclaimed - self.iter().filter(|(_, connection)| spoke(connection)).count().min(unclaimed)
+        self.lanes().map(|(_, entry)| silent(entry)).sum()
     }
 
     /// Adds an intent. It takes the place `free`, if there is one from [`Self::free_places`].
@@ -340,8 +277,7 @@ impl Table {
     /// Returns every connection that a lane accepted.
     pub(crate) fn accepted_on(&self, lane: LaneIx) -> impl Iterator<Item = ConnectionIx> {
         let is_there = move |connection: &Connection| {
-            self.listener_of(connection.lane).unwrap_or(connection.lane) == lane
-                && connection.route().is_some()
+            self.listener_of(connection.lane).unwrap_or(connection.lane) == lane && connection.is_accepted()
         };
         self.iter().filter(move |(_, connection)| is_there(connection)).map(|(index, _)| index)
     }
@@ -418,18 +354,27 @@ impl Table {
         self.lanes.get(lane.place())
     }
 
-    pub(crate) fn listener(&self, lane: LaneIx) -> Option<&Listener> {
-        match &self.lane(lane)?.attached {
-            Attached::Listener(listener) => Some(listener),
+    /// Returns the topology for which a lane accepts connections.
+    pub(crate) fn listening_for(&self, lane: LaneIx) -> Option<TopologyIx> {
+        if let Attached::Listener { topology, .. } = self.lane(lane)?.attached {
+            Some(topology)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the routes of a listening lane.
+    #[inline]
+    pub(crate) fn routes_at(&mut self, lane: LaneIx) -> Option<&mut Routes> {
+        match &mut self.lanes.get_mut(lane.place())?.attached {
+            Attached::Listener { routes, .. } => Some(routes),
             _ => None,
         }
     }
 
-    pub(crate) fn listener_mut(&mut self, lane: LaneIx) -> Option<&mut Listener> {
-        match &mut self.lanes.get_mut(lane.place())?.attached {
-            Attached::Listener(listener) => Some(listener),
-            _ => None,
-        }
+    /// Returns the routes among which a connection is, unless it has a lane of its own.
+    pub(crate) fn routes_of(&mut self, index: ConnectionIx) -> Option<&mut Routes> {
+        self.routes_at(self.get(index)?.lane)
     }
 
     /// Panics if an index and its connections disagree. This walks the whole table, so only tests and debug
@@ -444,17 +389,8 @@ impl Table {
             );
         }
         for (lane, entry) in &self.lanes {
-            let Attached::Listener(listener) = &entry.attached else { continue };
-            let last_found = listener.last_found.iter().map(|(route, index)| (route, index));
-            for (route, index) in listener.routes.iter().chain(last_found) {
-                let connection = self.get(*index);
-                assert!(connection.is_some_and(|connection| connection.lane.place() == lane
-                    && connection.route() == Some(route.as_slice())));
-            }
-            for (number, transport) in &listener.transports {
-                let Transport::Claimed(index) = transport else { continue };
-                let side = self.get(*index).map(|connection| &connection.side);
-                assert!(matches!(side, Some(Side::Accepted { fd, .. }) if *fd == Some(*number)));
+            if let Attached::Listener { routes, .. } = &entry.attached {
+                routes.verify(|index| self.get(index).filter(|it| it.lane.place() == lane)?.route());
             }
         }
         for (index, connection) in self.iter() {
@@ -476,16 +412,15 @@ impl Table {
             if let Some(LaneEntry { attached: Attached::Accepted { connection: own, listener }, .. }) =
                 self.lane(connection.lane)
             {
-                assert!(*own == index && self.listener(*listener).is_some(), "{connection:?}");
+                assert!(*own == index && self.listening_for(*listener).is_some(), "{connection:?}");
             } else if let Some(route) = connection.route() {
-                assert_eq!(
-                    self.listener(connection.lane).and_then(|listener| listener.at_route(route)),
-                    Some(index)
+                let attached = self.lane(connection.lane).map(|entry| &entry.attached);
+                assert!(
+                    matches!(attached, Some(Attached::Listener { routes, .. }) if routes.has(route, index))
                 );
+            } else {
+                assert!(!connection.is_accepted(), "{connection:?} has neither a lane nor a route");
             }
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -36,7 +36,10 @@ const ORDER: [(&str, &str); 10] = [
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing subscribing"),
-    ("src/protocol/handshake", "replacement dialling authentication monitor client_server mesh newcomers"),
+    (
+        "src/protocol/handshake",
+        "replacement dialling authentication monitor client_server mesh newcomers routes",
+    ),
     ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
     ("src/protocol/receiving", "records intake"),
     ("src/registration", "intents+policy+registry+verify keys+tls client_server mesh fanout session"),

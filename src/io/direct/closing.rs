@@ -38,7 +38,7 @@ impl Direct {
         let event = match stage {
             Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => LaneEvent::Unreachable,
             Stage::Shaking(_) => LaneEvent::HandshakeFailed(failure),
-            _ => LaneEvent::Disconnected { fd: -1 },
+            _ => LaneEvent::Disconnected,
         };
         if owner.is_some() {
             self.opened(shared, index);

@@ -48,7 +48,7 @@ impl Handshakes {
                 self.admitted = self.admitted.saturating_sub(1);
             }
             LaneEvent::HandshakeFailed(_) => self.failed += 1,
-            LaneEvent::Disconnected { fd } => {
+            LaneEvent::Departed { fd } => {
                 self.connections = self.connections.saturating_sub(1);
                 let was_open =
                     self.open.iter().rposition(|open| *open == fd).map(|at| self.open.remove(at)).is_some();
@@ -116,7 +116,8 @@ fn translate(kind: u16, value: i32, dialled: bool) -> Option<LaneEvent> {
         PROTOCOL if value == MECHANISM_MISMATCH => Some(LaneEvent::HandshakeFailed(Handshake::Mechanism)),
         PROTOCOL => Some(LaneEvent::HandshakeFailed(Handshake::Broken)),
         NO_DETAIL => Some(LaneEvent::HandshakeFailed(Handshake::CutOff)),
-        DISCONNECTED => Some(LaneEvent::Disconnected { fd: value }),
+        DISCONNECTED if dialled => Some(LaneEvent::Disconnected),
+        DISCONNECTED => Some(LaneEvent::Departed { fd: value }),
         STOPPED => Some(LaneEvent::Stopped),
         _ => None,
     }

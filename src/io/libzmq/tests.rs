@@ -117,7 +117,7 @@ fn pair(io: &mut Io) -> (LaneId, LaneId, Vec<u8>) {
     let dealer = io.dial(Dial::Dealer, &endpoint, 2, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, dealer), LaneEvent::Connected);
     io.send(dealer, None, b"hello", &[]).unwrap();
-    let peer = record_of(io, router).peer().to_vec();
+    let peer = record_of(io, router).route().unwrap().to_vec();
     assert_eq!(io.receive(router, &mut Inbound::default()), Reading::Nothing);
     (router, dealer, peer)
 }

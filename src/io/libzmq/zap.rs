@@ -97,6 +97,6 @@ impl ZapSocket {
             Err(status) => (status, b"not allowed", b""),
         };
         let answer: [&[u8]; 6] = [VERSION, request, status, text, user, b""];
-        let _ = send_whole(&self.socket, Some(self.question.peer()), b"", &answer, &mut Anchor::default());
+        let _ = send_whole(&self.socket, self.question.route(), b"", &answer, &mut Anchor::default());
     }
 }

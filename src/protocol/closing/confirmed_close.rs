@@ -143,7 +143,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let is_taken = |lane: &Connection| {
         let carries_replies =
-            if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.route().is_some() };
+            if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.is_accepted() };
         !lane.queue.has_payload()
             && match (lane.queue.credit(), carries_replies) {
                 (Some(credit), true) => credit.in_flight() == 0 && lane.ledger.delivery().pending == 0,

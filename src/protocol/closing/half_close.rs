@@ -216,7 +216,7 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
 fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
     let lane = core.table.lane(connection.lane).map(|entry| entry.id);
-    connection.route().is_some()
+    connection.is_accepted()
         && egress::send_reject(core, index, RejectReason::NotAdmitted) == Err(SendRefused::NoRoute)
         && !lane.is_some_and(|lane| core.io.refresh(lane))
 }

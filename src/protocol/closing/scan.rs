@@ -99,7 +99,7 @@ fn stop(core: &mut Core, index: ConnectionIx, stopping: Stopping, requests_max: 
     let Some(connection) = core.table.get(index) else { return false };
     let (phase, Stopping { reason, until, .. }) = (connection.phase(), stopping);
     if stopping.is_confirmed {
-        let is_left = connection.route().is_some() && !matches!(phase, Phase::Closing(_));
+        let is_left = connection.is_accepted() && !matches!(phase, Phase::Closing(_));
         if is_left {
             teardown::remove_accepted(core, index);
         }

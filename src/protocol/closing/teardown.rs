@@ -6,7 +6,7 @@ use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
 use crate::protocol::fanout::subscribing;
-use crate::protocol::handshake::{dialling, mesh, replacement};
+use crate::protocol::handshake::{dialling, mesh, replacement, routes};
 use crate::protocol::lifecycle;
 use crate::protocol::plain::{self, Symptom};
 use crate::protocol::transfer::{credit, egress};
@@ -90,7 +90,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
     let account = connection.account;
     let pair_lane = connection.pair_lane;
     let (linger, is_confirmed) = (core.linger_of(connection), connection.is_confirmed());
-    if core.table.listener_of(lane).is_some() {
+    if let Side::Accepted { route: None } = connection.side {
         // The completion lane is freed next, and closes in the same way.
         let (ready_at, partner) = (connection.ready_at, connection.partner);
         if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
@@ -110,14 +110,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             core.rotation.remove_peer(account);
             core.table.remove(index);
         }
-        // Only the peer can close a connection on a shared lane. Until it does, the connection is fenced. Its
-        // admission may take 1 MiB, and its held records would fill a paused lane. So drop both now.
-        Side::Accepted { .. } => {
-            connection.admission = None;
-            core.stats.counters.unadmitted += u64::from(core.rotation.drop_held(account).unwrap_or(0));
-            lifecycle::fence(connection);
-            core.timers.remind(core.watch.moment().now.plus(lifecycle::REJECT_INTERVAL), connection.id);
-        }
+        Side::Accepted { .. } => routes::fence(core, index),
         Side::Dialled { intent } => {
             if pair_lane == PairLane::Application && connection.has_left_in_order() {
                 core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
@@ -177,22 +170,6 @@ pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
     totals.sent.add(&connection.sent, core.watch.moment().now);
 }
 
-/// Sends another reject to a fenced connection, because the send shows whether the transport is gone. The
-/// monitor may have reported the end before the engine knew the file descriptor. Without a file descriptor no
-/// monitor event can match, so the reject is repeated.
-pub(crate) fn remind(core: &mut Core, id: ConnectionId) {
-    if core.table.find(id).is_none_or(|connection| connection.phase() != Phase::Fenced) {
-        return;
-    }
-    lifecycle::reject(core, id.index(), RejectReason::NotAdmitted);
-    let Some(Connection { side, transport_is_lost, .. }) = core.table.find(id) else { return };
-    if *transport_is_lost {
-        lifecycle::end(core, id.index(), End::Unadmitted);
-    } else if matches!(side, Side::Accepted { fd: None, .. }) {
-        core.timers.remind(core.watch.moment().now.plus(lifecycle::REJECT_INTERVAL), id);
-    }
-}
-
 /// Ends a connection whose handshake took too long. A connection gets more time while this host or the peer
 /// prepares its handlers. It also gets more time if the peer has just said that it is prepared, because the
 /// peer's first probe follows later, on another lane. If a held hello shows that the connection is dead, it
@@ -204,7 +181,7 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
     if !connection.is_opening() || connection.check.is_some() {
         return;
     }
-    let is_accepted = connection.route().is_some();
+    let is_accepted = connection.is_accepted();
     let has_just_prepared = connection.handlers == PeerHandlers::JustPrepared;
     if has_just_prepared {
         connection.handlers = PeerHandlers::Prepared;

@@ -154,7 +154,7 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
             remember_newer(&mut core.table, application, hello);
             lifecycle::send_control(core, index, Control::Greeting);
         }
-        Err(reason) => lifecycle::refuse_and_track(core, index, reason),
+        Err(reason) => lifecycle::refuse_and_watch(core, index, reason),
     }
 }
 
@@ -168,7 +168,7 @@ fn judge_completion(
     let rid = Rid::new(hello.rid()).map_err(|_| RejectReason::InvalidDescriptor)?;
     let application = core.table.by_rid(connection.topology, &rid).ok_or(RejectReason::NotAdmitted)?;
     let Some(first) = core.table.get(application) else { return Err(RejectReason::NotAdmitted) };
-    if first.route().is_none() || first.pair != hello.pair() || first.key != connection.key {
+    if !first.is_accepted() || first.pair != hello.pair() || first.key != connection.key {
         return Err(RejectReason::NotAdmitted);
     }
     if first.partner.is_some() || first.phase() != Phase::AwaitingCompletion {

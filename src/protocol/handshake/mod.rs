@@ -7,3 +7,4 @@ pub(crate) mod mesh;
 pub(crate) mod monitor;
 pub(crate) mod newcomers;
 pub(crate) mod replacement;
+pub(crate) mod routes;

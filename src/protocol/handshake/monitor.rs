@@ -43,7 +43,7 @@ pub(crate) fn drain_events(core: &mut Core) {
                     Some(&Attached::Accepted { connection, .. }) => {
                         lifecycle::transport_lost(core, connection);
                     }
-                    Some(Attached::Listener(_) | Attached::Publisher) => listening(core, lane, event),
+                    Some(Attached::Listener { .. } | Attached::Publisher) => listening(core, lane, event),
                     Some(Attached::Closed { .. }) | None => {}
                 }
             }
@@ -64,8 +64,8 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
 
 fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
     // libzmq reports a wrong type only as a disconnect within the handshake.
-    if let LaneEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff)
-    | LaneEvent::Disconnected { .. } = event
+    if let LaneEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff) | LaneEvent::Disconnected =
+        event
     {
         if let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling) {
             plain::suspect(core, dialled.topology, Symptom::WrongType);
@@ -95,7 +95,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
             };
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
-        LaneEvent::Unreachable | LaneEvent::Disconnected { .. } => {
+        LaneEvent::Unreachable | LaneEvent::Disconnected => {
             lifecycle::transport_lost(core, connection);
         }
         _ => {}
@@ -123,16 +123,14 @@ fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
 
 fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
     match event {
-        LaneEvent::Disconnected { fd } => {
-            if let Some(gone) = core.table.disconnected(lane, fd) {
+        LaneEvent::Departed { fd } => {
+            if let Some(gone) = core.table.routes_at(lane).and_then(|routes| routes.departed(fd)) {
                 lifecycle::transport_lost(core, gone);
             }
         }
-        // The kernel reuses a number only after it was closed. So the connection that had this number is
-        // gone.
         LaneEvent::Accepted { fd } => {
             core.file_descriptors.note_use();
-            if let Some(gone) = core.table.accepted(lane, fd) {
+            if let Some(gone) = core.table.routes_at(lane).and_then(|routes| routes.accepted(fd)) {
                 lifecycle::transport_lost(core, gone);
             }
         }
@@ -187,6 +185,7 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
         LaneEvent::HandshakeFailed(Handshake::KeyRefused)
         | LaneEvent::Connected
         | LaneEvent::Unreachable
+        | LaneEvent::Disconnected
         | LaneEvent::Dropped(_)
         | LaneEvent::Ending
         | LaneEvent::Stopped => {}

@@ -13,8 +13,8 @@ use crate::flow::Control;
 use crate::name::Rid;
 use crate::protocol::lifecycle;
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::connection::phase::{End, Phase};
-use crate::state::connection::{Connection, Side};
 use crate::state::dial::intents::CLOSE_PATIENCE;
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, TopologyIx};
@@ -76,7 +76,7 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
     if core.state_in(*topology).admits() {
         accept_hello(core, index, existing);
     } else {
-        lifecycle::refuse_and_track(core, index, RejectReason::RuntimeNotServing);
+        lifecycle::refuse_and_watch(core, index, RejectReason::RuntimeNotServing);
     }
 }
 
@@ -104,19 +104,13 @@ fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
     false
 }
 
-/// Holds a hello. Also binds the connection to its file descriptor, so that a monitor event for that
-/// descriptor ends the connection. If another connection is already bound to the descriptor, that binding
-/// stays.
+/// Holds a hello. Its connection still ends if its transport does.
 fn wait(core: &mut Core, index: ConnectionIx) -> Option<ConnectionId> {
     let newer = core.table.get_mut(index)?;
     lifecycle::await_replacement(newer);
-    let (id, lane) = (newer.id, newer.lane);
-    if let Side::Accepted { fd: Some(number), .. } = newer.side {
-        if core.table.listener(lane).is_some_and(|listener| listener.at_fd(number).is_none())
-            && core.table.bind_fd(index, Some(number)).is_some()
-        {
-            lifecycle::transport_lost(core, index);
-        }
+    let id = newer.id;
+    if let Some(gone) = core.table.routes_of(index).and_then(|routes| routes.bind_if_free(index)) {
+        lifecycle::transport_lost(core, gone);
     }
     Some(id)
 }

@@ -9,8 +9,7 @@ use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::flushing;
-use crate::protocol::handshake::monitor;
-use crate::protocol::handshake::newcomers;
+use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress, writable};
 use crate::rotation::{Load, Offer};
@@ -148,8 +147,10 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
     while core.rotation.may_read() {
         match core.io.receive(lane, &mut records.inbound) {
             Reading::Record => {
-                let (from, is_last) =
-                    (only.or_else(|| sender(core, index, &mut records.inbound)), records.inbound.is_last());
+                let (from, is_last) = (
+                    only.or_else(|| routes::sender(core, index, &mut records.inbound)),
+                    records.inbound.is_last(),
+                );
                 offer(core, index, from, records, handler);
                 if std::mem::take(&mut is_first) {
                     flush_first(core, is_last);
@@ -227,25 +228,6 @@ pub(crate) fn load_of(rest: Rest) -> Load {
     Load { records: rest.records, bytes: rest.bytes }
 }
 
-/// Returns the connection of a record on a shared lane. If the sender's route is not in the connection table,
-/// adds a connection for it. Returns `None` if the table is full, if the route is too long, or if another
-/// client has taken over the route of a lost connection.
-#[inline(never)]
-fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
-    if inbound.peer().len() > newcomers::ROUTE_BYTES_MAX {
-        return None;
-    }
-    if let Some(known) = core.table.listener_mut(lane)?.find_route(inbound.peer()) {
-        return Some(known).filter(|_| !newcomers::is_taken_over(&mut core.table, known, inbound));
-    }
-    core.schedule.note_change();
-    let met = newcomers::add_newcomer(core, lane, inbound.peer())?;
-    newcomers::note_key(core, met, inbound);
-    newcomers::note_address(core, met, inbound);
-    newcomers::note_fd(core, met, inbound.fd());
-    Some(met)
-}
-
 /// Handles one frame that was read, or holds it until its peer's next share.
 #[inline(always)]
 fn offer<H: Handler>(
@@ -257,7 +239,7 @@ fn offer<H: Handler>(
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
         core.rotation.note_unknown_sender();
-        return newcomers::reject_without_place(core, lane, records.inbound.peer(), &records.inbound.look());
+        return newcomers::reject_without_place(core, lane, records.inbound.route(), &records.inbound.look());
     };
     let pack = open_pack(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !matches!(connection.phase(), Phase::Fenced);
@@ -320,7 +302,7 @@ fn offer_plain<H: Handler>(
             records::count_unadmitted(core, received.head);
             core.rotation.drop_offered();
         }
-        Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.peer(), &received),
+        Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.route(), &received),
     }
 }
 

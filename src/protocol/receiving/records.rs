@@ -403,7 +403,7 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
         Record::LivenessProbe(_) if connection.phase() == Phase::Admitted => {
             // A dialler sends its first probe only when its handlers are prepared. Its update follows later.
             // But a dialler that has served before prepares again, or its next update follows at once.
-            let is_first = connection.route().is_some() && !connection.has_opened;
+            let is_first = connection.is_accepted() && !connection.has_opened;
             if is_first
                 && connection.peer_state == HostState::Preparing
                 && connection.handlers == PeerHandlers::Unprepared
@@ -445,7 +445,7 @@ fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
             lifecycle::identify(core, index, hello);
             replacement::accept_hello(core, index, existing);
         }
-        Err(reason) => lifecycle::refuse_and_track(core, index, reason),
+        Err(reason) => lifecycle::refuse_and_watch(core, index, reason),
     }
     Ok(Step::Done)
 }
@@ -554,7 +554,7 @@ pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectRe
         lifecycle::reject(core, index, reason);
     }
     lifecycle::end_as(core, index, LostReason::Protocol, Failure::Protocol);
-    lifecycle::claim_fd(core, index);
+    lifecycle::watch_transport(core, index);
 }
 
 /// Returns the topology kind of a connection with service records.

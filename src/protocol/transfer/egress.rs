@@ -380,7 +380,7 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
         (PairLane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
         // Before its first probe, a dialler may only announce that it stops.
         (PairLane::Application, false) => {
-            let is_open = connection.is_ready() || connection.route().is_some();
+            let is_open = connection.is_ready() || connection.is_accepted();
             connection.stands() && (is_open || has_stopped)
         }
     }

@@ -18,7 +18,7 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
     core.log_detail(About::Host, format_args!("pressure: {pressure:?}"));
     for (_, lane) in core.table.lanes().filter(|(_, lane)| lane.traffic == Traffic::Application) {
         let topology = match &lane.attached {
-            Attached::Listener(listener) => Some(listener.topology),
+            Attached::Listener { topology, .. } => Some(*topology),
             Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
                 core.table.get(*connection).map(|it| it.topology)
             }

@@ -2,9 +2,9 @@
 //! never reused after its end. This module knows no socket and no other connection.
 
 pub(crate) mod latest;
-pub(crate) mod listener;
 pub(crate) mod loopback;
 pub(crate) mod phase;
+pub(crate) mod routes;
 pub(crate) mod sending;
 
 use std::collections::VecDeque;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use self::phase::{End, HalfClosed, Phase};
+use self::routes::Route;
 use self::sending::Listed;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
 use super::peer::{ConnectionId, Failure, LostReason, Peer, PublisherInfo};
@@ -30,9 +31,6 @@ use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record, pack};
 
-/// The routing id that ZeroMQ gave an accepted connection: five bytes, unless a foreign client chose its own.
-pub(crate) type Route = SmallVec<[u8; 8]>;
-
 /// The longest message head that a connection remembers, in bytes.
 const USUAL_HEAD_MAX: usize = 32;
 
@@ -41,9 +39,8 @@ const USUAL_HEAD_MAX: usize = 32;
 pub(crate) enum Side {
     /// We dialled for this intent.
     Dialled { intent: IntentIx },
-    /// The peer dialled. ZeroMQ gave the connection this route, and the monitor reports its end by this file
-    /// descriptor. A connection with a lane of its own needs neither: its route is empty.
-    Accepted { route: Route, fd: Option<i32> },
+    /// The peer dialled. It has a route if it shares a listening socket of libzmq, and otherwise a socket of its own.
+    Accepted { route: Option<Route> },
     /// Both ends: a mesh node's connection to itself. Its records never leave the engine, and it has no
     /// deadline.
     Loopback,
@@ -54,7 +51,7 @@ impl Side {
     #[inline]
     pub(crate) fn address<'a>(&'a self, bound_as: Option<&'a [u8; 1]>) -> Option<&'a [u8]> {
         match self {
-            Self::Accepted { route, .. } => Some(route),
+            Self::Accepted { route } => route.as_deref(),
             Self::Dialled { .. } | Self::Loopback => bound_as.map(<[u8; 1]>::as_slice),
         }
     }
@@ -358,12 +355,14 @@ impl Connection {
         }
     }
 
-    /// Returns the route of an accepted connection.
-    pub(crate) fn route(&self) -> Option<&[u8]> {
-        match &self.side {
-            Side::Accepted { route, .. } => Some(route),
-            Side::Dialled { .. } | Side::Loopback => None,
-        }
+    /// Returns whether the peer dialled.
+    pub(crate) const fn is_accepted(&self) -> bool {
+        matches!(self.side, Side::Accepted { .. })
+    }
+
+    /// Returns the route of a connection behind a listening socket of libzmq.
+    pub(in crate::state) const fn route(&self) -> Option<&Route> {
+        if let Side::Accepted { route } = &self.side { route.as_ref() } else { None }
     }
 
     /// Returns the intent of a dialled connection.

@@ -50,9 +50,6 @@ pub(crate) struct HalfClosed {
     /// When the engine finished the first complete look at the lane after the connection's last record. Any
     /// new record of the connection clears this.
     pub(crate) quiet_since: Option<RealTime>,
-    /// How many more frames can come from this connection once its transport is lost. Any further frame comes
-    /// from another client, which has taken over the routing id.
-    pub(crate) frames_left: u32,
     /// The look at its lane that has begun and is not complete.
     pub(crate) look: Option<LookMark>,
     /// Whether this lane is done and the other lane of its pair is not.
@@ -89,14 +86,13 @@ pub(in crate::state) enum PhaseKind {
 }
 
 impl HalfClosed {
-    pub(crate) const fn new(reason: LostReason, since: RealTime, until: WatchTime, frames_left: u32) -> Self {
+    pub(crate) const fn new(reason: LostReason, since: RealTime, until: WatchTime) -> Self {
         Self {
             reason,
             since,
             until,
             held_back_until: None,
             quiet_since: None,
-            frames_left,
             look: None,
             is_over: false,
             is_reported: false,

@@ -33,7 +33,7 @@ fn a_failed_zeromq_handshake_does_not_affect_other_clients() {
     if let LaneEvent::HandshakeFailed(_) = last {
         last = event_of(io, router);
     }
-    assert_eq!(last, LaneEvent::Disconnected { fd });
+    assert_eq!(last, LaneEvent::Departed { fd });
     let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(event_of(io, dealer), LaneEvent::Connected);
 }
@@ -70,7 +70,7 @@ fn records_stay_readable_after_their_sender_has_disconnected() {
 /// Waits until a lane reports a disconnect. Ignores the lane's earlier events: on a busy machine, `Accepted`
 /// may not have been read yet.
 fn await_disconnect(io: &mut Io, lane: LaneId) {
-    while !matches!(event_of(io, lane), LaneEvent::Disconnected { .. }) {}
+    while !matches!(event_of(io, lane), LaneEvent::Disconnected | LaneEvent::Departed { .. }) {}
 }
 
 /// Reads a lane until it is empty. Returns the number of records.
@@ -145,7 +145,7 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
         let fd = hello.fd().unwrap();
         assert_eq!(event_of(io, router), LaneEvent::Accepted { fd });
         io.close(dealer, Linger::None);
-        assert_eq!(event_of(io, router), LaneEvent::Disconnected { fd });
+        assert_eq!(event_of(io, router), LaneEvent::Departed { fd });
     }
 }
 
@@ -177,7 +177,7 @@ fn an_unread_monitor_does_not_block_its_lane() {
     let mut gone = 0;
     wait(io, "3,000 ends", |io| {
         while let Some((_, event)) = io.next_event() {
-            gone += u32::from(matches!(event, LaneEvent::Disconnected { .. }));
+            gone += u32::from(matches!(event, LaneEvent::Departed { .. }));
         }
         (gone == 3_000).then_some(())
     });
@@ -238,7 +238,7 @@ fn one_step_reads_a_bounded_number_of_monitor_events() {
         while let Some((_, event)) = io.next_event() {
             heard += 1;
             accepted += usize::from(matches!(event, LaneEvent::Accepted { .. }));
-            gone += usize::from(matches!(event, LaneEvent::Disconnected { .. }));
+            gone += usize::from(matches!(event, LaneEvent::Departed { .. }));
         }
         most = most.max(heard);
         looks += usize::from(heard > 0);

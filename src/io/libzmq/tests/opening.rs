@@ -29,7 +29,7 @@ fn four_hundred_lanes_share_two_contexts() {
     wait(io, "400 hellos", |io| {
         while io.next_readable().is_some() {}
         while io.receive(router, &mut record) == Reading::Record {
-            peers.insert(record.peer().to_vec());
+            peers.insert(record.route().unwrap().to_vec());
         }
         (peers.len() == 400).then_some(())
     });

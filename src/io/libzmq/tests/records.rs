@@ -19,7 +19,10 @@ fn a_record_keeps_all_its_frames_in_both_directions() {
 
     io.send(dealer, None, b"head", &[b"one", b"", b"three"]).unwrap();
     let mut record = record_of(io, router);
-    assert_eq!((record.peer(), record.look().head, record.look().bytes), (&peer[..], &b"head"[..], 12));
+    assert_eq!(
+        (record.route().unwrap(), record.look().head, record.look().bytes),
+        (&peer[..], &b"head"[..], 12)
+    );
     assert_eq!(record.look().parts.iter().collect::<Vec<_>>(), [&b"one"[..], b"", b"three"]);
     assert_eq!(
         (record.look().parts.len(), record.look().parts.get(2), record.look().parts.get(3)),
@@ -35,9 +38,9 @@ fn a_record_keeps_all_its_frames_in_both_directions() {
     assert_eq!(io.receive(router, &mut record), Reading::Nothing);
 
     let parts: Vec<&[u8]> = kept.look().parts.into_iter().collect();
-    io.send(router, Some(kept.peer()), kept.look().head, &parts).unwrap();
+    io.send(router, kept.route(), kept.look().head, &parts).unwrap();
     let echo = record_of(io, dealer);
-    assert_eq!((echo.peer(), echo.look().head, echo.look().parts.len()), (&b""[..], &b"head"[..], 3));
+    assert_eq!((echo.route(), echo.look().head, echo.look().parts.len()), (None, &b"head"[..], 3));
     assert_eq!(io.send(router, Some(b"nobody"), b"head", &[]), Err(SendRefused::NoRoute));
 }
 
@@ -83,9 +86,9 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
     assert_eq!(event_of(io, dialled), LaneEvent::Connected);
     io.send(dialled, Some(b"C"), b"hello", &[]).unwrap();
     let hello = record_of(io, bound);
-    io.send(bound, Some(hello.peer()), b"admit", &[]).unwrap();
+    io.send(bound, hello.route(), b"admit", &[]).unwrap();
     let admit = record_of(io, dialled);
-    assert_eq!((admit.peer(), admit.look().head), (&b"C"[..], &b"admit"[..]));
+    assert_eq!((admit.route().unwrap(), admit.look().head), (&b"C"[..], &b"admit"[..]));
 }
 
 #[test]
@@ -135,7 +138,7 @@ fn excess_frames_are_discarded_in_several_receives_before_the_next_record() {
         assert_eq!(readings, [Reading::PassedOver; 4], "(5,000 - 255) / 1,024");
         let next = record_of(io, lane);
         assert_eq!((next.look().head, next.look().parts.get(0)), (&b"next"[..], Some(&b"part"[..])));
-        assert_eq!(next.peer(), if dialled { &[][..] } else { &peer });
+        assert_eq!(next.route(), (!dialled).then_some(&peer[..]));
     }
 }
 
@@ -154,7 +157,7 @@ fn a_frame_above_the_limit_ends_only_its_own_connection() {
     io.send(good, None, &[0; 1000], &[]).unwrap();
     assert_eq!(record_of(io, router).look().bytes, 1000);
     assert_eq!(event_of(io, bad), LaneEvent::Connected);
-    assert!(matches!(event_of(io, bad), LaneEvent::Disconnected { .. }));
+    assert_eq!(event_of(io, bad), LaneEvent::Disconnected);
 }
 
 #[test]

@@ -1,0 +1,102 @@
+//! The steps that only a listening socket of libzmq needs, because all its peers share it: finding the sender of a record, and
+//! fencing a connection that the engine cannot close. `state::connection::routes` has the data, and says why they are needed.
+
+use super::{monitor, newcomers};
+use crate::endpoint::BindEndpoint;
+use crate::io::Inbound;
+use crate::protocol::lifecycle::{self, REJECT_INTERVAL};
+use crate::state::Core;
+use crate::state::connection::phase::Phase;
+use crate::state::connection::routes::Route;
+use crate::state::connection::{Connection, Side};
+use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::peer::ConnectionId;
+use crate::wire::RejectReason;
+
+/// The longest ZeroMQ routing id of a client, in bytes. libzmq's own clients cannot choose a longer one. But
+/// the server's libzmq accepts any length, and copies the id into each record.
+const ROUTE_BYTES_MAX: usize = 255;
+
+/// Returns the connection of a record, and adds one for an unknown route. Returns `None` if the table is full, if the route is
+/// too long, or if another client has taken over the route of a lost connection.
+#[inline(never)]
+pub(crate) fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
+    let route = inbound.route().filter(|route| route.len() <= ROUTE_BYTES_MAX)?;
+    if let Some(known) = core.table.routes_at(lane)?.find(route) {
+        return (!is_taken_over(core, known, inbound)).then_some(known);
+    }
+    core.schedule.note_change();
+    let index = add(core, lane, Route::from_slice(route), inbound)?;
+    note_fd(core, index, lane, inbound.fd());
+    Some(index)
+}
+
+/// Adds the connection whose first record this is. Returns `None` if the table is full.
+fn add(core: &mut Core, lane: LaneIx, route: Route, first: &mut Inbound) -> Option<ConnectionIx> {
+    let (topology, pair_lane) = newcomers::place_at(core, lane)?;
+    let id = core.table.next_id();
+    let account = core.rotation.add_peer(core.table.lane(lane)?.key, id.index().number())?;
+    let side = Side::Accepted { route: Some(route) };
+    let mut connection = Connection::new(id, topology, lane, side, Phase::AwaitingHello, account);
+    let registered = core.topologies.get(topology);
+    connection.pair_lane = pair_lane;
+    // Without keys, and on a path, the peer could put anything into these properties.
+    connection.key = registered.keys.as_ref().and_then(|_| first.key());
+    connection.is_ipc = registered.end.bound(pair_lane).and_then(BindEndpoint::socket_addr).is_none();
+    connection.remote = if connection.is_ipc { None } else { first.address() };
+    Some(core.add_connection(connection))
+}
+
+/// Stores the file descriptor by which the monitor will report the end of a new connection, even if its first record is
+/// invalid. If the monitor has reported that end already, the connection is lost at once.
+fn note_fd(core: &mut Core, index: ConnectionIx, lane: LaneIx, fd: Option<i32>) {
+    let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
+    // An earlier connection may have had the same file descriptor, and its end must not be taken for that of the new one.
+    let is_drained = core.io.drain_monitor(id);
+    // If the new connection is gone too, libzmq must notice that before the engine answers.
+    core.io.refresh(id);
+    monitor::drain_events(core);
+    // While events are unread, some may still concern that earlier connection. The file descriptor is useless then.
+    let known = fd.filter(|_| is_drained).zip(core.table.routes_at(lane));
+    if known.is_some_and(|(fd, routes)| routes.note_fd(index, fd)) {
+        lifecycle::transport_lost(core, index);
+    }
+}
+
+/// Returns whether a frame on a known route comes from another client than before. A client can choose the route of a
+/// connection whose transport is lost. Two things prove that: another key, or more frames than libzmq can have kept.
+#[inline]
+fn is_taken_over(core: &mut Core, index: ConnectionIx, inbound: &mut Inbound) -> bool {
+    let Some(connection) = core.table.get(index).filter(|it| it.transport_is_lost) else { return false };
+    let has_another_key = connection.key.is_some() && connection.key != inbound.key();
+    // libzmq keeps at most `queue_frames_max` frames of a connection. The rest is a margin.
+    let frames_max = 2 * u32::from(core.config.queue_frames_max);
+    let is_used_up = connection.may_deliver()
+        && core.table.routes_of(index).is_some_and(|routes| routes.count_late_frame(index) > frames_max);
+    has_another_key || is_used_up
+}
+
+/// Ignores an ended connection until its peer closes it, which libzmq does not let the engine do. Its entry stays, or its
+/// next record would pass for the first of a new connection.
+pub(crate) fn fence(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    // The peer decides how long this lasts. Its admission may take 1 MiB, and its held records would fill a paused lane.
+    connection.admission = None;
+    core.stats.counters.unadmitted += u64::from(core.rotation.drop_held(connection.account).unwrap_or(0));
+    lifecycle::fence(connection);
+    core.timers.remind(core.watch.moment().now.plus(REJECT_INTERVAL), connection.id);
+}
+
+/// Sends another reject to a fenced connection, because the send shows whether the transport is gone. The
+/// monitor may have reported the end before the engine knew the file descriptor. Without a file descriptor no
+/// monitor event can match, so the reject is repeated.
+pub(crate) fn remind(core: &mut Core, id: ConnectionId) {
+    let is_fenced = |core: &Core| core.table.find(id).is_some_and(|it| it.phase() == Phase::Fenced);
+    if !is_fenced(core) {
+        return;
+    }
+    lifecycle::reject(core, id.index(), RejectReason::NotAdmitted);
+    if is_fenced(core) && core.table.routes_of(id.index()).is_some_and(|routes| !routes.has_fd(id.index())) {
+        core.timers.remind(core.watch.moment().now.plus(REJECT_INTERVAL), id);
+    }
+}
