@@ -245,7 +245,7 @@ pub(crate) fn send_reply(
     let (owner, correlation) = core.replies.peek(token).ok_or(SendError::RequestGone)?;
     let correlation = Correlation::new(correlation).ok_or(SendError::RequestGone)?;
     let index = ConnectionIx::of_number(owner);
-    let lane = core.table.get(index).filter(|it| it.is_ready()).ok_or(LOST)?.partner.unwrap_or(index);
+    let lane = core.table.get(index).filter(|it| it.is_live()).ok_or(LOST)?.partner.unwrap_or(index);
     let record = Record::Reply { correlation, outcome };
     send_answer(core, lane, &record, parts, core.replies.is_in_handler(token))?;
     forget(core, token);
@@ -296,8 +296,9 @@ pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correla
     let (lane, record) =
         (reply_lane(&core.table, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
     // A request can still arrive after its connection has ended, or has said so.
-    let is_open =
-        |each: &&mut Connection| !each.has_ended() && each.confirmed_close.is_none_or(|it| !it.says_stopped);
+    let is_open = |each: &&mut Connection| {
+        !each.has_ended() && each.confirmed_close().is_none_or(|it| !it.says_stopped)
+    };
     let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
     if connection.has_credit() || connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
         let _ = send_answer(core, lane, &record, &[], true);

@@ -28,12 +28,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
-    let Some(connection) = core.table.get_mut(index).filter(|each| each.last_call.is_none()) else { return };
+    let Some(connection) = core.table.get_mut(index).filter(|each| each.calls.last_call.is_none()) else {
+        return;
+    };
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
     let until = core.watch.moment().watched.plus(patience(connection.has_credit(), revision));
-    connection.last_call = Some(Box::new(LastCallWait {
+    connection.calls.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
         is_answered: is_own,
@@ -62,7 +64,7 @@ pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
 pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64) {
     let most = window_end(connection) + ANSWERED_RECORDS_MAX;
     if let Some(last_call) =
-        connection.last_call.as_mut().filter(|it| !it.is_answered && revision >= it.revision)
+        connection.calls.last_call.as_mut().filter(|it| !it.is_answered && revision >= it.revision)
     {
         (last_call.last, last_call.is_answered) = (records.min(most), true);
         connection.ledger.promised = last_call.last;
@@ -72,14 +74,18 @@ pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64)
 /// Returns whether the record that is being handled was sent before its sender knew of the notice.
 pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
     matches!(connection.side, Side::Loopback)
-        || connection.last_call.as_ref().is_some_and(|last_call| connection.ledger.taken <= last_call.last)
+        || connection
+            .calls
+            .last_call
+            .as_ref()
+            .is_some_and(|last_call| connection.ledger.taken <= last_call.last)
 }
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let Core { ends, table, rotation, watch, loopback, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
-    let Some(last_call) = &mut connection.last_call else { return };
+    let Some(last_call) = &mut connection.calls.last_call else { return };
     if (last_call.is_answered || last_call.revision == CLOSING)
         && last_call.consumed != connection.window.consumed()
     {
@@ -114,9 +120,9 @@ pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
 
 /// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
-    connection.last_call.as_ref().is_some_and(|last_call| {
+    connection.calls.last_call.as_ref().is_some_and(|last_call| {
         last_call.is_answered
-            || is_caller(&core.topologies, connection) && connection.is_ready()
+            || is_caller(&core.topologies, connection) && connection.is_live()
             || core.rotation.has_held(connection.account)
             || core.rotation.look(connection.account, None) != Some(Looked::Empty)
     })

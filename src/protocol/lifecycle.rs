@@ -1,14 +1,13 @@
 //! The life of a connection. Only this module changes a connection's phase.
 //!
-//! A connection ends in two steps. [`end`] marks the connection and stops its liveness check at once. The
-//! sweep at the end of the turn notifies the host and frees the connection. After a transport loss,
-//! [`half_close`] comes first: the host still gets the records that arrived before the loss. The two lanes of
-//! a pair end together.
+//! Nothing here frees a connection or calls the host, because any send can show that a transport is lost, also in the middle
+//! of a walk over the table or within a handler. [`end`] only marks the connection and stops its liveness check.
+//! `closing::teardown` does the rest at the end of the turn. The two lanes of a pair end together.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::transfer::{confirmation, credit, egress};
+use super::transfer::{credit, egress};
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{PEER_DEADLINE, Silence};
@@ -16,14 +15,15 @@ use crate::logs::About;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
-use crate::state::connection::phase::{End, HalfClosed, Phase};
+use crate::state::connection::ending::{Closing, ConfirmedClose, End, Ending, HalfClosed, Remains};
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
 use crate::state::table::Table;
-use crate::state::topology::TopologyEnd;
+use crate::state::topology::{Topologies, TopologyEnd};
 use crate::wire::pack;
 use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
 
@@ -158,7 +158,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     match (connection.pair_lane, core.topologies.get(connection.topology).is_mesh()) {
-        (PairLane::Application, false) => connection.enter(Phase::Admitted),
+        (PairLane::Application, false) => connection.enter(Phase::Admitted { has_opened: false }),
         (PairLane::Application, true) => await_completion(connection),
         (PairLane::Completion, _) => admit_completion(connection),
     }
@@ -167,7 +167,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         core.table.bind_rid(index, peer.rid());
     }
     match (phase, peer) {
-        (Phase::Admitted, Some(peer)) => core.emit(HostEvent::Admitted(peer)),
+        (Phase::Admitted { .. }, Some(peer)) => core.emit(HostEvent::Admitted(peer)),
         (Phase::CompletionAdmitted, _) => return pair_admitted(core, index),
         _ => {}
     }
@@ -181,7 +181,7 @@ fn pair_admitted(core: &mut Core, completion: ConnectionIx) {
     if connection.phase() != Phase::AwaitingCompletion {
         return;
     }
-    connection.enter(Phase::Admitted);
+    connection.enter(Phase::Admitted { has_opened: false });
     if let Some(peer) = connection.peer.clone() {
         core.emit(HostEvent::Admitted(peer));
     }
@@ -204,7 +204,7 @@ pub(super) fn admit_completion(connection: &mut Connection) {
 
 /// Marks an accepted connection as ended while its transport is still up.
 pub(super) fn fence(connection: &mut Connection) {
-    connection.enter(Phase::Fenced);
+    connection.enter(Phase::Ending(Ending::Fenced));
 }
 
 /// Makes a publisher ready at its first valid record, and starts its deadline.
@@ -224,15 +224,15 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
+    let (topology, is_lost) = (connection.topology, connection.phase() == Phase::AwaitingRecord);
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
     connection.source = Some(source.clone());
-    let (topology, has_ended) = (connection.topology, connection.transport_is_lost);
     core.topologies.get_mut(topology).totals.opened += 1;
     core.emit(HostEvent::PublisherReady(source));
-    if has_ended {
-        half_close(core, index, LostReason::Transport);
+    if is_lost {
+        transport_lost(core, index);
     }
 }
 
@@ -245,8 +245,8 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
     }
     let Some(connection) = core.table.get_mut(index) else { return false };
     let Some(peer) = connection.peer.clone() else { return false };
-    if connection.phase() != Phase::Admitted {
-        connection.enter(Phase::Admitted);
+    if !connection.is_admitted() {
+        connection.enter(Phase::Admitted { has_opened: false });
         core.table.bind_rid(index, peer.rid());
         core.emit(HostEvent::Admitted(peer));
     }
@@ -270,10 +270,9 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(peer) = connection.peer.clone() else { return };
-    let is_new = connection.phase() != Phase::Admitted;
+    let is_new = !connection.is_admitted();
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
-    connection.has_opened = true;
     let (key, id) = core.liveness.begin(index.number(), &moment);
     connection.check = Some(key);
     core.topologies.get_mut(connection.topology).totals.opened += 1;
@@ -291,7 +290,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
 
 /// Notifies this host if the state of a ready peer is no longer `before`.
 pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState) {
-    let Some(connection) = core.table.get(index).filter(|connection| connection.is_ready()) else { return };
+    let Some(connection) = core.table.get(index).filter(|connection| connection.is_live()) else { return };
     let (peer, state) = (connection.peer.clone(), connection.peer_state);
     if let Some(peer) = peer.filter(|_| state != before) {
         core.emit(HostEvent::StateChanged { peer, state });
@@ -302,24 +301,34 @@ pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState
 /// before the host is notified.
 pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
     core.schedule.note_change();
-    let Some(connection) = core.table.get_mut(index) else { return };
-    connection.transport_is_lost = true;
-    let is_dialled = matches!(connection.side, Side::Dialled { .. });
-    match connection.phase() {
-        Phase::Dialling | Phase::HelloSent if has_unread_publications(core, index) => {}
-        Phase::Admitted | Phase::Ready => half_close(core, index, LostReason::Transport),
-        Phase::CompletionAdmitted => {
-            let head = core.table.application_lane_of(index);
-            match core.table.get(head).map(Connection::phase) {
-                Some(Phase::Admitted | Phase::Ready) => half_close(core, head, LostReason::Transport),
-                _ => end_as(core, head, LostReason::Transport, Failure::Unreachable),
+    let Some(connection) = core.table.get(index) else { return };
+    let (phase, is_dialled) = (connection.phase(), connection.intent().is_some());
+    let head = core.table.application_lane_of(index);
+    let is_dial = matches!(phase, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord);
+    match phase {
+        _ if is_dial && has_unread_publications(core, index) => {
+            core.table.get_mut(index).into_iter().for_each(|it| it.enter(Phase::AwaitingRecord));
+        }
+        Phase::Admitted { .. }
+        | Phase::CompletionAdmitted
+        | Phase::Ready
+        | Phase::Ending(Ending::Confirming(_)) => {
+            if core.table.get(head).is_some_and(Connection::stands) {
+                half_close(core, head, LostReason::Transport);
+            } else {
+                end_as(core, head, LostReason::Transport, Failure::Unreachable);
             }
         }
-        Phase::Dialling | Phase::HelloSent | Phase::AwaitingCompletion if is_dialled => {
+        Phase::Ending(Ending::HalfClosed(_) | Ending::Closing(_)) => {}
+        Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord | Phase::AwaitingCompletion
+            if is_dialled =>
+        {
             end(core, index, End::Failed(Failure::Unreachable));
         }
-        Phase::HalfClosed(_) | Phase::Closing(_) => {}
         _ => end(core, index, End::Unadmitted),
+    }
+    if let Some(remains) = core.table.get_mut(index).and_then(Connection::remains_mut) {
+        remains.transport_is_lost = true;
     }
 }
 
@@ -332,6 +341,25 @@ fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
     is_fanout && lane.is_some_and(|lane| core.io.has_queued_input(lane))
 }
 
+/// Begins or changes the confirmed close of a connection, or with `None` takes it back.
+pub(super) fn set_close(connection: &mut Connection, close: Option<ConfirmedClose>) {
+    if let Some(half_closed) = connection.half_closed_mut() {
+        half_closed.close = close;
+    } else if !connection.has_ended() {
+        connection.enter(match (close, connection.pair_lane) {
+            (Some(close), _) => Phase::Ending(Ending::Confirming(close)),
+            (None, PairLane::Application) => Phase::Ready,
+            (None, PairLane::Completion) => Phase::CompletionAdmitted,
+        });
+    }
+}
+
+/// Enters a stage in which nothing is sent any more. So no drain may go on waiting for a confirmation to this peer.
+fn enter_end(topologies: &mut Topologies, connection: &mut Connection, ending: Ending) {
+    topologies.get_mut(connection.topology).deferring -= usize::from(connection.awaits_confirmation());
+    connection.enter(Phase::Ending(ending));
+}
+
 /// Takes an admitted connection out of use, but still delivers its remaining records.
 pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     withdraw(core, index);
@@ -341,13 +369,25 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     let soon = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
-        if let Phase::HalfClosed(half_closed) = connection.phase() {
-            // The connection is half-closed already. Only the reason changes, to a more precise one.
-            connection.enter(Phase::HalfClosed(HalfClosed { reason, ..half_closed }));
+        if let Some(half_closed) = connection.half_closed_mut() {
+            // The peer's own word was among its last records, and says more than the end of the transport.
+            half_closed.reason = reason;
             continue;
         }
-        confirmation::forget(&mut core.topologies, connection);
-        connection.enter(Phase::HalfClosed(HalfClosed::new(reason, now, until)));
+        let half_closed = HalfClosed {
+            reason,
+            close: connection.confirmed_close().copied(),
+            remains: Remains::default(),
+            has_opened: connection.has_opened(),
+            since: now,
+            until,
+            held_back_until: None,
+            quiet_since: None,
+            look: None,
+            is_over: false,
+            is_reported: false,
+        };
+        enter_end(&mut core.topologies, connection, Ending::HalfClosed(half_closed));
         core.ends.half_closed.push(each);
         core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));
         core.ends.touch(connection);
@@ -361,7 +401,7 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let head = core.table.application_lane_of(index);
     let partner = core.table.get(head).and_then(|connection| connection.partner);
     // The close of a peer is the end that a confirmed close waits for.
-    let end = match (end, core.table.get(head).and_then(|connection| connection.confirmed_close)) {
+    let end = match (end, core.table.get(head).and_then(Connection::confirmed_close)) {
         (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(close)) => {
             End::Lost(close.reason)
         }
@@ -374,11 +414,10 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         let Some(each) = each else { continue };
         egress::flush_before_end(core, each);
         let Some(connection) = core.table.get_mut(each) else { continue };
-        if !matches!(connection.phase(), Phase::Closing(_)) {
-            confirmation::forget(&mut core.topologies, connection);
-            connection.enter(Phase::Closing(end));
-            connection.linger = linger;
+        if connection.closing().is_none() {
             core.ends.forget(connection);
+            let closing = Closing { end, linger, remains: connection.remains() };
+            enter_end(&mut core.topologies, connection, Ending::Closing(closing));
             core.ends.closing.push_back(connection.id.index());
         }
     }
@@ -406,19 +445,19 @@ pub(crate) fn end_locally(core: &mut Core, index: ConnectionIx, reason: LostReas
 /// attempt.
 pub(crate) fn suppress_failure(table: &mut Table, index: ConnectionIx) {
     let Some(connection) = table.get_mut(index) else { return };
-    if let Phase::Closing(End::Failed(_)) = connection.phase() {
-        connection.enter(Phase::Closing(End::Unadmitted));
+    if let Some(&closing @ Closing { end: End::Failed(_), .. }) = connection.closing() {
+        connection.enter(Phase::Ending(Ending::Closing(Closing { end: End::Unadmitted, ..closing })));
     }
 }
 
 /// Returns the end of a connection that this host no longer needs. A half-closed connection keeps its reason.
 /// The host gets no event for a loopback connection, or for a connection that was never admitted.
 fn local_end(connection: &Connection, reason: LostReason) -> End {
-    match connection.phase() {
+    match connection.half_closed() {
         _ if matches!(connection.side, Side::Loopback) => End::Unadmitted,
-        Phase::Admitted | Phase::Ready => End::Lost(reason),
-        Phase::HalfClosed(HalfClosed { reason, .. }) => End::Lost(reason),
-        _ => End::Unadmitted,
+        Some(half_closed) => End::Lost(half_closed.reason),
+        None if connection.stands() => End::Lost(reason),
+        None => End::Unadmitted,
     }
 }
 
@@ -449,7 +488,7 @@ pub(crate) fn refuse_and_watch(core: &mut Core, index: ConnectionIx, reason: Rej
 /// Makes sure that the engine learns when the transport of an accepted connection ends. Returns false if it has ended. Only
 /// a connection with a route needs this: a socket of its own reports its end.
 pub(crate) fn watch_transport(core: &mut Core, index: ConnectionIx) -> bool {
-    if core.table.get(index).is_none_or(|connection| connection.transport_is_lost) {
+    if core.table.get(index).is_none_or(|connection| connection.remains().transport_is_lost) {
         return false;
     }
     let gone = core.table.routes_of(index).and_then(|routes| routes.bind(index));
@@ -496,11 +535,11 @@ pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Silence) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.check = None;
-    let (is_ready, topology) = (connection.is_ready(), connection.topology);
+    let (is_live, topology) = (connection.is_live(), connection.topology);
     if connection.source.is_some() && !connection.has_beacon && connection.run.is_none() {
         plain::suspect(core, topology, Symptom::Silence);
     }
     reject(core, index, RejectReason::NotAdmitted);
-    let reason = if is_ready { LostReason::Silence(silence) } else { LostReason::NeverReady };
+    let reason = if is_live { LostReason::Silence(silence) } else { LostReason::NeverReady };
     end(core, index, End::Lost(reason));
 }

@@ -5,7 +5,6 @@ use super::transfer::egress;
 use super::{last_call, lifecycle};
 use crate::flow::Control;
 use crate::state::Core;
-use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::PairLane;
 
@@ -36,14 +35,13 @@ pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
         return false;
     }
     let begins = notices.last_call.filter(|(notice, _)| *notice > known);
-    if (begins.is_some() || notices.last_call.is_none()) && connection.confirmed_close.is_none() {
+    if (begins.is_some() || notices.last_call.is_none()) && connection.confirmed_close().is_none() {
         core.ends.end_last_call(connection);
     }
     let is_caller = connection.pair_lane == PairLane::Application
         && connection.may_bring_work()
         && (topology.is_mesh() || connection.is_accepted() || connection.has_credit());
-    let is_told =
-        connection.stands() || connection.is_opening() || connection.phase() == Phase::CompletionAdmitted;
+    let is_told = connection.is_opening() || connection.has_opened() && !connection.has_ended();
     if is_told && notices.update > known {
         lifecycle::send_control(core, index, Control::Update);
     }

@@ -17,7 +17,8 @@ use crate::rng::random;
 use crate::rotation::AccountKey;
 use crate::secret::Secret;
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::End;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
@@ -378,7 +379,7 @@ fn loopback_connection(
     .into_peer();
     let mut connection =
         Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
-    (connection.peer, connection.peer_state, connection.has_opened) = (Some(peer), core.host.state, true);
+    (connection.peer, connection.peer_state) = (Some(peer), core.host.state);
     connection.calls.is_extended = true;
     connection.set_peer_limit(node.bytes_max);
     core.table.insert(connection)
@@ -478,7 +479,7 @@ pub(crate) fn set_endpoints(
         IntentPhase::Connected { connection } => core.table.get(connection).is_some_and(|connection| {
             use Failure::{Refused, Unexpected};
             let not_required = RejectReason::NotRequired;
-            matches!(connection.phase(), Phase::Closing(End::Failed(Refused(why) | Unexpected(why))) if why == not_required)
+            matches!(connection.end(), Some(End::Failed(Refused(why) | Unexpected(why))) if why == not_required)
         }),
         _ => false,
     }

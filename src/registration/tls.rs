@@ -9,7 +9,8 @@ use crate::protocol::handshake::authentication;
 use crate::protocol::session::securing;
 use crate::protocol::{certificates, lifecycle};
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::End;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::LostReason;
@@ -113,7 +114,7 @@ pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), Regis
 /// subscribers and sessions that were.
 pub(crate) fn close_untrusted(core: &mut Core) -> usize {
     let is_checked = |connection: &Connection| {
-        !matches!(connection.side, Side::Loopback) && !matches!(connection.phase(), Phase::Closing(_))
+        !matches!(connection.side, Side::Loopback) && connection.closing().is_none()
     };
     let untrusted = core.table.iter().filter(|(_, it)| is_checked(it) && !is_trusted(core, it));
     let untrusted: Vec<_> = untrusted.map(|(index, _)| core.table.application_lane_of(index)).collect();

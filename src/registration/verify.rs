@@ -25,7 +25,7 @@ pub(super) fn end_unfit(
         judge(&core.table, &core.topologies, connection, &admission).err()
     };
     let is_checked = |connection: &Connection| {
-        let is_half_closed = matches!(connection.phase(), Phase::HalfClosed(_));
+        let is_half_closed = connection.half_closed().is_some();
         !connection.has_ended() || is_half_closed && lost == LostReason::KeyRevoked
     };
     let unfit: Vec<(ConnectionIx, RejectReason)> = core

@@ -17,7 +17,8 @@ use crate::name::TopologyName;
 use crate::registration::mesh::dialler;
 use crate::rotation;
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::End;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::intents::{Intent, IntentPhase, Outage};
 use crate::state::events::Loss;
@@ -174,7 +175,7 @@ impl Snapshot {
         let mut listed = 0;
         for (_, connection) in core.table.iter() {
             let place = self.place_of(connection.topology).inspect(|place| visit(*place, connection));
-            self.fenced_open += usize::from(connection.phase() == Phase::Fenced);
+            self.fenced_open += usize::from(connection.is_fenced());
             self.unadmitted += usize::from(is_unadmitted(connection));
             let Some(state) = state_of(connection) else { continue };
             if matches!(connection.side, Side::Loopback) {
@@ -262,7 +263,7 @@ fn intent_state(table: &Table, intent: &Intent) -> RouteState {
         IntentPhase::Connected { connection } | IntentPhase::Covered { connection } => {
             match table.get(connection) {
                 Some(connection) if connection.is_in_use() => RouteState::Ready,
-                Some(connection) if connection.phase() == Phase::Admitted => RouteState::Admitted,
+                Some(connection) if connection.is_admitted() => RouteState::Admitted,
                 Some(connection) if connection.ready_at.is_some() => RouteState::Reconnecting,
                 _ => on_its_way,
             }
@@ -401,7 +402,7 @@ impl ConnectionStatus {
         self.unhandled = core.unhandled(connection.id.index());
         let hello = connection.waiting_hello.and_then(|id| core.table.find(id));
         self.has_waiting_successor = hello.is_some_and(|it| it.phase() == Phase::AwaitingReplacement)
-            || connection.awaited_by.is_some();
+            || connection.remains().awaited_by.is_some();
     }
 }
 
@@ -458,8 +459,8 @@ fn is_unadmitted(connection: &Connection) -> bool {
 fn state_of(connection: &Connection) -> Option<RouteState> {
     match connection.phase() {
         Phase::Ready if connection.is_in_use() => Some(RouteState::Ready),
-        Phase::Admitted => Some(RouteState::Admitted),
-        Phase::Ready | Phase::HalfClosed(_) => Some(RouteState::Reconnecting),
+        Phase::Admitted { .. } => Some(RouteState::Admitted),
+        _ if connection.may_deliver() => Some(RouteState::Reconnecting),
         _ => None,
     }
 }

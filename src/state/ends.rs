@@ -75,22 +75,22 @@ impl Ends {
     /// Call this after each change that can end a wait: a record, a flush, the end of a request or of the transport.
     #[inline]
     pub(crate) fn touch(&mut self, connection: &mut Connection) {
-        let is_awaited = connection.confirmed_close.is_some() || connection.last_call.is_some();
+        let is_awaited = connection.confirmed_close().is_some() || connection.calls.last_call.is_some();
         if is_awaited && !std::mem::replace(&mut connection.listed.touched, true) {
             self.touched.push(connection.id);
         }
     }
 
     pub(crate) fn end_last_call(&mut self, connection: &mut Connection) {
-        if let Some(last_call) = connection.last_call.take() {
+        if let Some(last_call) = connection.calls.last_call.take() {
             self.last_calls.remove(connection, last_call.look_at);
         }
     }
 
-    /// Ends all waits for a connection that has ended.
+    /// Ends all waits for a connection that is about to wait for the sweep.
     pub(crate) fn forget(&mut self, connection: &mut Connection) {
         self.end_last_call(connection);
-        if let Some(close) = connection.confirmed_close {
+        if let Some(close) = connection.confirmed_close() {
             self.confirming.remove(connection, close.until);
         }
     }

@@ -39,7 +39,6 @@ use crate::tls::PeerCertificate;
 use crate::wire::{AdmissionBody, HostState};
 use connection::Connection;
 use connection::loopback::Loopback;
-use connection::phase::Phase;
 use connection::sending::Sending;
 use dial::backoff::Backoff;
 use dial::descriptor::Wanted;
@@ -205,13 +204,13 @@ impl Core {
 
     /// Returns what is known of the messages on all connections whose end the host has not got.
     pub(crate) fn delivery(&self) -> Delivery {
-        let open = self.table.iter().filter(|(_, connection)| connection.phase() != Phase::Fenced);
+        let open = self.table.iter().filter(|(_, connection)| !connection.is_fenced());
         open.fold(Delivery::default(), |sum, (_, connection)| sum.plus(connection.ledger.delivery()))
     }
 
     /// Returns the counts of a connection whose end the host has not got.
     pub(crate) fn ledger(&self, id: ConnectionId) -> Option<&Ledger> {
-        self.table.find(id).filter(|connection| connection.phase() != Phase::Fenced).map(|it| &it.ledger)
+        self.table.find(id).filter(|connection| !connection.is_fenced()).map(|it| &it.ledger)
     }
 
     /// Returns how many records of a connection, on both lanes of a pair, have not reached the host.
@@ -243,7 +242,7 @@ impl Core {
     pub(crate) fn linger_of(&self, connection: &Connection) -> Linger {
         match self.state_in(connection.topology) {
             HostState::Stopped => self.orderly_linger(),
-            _ => connection.linger,
+            _ => connection.closing().map_or(Linger::None, |closing| closing.linger),
         }
     }
 
@@ -339,9 +338,8 @@ impl Core {
 
         let is_ending = |connection: &Connection| {
             // A connection that was taken off a list still serves its peer, and may be taken back.
-            let has_stopped = connection.confirmed_close.is_some_and(|it| it.reason != LostReason::Retired);
-            (matches!(connection.phase(), Phase::Closing(_)) || has_stopped)
-                && connection.intent().is_some_and(leads_there)
+            let has_stopped = connection.confirmed_close().is_some_and(|it| it.reason != LostReason::Retired);
+            (connection.closing().is_some() || has_stopped) && connection.intent().is_some_and(leads_there)
         };
         let Ends { closing, confirming, .. } = &self.ends;
         let ending = closing.iter().copied().chain(confirming.all().map(ConnectionId::index));

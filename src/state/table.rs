@@ -397,8 +397,8 @@ impl Table {
             assert_eq!(connection.id.index(), index);
             let is_judged = match connection.side {
                 Side::Loopback => false,
-                Side::Dialled { .. } => connection.is_ready(),
-                Side::Accepted { .. } => connection.is_ready() || connection.waits_for_host(),
+                Side::Dialled { .. } => connection.is_live(),
+                Side::Accepted { .. } => connection.is_live() || connection.waits_for_host(),
             };
             assert_eq!(connection.check.is_some(), is_judged, "{connection:?}");
             if let Some(partner) = connection.partner {

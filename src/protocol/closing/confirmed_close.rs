@@ -12,7 +12,8 @@ use crate::protocol::lifecycle;
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, last_call};
 use crate::state::Core;
-use crate::state::connection::{ConfirmedClose, Connection, Side};
+use crate::state::connection::ending::ConfirmedClose;
+use crate::state::connection::{Connection, Side};
 use crate::state::ends::Ends;
 use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
@@ -27,9 +28,9 @@ use crate::wire::PairLane;
 /// With the reason `Retired`, the requests of both ends finish first. With any other, the topology has stopped.
 pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, until: ClockTime) {
     let Some(connection) = core.table.get(index) else { return };
-    let (earlier, is_retired) = (connection.confirmed_close, reason == LostReason::Retired);
+    let (earlier, is_retired) = (connection.confirmed_close().copied(), reason == LostReason::Retired);
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
-    if !has_peer || !(connection.is_ready() || is_retired && connection.may_deliver()) {
+    if !has_peer || !(connection.is_live() || is_retired && connection.may_deliver()) {
         return finish(core, index, reason);
     }
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
@@ -48,7 +49,7 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
     let may = core
         .table
         .get(index)
-        .is_some_and(|each| each.is_ready() && each.confirmed_close.is_some_and(|it| !it.is_announced));
+        .is_some_and(|each| each.is_live() && each.confirmed_close().is_some_and(|it| !it.is_announced));
     if may {
         set(core, index, None);
     }
@@ -58,8 +59,8 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
 /// Tells a peer with credit that the connection closes, as soon as no request of this host is pending.
 fn announce(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|each| each.has_credit()) else { return };
-    let Some(close) =
-        connection.confirmed_close.filter(|it| !it.is_announced && !core.requests.has_any(index.number()))
+    let Some(&close) =
+        connection.confirmed_close().filter(|it| !it.is_announced && !core.requests.has_any(index.number()))
     else {
         return;
     };
@@ -98,7 +99,7 @@ pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     let index = core.table.application_lane_of(id.index());
     last_call::review(core, index);
     let open = core.table.get(index).filter(|each| each.may_deliver());
-    let Some(ConfirmedClose { reason, until, .. }) = open.and_then(|each| each.confirmed_close) else {
+    let Some(&ConfirmedClose { reason, until, .. }) = open.and_then(Connection::confirmed_close) else {
         return;
     };
     if reason != LostReason::Retired && now < until && !end_requests(core, index, ITEMS_PER_STEP) {
@@ -130,7 +131,7 @@ pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
 fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
     let is_retired = reason == LostReason::Retired;
-    if !connection.is_ready() {
+    if !connection.is_live() {
         // A last grant or a last reply may still be readable. The half-close ends by itself.
         return !is_retired && !connection.has_credit();
     }
@@ -139,7 +140,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
         || connection.awaits_confirmation()
         || last_call::is_awaited(core, connection)
         || last_call::is_caller(&core.topologies, connection)
-            && connection.confirmed_close.is_some_and(|it| !it.is_announced);
+            && connection.confirmed_close().is_some_and(|it| !it.is_announced);
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     let is_taken = |lane: &Connection| {
         let carries_replies =
@@ -159,7 +160,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
 /// Tells a peer without credit of the stop, behind the last record.
 fn say_stopped_if_flushed(core: &mut Core, index: ConnectionIx) {
     if lanes(&core.table, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload()) {
-        if let Some(close) = core.table.get(index).and_then(|each| each.confirmed_close) {
+        if let Some(&close) = core.table.get(index).and_then(Connection::confirmed_close) {
             say_stopped(core, index, close.reason);
         }
     }
@@ -170,11 +171,11 @@ fn say_stopped(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     let has_handshake = core.topologies.get(connection.topology).body.is_some();
     if reason == LostReason::Retired
         || !has_handshake
-        || connection.confirmed_close.is_some_and(|it| it.says_stopped)
+        || connection.confirmed_close().is_some_and(|it| it.says_stopped)
     {
         return;
     }
-    if let Some(close) = connection.confirmed_close {
+    if let Some(&close) = connection.confirmed_close() {
         set(core, index, Some(ConfirmedClose { says_stopped: true, ..close }));
     }
     for lane in core.table.pair(index) {
@@ -194,7 +195,8 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
 fn set(core: &mut Core, index: ConnectionIx, close: Option<ConfirmedClose>) {
     for lane in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(lane) else { continue };
-        let before = std::mem::replace(&mut connection.confirmed_close, close);
+        let before = connection.confirmed_close().copied();
+        lifecycle::set_close(connection, close);
         if lane != index {
             continue;
         }

@@ -12,7 +12,7 @@ use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::phase::{End, HalfClosed, Phase};
+use crate::state::connection::ending::{End, HalfClosed};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
@@ -58,9 +58,9 @@ pub(crate) fn step(core: &mut Core) {
         }
         core.ends.half_closed.push(index);
         let Some(connection) = core.table.get(index) else { continue };
-        let Phase::HalfClosed(half_closed) = connection.phase() else { continue };
+        let Some(half_closed) = connection.half_closed() else { continue };
         let (earliest, at) = if !core.rotation.is_held_back(connection.account) {
-            let last = last_look_at(&half_closed, connection.transport_is_lost).map(RealTime::as_clock);
+            let last = last_look_at(half_closed).map(RealTime::as_clock);
             let again = moment.now.plus(HALF_CLOSED_PAUSE);
             (
                 &mut core.ends.half_closed_at,
@@ -104,7 +104,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     }
     report_backlog(core, index);
     let Some(connection) = core.table.get_mut(index) else { return false };
-    let (account, transport_is_lost) = (connection.account, connection.transport_is_lost);
+    let (account, transport_is_lost) = (connection.account, connection.remains().transport_is_lost);
     if keeps_records(&core.rotation, connection) {
         return true;
     }
@@ -124,7 +124,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return true;
     }
     let has_held = core.rotation.has_held(account);
-    let last_look_at = last_look_at(half_closed, transport_is_lost);
+    let last_look_at = last_look_at(half_closed);
     if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
         if !transport_is_lost || has_held || !has_nothing_left(core, index) {
             return true;
@@ -142,7 +142,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
 /// Returns why a half-closed connection has ended, if its own lane shows that every record has been delivered.
 fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
     let connection = core.table.get(index)?;
-    let Phase::HalfClosed(HalfClosed { reason, .. }) = connection.phase() else { return None };
+    let reason = connection.half_closed()?.reason;
     let has_ended = core.io.has_ended(core.table.lane(connection.lane)?.id);
     (has_ended && !core.rotation.has_held(connection.account) && !connection.has_latest()).then_some(reason)
 }
@@ -152,7 +152,7 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|it| it.pair_lane == PairLane::Application) else {
         return;
     };
-    let Phase::HalfClosed(HalfClosed { reason, is_reported: false, .. }) = connection.phase() else { return };
+    let Some(&HalfClosed { reason, is_reported: false, .. }) = connection.half_closed() else { return };
     let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
     if core.state_in(connection.topology) == HostState::Stopped || !lanes.any(|lane| has_backlog(core, lane))
     {
@@ -195,8 +195,7 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
         half_closed.is_over = true;
     }
     let partner = partner.and_then(|partner| core.table.get(partner));
-    let waits_for =
-        |partner: &Connection| matches!(partner.phase(), Phase::HalfClosed(other) if !other.is_over);
+    let waits_for = |partner: &Connection| partner.half_closed().is_some_and(|other| !other.is_over);
     if !partner.is_some_and(waits_for) {
         lifecycle::end(core, index, End::Lost(reason));
     } else if has_brought_replies {
@@ -225,7 +224,11 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
 ///
 /// In a pair, the transport of one lane can end while the transport of the other lane is still up. Then the
 /// engine reads the lane that is still up for the time that an orderly close gives to the last records.
-fn last_look_at(half_closed: &HalfClosed, transport_is_lost: bool) -> Option<RealTime> {
+fn last_look_at(half_closed: &HalfClosed) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
-    Some(if transport_is_lost { after_quiet } else { half_closed.since.plus(STANDING_LANE_QUIET) })
+    Some(if half_closed.remains.transport_is_lost {
+        after_quiet
+    } else {
+        half_closed.since.plus(STANDING_LANE_QUIET)
+    })
 }

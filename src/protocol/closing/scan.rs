@@ -8,7 +8,6 @@ use crate::protocol::handshake::mesh;
 use crate::protocol::{lifecycle, notices};
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::phase::Phase;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::ends::Stopping;
 use crate::state::host::Handlers;
@@ -74,8 +73,8 @@ fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
         .intent()
         .map(|intent| core.table.intent(intent))
         .is_some_and(|intent| intent.phase == IntentPhase::Retired && intent.connection == Some(index))
-        && connection.confirmed_close.is_none()
-        && !matches!(connection.phase(), Phase::Closing(_));
+        && connection.confirmed_close().is_none()
+        && connection.closing().is_none();
     let opens = core.host.handlers == Handlers::Prepared && connection.waits_for_host();
     let has_changed = notices::follow(core, index);
     if is_retired {
@@ -97,21 +96,21 @@ pub(crate) fn let_finish(core: &mut Core, index: ConnectionIx) {
 /// Begins to close a connection of a topology that has stopped, or removes it if its listener is about to close.
 fn stop(core: &mut Core, index: ConnectionIx, stopping: Stopping, requests_max: usize) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
-    let (phase, Stopping { reason, until, .. }) = (connection.phase(), stopping);
+    let (awaits_sweep, Stopping { reason, until, .. }) = (connection.closing().is_some(), stopping);
     if stopping.is_confirmed {
-        let is_left = connection.is_accepted() && !matches!(phase, Phase::Closing(_));
+        let is_left = connection.is_accepted() && !awaits_sweep;
         if is_left {
             teardown::remove_accepted(core, index);
         }
         return is_left;
     }
-    let is_closing =
-        connection.confirmed_close.is_some_and(|close| close.reason == reason && close.until <= until);
-    if is_closing || phase == Phase::Fenced || core.table.application_lane_of(index) != index {
+    let has_begun =
+        connection.confirmed_close().is_some_and(|close| close.reason == reason && close.until <= until);
+    if has_begun || connection.is_fenced() || core.table.application_lane_of(index) != index {
         return false;
     }
     confirmed_close::end_requests(core, index, requests_max);
-    if !matches!(phase, Phase::Closing(_)) {
+    if !awaits_sweep {
         confirmed_close::begin(core, index, reason, until);
     }
     true

@@ -11,7 +11,8 @@ use crate::protocol::lifecycle;
 use crate::protocol::plain::{self, Symptom};
 use crate::protocol::transfer::{credit, egress};
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::End;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
@@ -34,7 +35,7 @@ const _: () = assert!(
 /// The end of a connection can admit a held hello, whose connection may end at once.
 pub(crate) fn sweep(core: &mut Core) {
     let Some(&index) = core.ends.closing.front() else { return };
-    let is_closing = core.table.get(index).is_some_and(|it| matches!(it.phase(), Phase::Closing(_)));
+    let is_closing = core.table.get(index).is_some_and(|it| it.closing().is_some());
     let has_many =
         core.requests.count(index.number()) as usize + core.replies.count(index.number()) > ITEMS_PER_STEP;
     if is_closing && has_many {
@@ -47,7 +48,7 @@ pub(crate) fn sweep(core: &mut Core) {
 
 fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let Phase::Closing(how) = connection.phase() else { return };
+    let Some(how) = connection.end() else { return };
     let waiting_hello = connection.waiting_hello.take();
     let peer = connection.peer.clone();
     let (topology, delivery, confirmed) =
@@ -105,7 +106,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             keep_counts(core, index);
             core.table.remove(index);
         }
-        Side::Accepted { .. } if connection.transport_is_lost => {
+        Side::Accepted { .. } if connection.remains().transport_is_lost => {
             keep_counts(core, index);
             core.rotation.remove_peer(account);
             core.table.remove(index);
@@ -187,7 +188,9 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
         connection.handlers = PeerHandlers::Prepared;
     }
     let is_waiting = has_just_prepared || connection.waits_for_host() || connection.waits_for_peer();
-    if let (Phase::HelloSent, Some(intent)) = (connection.phase(), connection.intent()) {
+    if let (Phase::HelloSent | Phase::AwaitingRecord, Some(intent)) =
+        (connection.phase(), connection.intent())
+    {
         // The peer is there, and the attempt has been a long wait itself. A subscriber misses all that a quiet publisher
         // sends between two attempts.
         let topology = connection.topology;

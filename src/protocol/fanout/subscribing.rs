@@ -6,8 +6,9 @@ use crate::io::{Inbound, Reading, Received, Records};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::ending::End;
 use crate::state::connection::latest::Latest;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
@@ -55,7 +56,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     let moment = core.watch.moment();
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
-    if let Phase::Closing(_) = connection.phase() {
+    if connection.closing().is_some() {
         match orphaned_run(&core.table, index) {
             Some(run) => report_late(core, index, run, received),
             None => core.stats.counters.unadmitted += 1,
@@ -98,7 +99,9 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
             lifecycle::end_as(core, index, LostReason::Protocol, failure);
         }
         (_, Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
-        (_, Phase::Dialling | Phase::HelloSent, _) => lifecycle::publisher_ready(core, index),
+        (_, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) => {
+            lifecycle::publisher_ready(core, index)
+        }
         _ => {}
     }
     match checked.ok()? {

@@ -6,7 +6,7 @@ use crate::protocol::lifecycle;
 use crate::protocol::transfer::credit;
 use crate::state::Core;
 use crate::state::connection::Side;
-use crate::state::connection::phase::End;
+use crate::state::connection::ending::End;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Failure;
 use crate::wire::{Admission, HostState, PairLane, RejectReason, Sender, TopologyKind};
@@ -74,7 +74,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 /// Applies the weight that a server gives to itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
     let Some(connection) =
-        core.table.get(index).filter(|each| each.confirmed_close.is_none() && !core.table.is_retired(each))
+        core.table.get(index).filter(|each| each.confirmed_close().is_none() && !core.table.is_retired(each))
     else {
         return;
     };

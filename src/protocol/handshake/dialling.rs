@@ -9,7 +9,8 @@ use crate::protocol::fanout::subscribing;
 use crate::protocol::lifecycle;
 use crate::rng::random;
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::End;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::intents::IntentPhase;
 use crate::state::events::HostEvent;
@@ -99,7 +100,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     let moment = core.watch.moment();
     let ended = core.table.get(connection);
     let was_ready = ended.is_some_and(|ended| ended.ready_at.is_some());
-    let was_admitted = ended.is_some_and(|ended| matches!(ended.phase(), Phase::Closing(End::Lost(_))));
+    let was_admitted = ended.is_some_and(|ended| matches!(ended.end(), Some(End::Lost(_))));
     let has_left_in_order = ended.is_some_and(Connection::has_left_in_order);
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
@@ -128,7 +129,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
 pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get(ended) else { return };
-    let Phase::Closing(End::Lost(_)) = connection.phase() else { return };
+    let Some(End::Lost(_)) = connection.end() else { return };
     let (topology, Some(endpoint)) = (connection.topology, connection.advertised().cloned()) else { return };
     for (intent, entry) in core.table.intents_mut() {
         let is_doubtful = entry.topology == topology
@@ -291,8 +292,9 @@ fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bo
         return false;
     };
     let earlier = core.table.by_rid(topology, &rid).and_then(|earlier| core.table.get_mut(earlier));
-    let Some(earlier) = earlier.filter(|earlier| earlier.is_loss_unreported()) else { return false };
-    earlier.awaited_by = Some(intent);
+    let unreported = earlier.filter(|earlier| earlier.is_loss_unreported());
+    let Some(remains) = unreported.and_then(Connection::remains_mut) else { return false };
+    remains.awaited_by = Some(intent);
     true
 }
 

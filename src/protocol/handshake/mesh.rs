@@ -14,7 +14,8 @@ use crate::name::{ChannelName, Rid};
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::credit;
 use crate::state::Core;
-use crate::state::connection::phase::{End, Phase};
+use crate::state::connection::ending::{Closing, End, Ending};
+use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, Serves};
 use crate::state::dial::intents::{Intent, IntentPhase};
@@ -214,8 +215,13 @@ pub(crate) fn admitted(core: &mut Core, index: ConnectionIx, admit: &Admission<'
         let is_smaller = !core.topologies.get(topology).is_above(rid.as_bytes());
         match core.table.get(other).map(Connection::phase) {
             // The peer has the larger RID, and its admit chose this connection.
-            Some(Phase::AwaitingCompletion | Phase::Admitted) if is_smaller => replace(core, other),
-            Some(Phase::AwaitingCompletion | Phase::Admitted | Phase::Ready) => {
+            Some(Phase::AwaitingCompletion | Phase::Admitted { .. }) if is_smaller => replace(core, other),
+            Some(
+                Phase::AwaitingCompletion
+                | Phase::Admitted { .. }
+                | Phase::Ready
+                | Phase::Ending(Ending::Confirming(_)),
+            ) => {
                 replacement::probe_again(core, other);
                 return dialling::cover(core, index, other);
             }
@@ -288,7 +294,10 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     if let Some(other) = rid.and_then(|rid| core.table.by_rid(topology, &rid)) {
         match core.table.get(other).map(Connection::phase) {
             Some(Phase::AwaitingCompletion) => replace(core, other),
-            Some(Phase::Closing(End::Unadmitted | End::Failed(_))) | None => {}
+            Some(Phase::Ending(Ending::Closing(Closing {
+                end: End::Unadmitted | End::Failed(_), ..
+            })))
+            | None => {}
             Some(_) => return dialling::cover(core, application, other),
         }
     }
@@ -321,7 +330,7 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
     }
     dialling::forget_refusals(core, index);
     dialling::uncover(core, index);
-    if let Some(intent) = core.table.get(index).and_then(|ended| ended.awaited_by) {
+    if let Some(intent) = core.table.get(index).and_then(|ended| ended.remains().awaited_by) {
         core.timers.complete(core.watch.moment().now, intent);
     }
 }
@@ -329,8 +338,8 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
 /// Applies the weights that a peer gives to its channels.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
     let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
-    let is_ready = core.table.get(index).is_some_and(Connection::is_ready);
-    if let (true, Some(mesh)) = (is_ready, core.topologies.node_mut(topology)) {
+    let is_live = core.table.get(index).is_some_and(Connection::is_live);
+    if let (true, Some(mesh)) = (is_live, core.topologies.node_mut(topology)) {
         mesh.members.reweighed(&rid, serves(admission));
     }
 }

@@ -67,7 +67,9 @@ fn note_fd(core: &mut Core, index: ConnectionIx, lane: LaneIx, fd: Option<i32>) 
 /// connection whose transport is lost. Two things prove that: another key, or more frames than libzmq can have kept.
 #[inline]
 fn is_taken_over(core: &mut Core, index: ConnectionIx, inbound: &mut Inbound) -> bool {
-    let Some(connection) = core.table.get(index).filter(|it| it.transport_is_lost) else { return false };
+    let Some(connection) = core.table.get(index).filter(|it| it.remains().transport_is_lost) else {
+        return false;
+    };
     let has_another_key = connection.key.is_some() && connection.key != inbound.key();
     // libzmq keeps at most `queue_frames_max` frames of a connection. The rest is a margin.
     let frames_max = 2 * u32::from(core.config.queue_frames_max);
@@ -91,7 +93,7 @@ pub(crate) fn fence(core: &mut Core, index: ConnectionIx) {
 /// monitor may have reported the end before the engine knew the file descriptor. Without a file descriptor no
 /// monitor event can match, so the reject is repeated.
 pub(crate) fn remind(core: &mut Core, id: ConnectionId) {
-    let is_fenced = |core: &Core| core.table.find(id).is_some_and(|it| it.phase() == Phase::Fenced);
+    let is_fenced = |core: &Core| core.table.find(id).is_some_and(Connection::is_fenced);
     if !is_fenced(core) {
         return;
     }

@@ -15,7 +15,6 @@ use crate::protocol::transfer::{credit, egress, writable};
 use crate::rotation::{Load, Offer};
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::phase::Phase;
 use crate::state::ids::{ConnectionIx, LaneIx};
 use crate::state::table::Attached;
 
@@ -242,7 +241,7 @@ fn offer<H: Handler>(
         return newcomers::reject_without_place(core, lane, records.inbound.route(), &records.inbound.look());
     };
     let pack = open_pack(&core.topologies, connection, &records.inbound);
-    let has_credit = connection.has_credit() && !matches!(connection.phase(), Phase::Fenced);
+    let has_credit = connection.has_credit() && !connection.is_fenced();
     let mut walk = match pack {
         Some(walk) => walk,
         None if has_credit => Walk::of_one(records.inbound.look()),

@@ -16,6 +16,7 @@ use crate::requests::outgoing::RequestId;
 
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
+use crate::state::connection::ending::Ending;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::ids::ConnectionIx;
@@ -79,7 +80,7 @@ pub(crate) fn take_payload<'a>(
     }
     let record = Record::parse_payload(command?, received.head, received.parts.len())?;
     let fits = !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
-    if !(fits && connection.is_ready() && is_allowed(&core.topologies, connection, &record)) {
+    if !(fits && connection.is_live() && is_allowed(&core.topologies, connection, &record)) {
         return None;
     }
     let step = application(core, index, &record);
@@ -147,11 +148,11 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     let (phase, topology) = (connection.phase(), connection.topology);
     let bytes_max = core.topologies.get(topology).bytes_max as usize;
     let parsed = Record::parse(received.head, received.parts.len());
-    if let Phase::Fenced | Phase::Closing(_) = phase {
+    if let Phase::Ending(ending @ (Ending::Closing(_) | Ending::Fenced)) = phase {
         let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
         count_unadmitted(core, received.head);
         // After a stop, a reject could overtake the update that says so on the other lane of a pair.
-        if phase == Phase::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
+        if ending == Ending::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
         return Step::Done;
@@ -182,13 +183,13 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         _ if matches!(record, Record::Piece) => {
             piece(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
         }
-        Phase::Ready | Phase::HalfClosed(_) | Phase::CompletionAdmitted => established(core, index, record),
-        Phase::Admitted | Phase::AwaitingCompletion => opening(core, index, record),
+        Phase::Ready | Phase::CompletionAdmitted | Phase::Ending(_) => established(core, index, record),
+        Phase::Admitted { .. } | Phase::AwaitingCompletion => opening(core, index, record),
         Phase::AwaitingHello => newcomer(core, index, record),
         Phase::HelloSent => greeting(core, index, record),
         // In `Dialling` the engine has sent no hello, so any record is a protocol error. While a hello is
         // held, its connection must send nothing else.
-        Phase::Dialling | Phase::AwaitingReplacement | Phase::Fenced | Phase::Closing(_) => Err(Violation),
+        Phase::Dialling | Phase::AwaitingRecord | Phase::AwaitingReplacement => Err(Violation),
     };
     if let Ok(step) = &taken {
         note_message(core, index, record, step, received.head);
@@ -220,7 +221,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             Allowed::Yes => true,
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
-            Allowed::BeforeCompletion => matches!(connection.phase(), Phase::HalfClosed(_)),
+            Allowed::BeforeCompletion => connection.half_closed().is_some(),
             Allowed::No => {
                 connection.calls.is_extended
                     && matches!(record, Record::ChannelSend { .. })
@@ -228,9 +229,8 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             }
         };
     // Refuse application records until the opening probe has arrived, even if the transport has already ended.
-    let is_open = connection.has_opened || connection.pair_lane == PairLane::Completion;
     has_place
-        && (!record.carries_payload() || is_open && connection.assembly.is_none())
+        && (!record.carries_payload() || connection.has_opened() && connection.assembly.is_none())
         && (!record.needs_credit() || connection.has_credit())
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
             || connection.calls.is_extended)
@@ -246,8 +246,8 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
     let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
     match *record {
         Record::LivenessProbe(id) => {
-            // A half-closed connection stays half-closed. The probe does not make it ready.
-            (connection.has_opened, connection.control.ack) = (true, Some(id));
+            connection.note_probe();
+            connection.control.ack = Some(id);
             if connection.window.has_news() {
                 connection.queue.controls.insert(Control::Grant);
             }
@@ -400,10 +400,10 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
 fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
     let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
     match record {
-        Record::LivenessProbe(_) if connection.phase() == Phase::Admitted => {
+        Record::LivenessProbe(_) if connection.is_admitted() => {
             // A dialler sends its first probe only when its handlers are prepared. Its update follows later.
             // But a dialler that has served before prepares again, or its next update follows at once.
-            let is_first = connection.is_accepted() && !connection.has_opened;
+            let is_first = connection.is_accepted() && !connection.has_opened();
             if is_first
                 && connection.peer_state == HostState::Preparing
                 && connection.handlers == PeerHandlers::Unprepared
@@ -536,9 +536,9 @@ fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure:
     let has_more = lanes.any(|lane| lane.has_credit() && core.rotation.has_held(lane.account))
         || reason == LostReason::Orderly && connection.partner.is_some();
     // The monitor may have reported the disconnect before this record was read.
-    match connection.phase() {
-        Phase::HalfClosed(earlier) if earlier.reason != LostReason::Transport && connection.has_credit() => {}
-        Phase::Admitted | Phase::Ready | Phase::HalfClosed(_) if has_more => {
+    match connection.half_closed() {
+        Some(earlier) if earlier.reason != LostReason::Transport && connection.has_credit() => {}
+        earlier if has_more && (earlier.is_some() || connection.stands()) => {
             lifecycle::half_close(core, index, reason);
         }
         _ => lifecycle::end_as(core, index, reason, failure),

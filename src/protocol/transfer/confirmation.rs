@@ -10,7 +10,6 @@ use crate::state::connection::{Connection, Side};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::schedule::ITEMS_PER_STEP;
-use crate::state::topology::Topologies;
 
 /// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
 const DELAY: Duration = Duration::from_millis(50);
@@ -81,13 +80,6 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
         list(&mut core.sending, connection, now);
     }
     true
-}
-
-/// Waits no longer for the deferred confirmations of a connection. Call this just before it ends.
-pub(crate) fn forget(topologies: &mut Topologies, connection: &Connection) {
-    if connection.awaits_confirmation() {
-        topologies.get_mut(connection.topology).deferring -= 1;
-    }
 }
 
 /// Returns whether a peer of a topology waits for a confirmation that the host has deferred. A drain asks after each call.

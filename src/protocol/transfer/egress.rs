@@ -353,7 +353,7 @@ fn deferred(core: &Core, connection: &Connection) -> Controls {
     if !may_update(core, connection) {
         deferred.insert(Control::Update);
     }
-    if !connection.has_opened && connection.phase() != Phase::CompletionAdmitted {
+    if !connection.has_opened() {
         deferred.insert(Control::Grant);
         deferred.insert(Control::LastCall);
     }
@@ -367,20 +367,18 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
     // The peer drops every record behind the update that says `stopped`. A ready connection without a close is one
     // that the stop has not come to yet.
-    let is_ready = || {
-        core.table
-            .get(core.table.application_lane_of(connection.id.index()))
-            .is_some_and(Connection::is_ready)
+    let is_live = || {
+        core.table.get(core.table.application_lane_of(connection.id.index())).is_some_and(Connection::is_live)
     };
-    if has_stopped && connection.confirmed_close.map_or_else(is_ready, |close| !close.says_stopped) {
+    if has_stopped && connection.confirmed_close().map_or_else(is_live, |close| !close.says_stopped) {
         return false;
     }
     match (connection.pair_lane, is_mesh) {
-        (PairLane::Completion, _) => connection.phase() == Phase::CompletionAdmitted,
+        (PairLane::Completion, _) => connection.has_opened(),
         (PairLane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
         // Before its first probe, a dialler may only announce that it stops.
         (PairLane::Application, false) => {
-            let is_open = connection.is_ready() || connection.is_accepted();
+            let is_open = connection.is_live() || connection.is_accepted();
             connection.stands() && (is_open || has_stopped)
         }
     }

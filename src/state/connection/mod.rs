@@ -1,6 +1,7 @@
 //! A physical connection: our end of it, its phase, and the records that wait for a slot. A connection is
 //! never reused after its end. This module knows no socket and no other connection.
 
+pub(crate) mod ending;
 pub(crate) mod latest;
 pub(crate) mod loopback;
 pub(crate) mod phase;
@@ -13,16 +14,16 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use self::phase::{End, HalfClosed, Phase};
+use self::phase::Phase;
 use self::routes::Route;
 use self::sending::Listed;
 use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
-use super::peer::{ConnectionId, Failure, LostReason, Peer, PublisherInfo};
+use super::peer::{ConnectionId, Peer, PublisherInfo};
 use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
 use crate::endpoint::Endpoint;
 use crate::flow::{Assembly, Ledger, SendQueue, Window};
-use crate::io::{Linger, Received};
+use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
@@ -86,19 +87,8 @@ pub(crate) struct Calls {
     /// Requests that have timed out since the peer's last reply or ACK.
     pub(crate) timed_out: u32,
     pub(crate) deadlines: Deadlines,
-}
-
-/// A ready connection that this host ends in order. It takes no new calls, and stays until the peer has taken
-/// everything.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ConfirmedClose {
-    pub(crate) reason: LostReason,
-    /// The connection ends at this time in any case.
-    pub(crate) until: ClockTime,
-    /// Whether the update that says `stopped` may leave.
-    pub(crate) says_stopped: bool,
-    /// Whether the peer was told that the connection closes. Until then, the close can be taken back.
-    pub(crate) is_announced: bool,
+    /// The wait for the peer's earlier calls. It is no part of an end: a host that relocates, or resumes, keeps its connections.
+    pub(crate) last_call: Option<Box<LastCallWait>>,
 }
 
 /// The wait for the calls that a peer made before it learned that this host leaves.
@@ -185,25 +175,14 @@ pub(crate) struct Connection {
     pub(crate) remote: Option<IpAddr>,
     /// Whether its lane is an `ipc://` link.
     pub(crate) is_ipc: bool,
-    /// Both lanes of a pair have the same value.
-    pub(crate) confirmed_close: Option<ConfirmedClose>,
     /// The last change of its topology that it has followed.
     pub(crate) notice: u64,
-    pub(crate) last_call: Option<Box<LastCallWait>>,
     pub(crate) sent: Sent,
     pub(crate) round_trips: RoundTrips,
     pub(crate) control: PendingControl,
-    /// A newer connection of the same peer. The hello of the newer connection waits for the end of this
-    /// connection.
+    /// A newer connection of the same peer. Its hello is admitted if this connection ends, and refused if this
+    /// one answers a probe.
     pub(crate) waiting_hello: Option<ConnectionId>,
-    /// The intent of our own dial to the peer's next run, if that dial waits for the end of this connection.
-    pub(crate) awaited_by: Option<IntentIx>,
-    /// Whether the transport is known to be gone.
-    pub(crate) transport_is_lost: bool,
-    /// How long the last records may take to leave, if we dialled and end the connection ourselves.
-    pub(crate) linger: Linger,
-    /// Whether the opening probe was received, or the connection became ready.
-    pub(crate) has_opened: bool,
     pub(crate) handlers: PeerHandlers,
     /// How often the time limit of the handshake began again, because this host or the peer still prepared.
     pub(crate) extended: u32,
@@ -261,17 +240,11 @@ impl Connection {
             run: None,
             has_beacon: false,
             latest: None,
-            confirmed_close: None,
             notice: 0,
-            last_call: None,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),
             control: PendingControl::default(),
             waiting_hello: None,
-            awaited_by: None,
-            transport_is_lost: false,
-            linger: Linger::None,
-            has_opened: false,
             handlers: PeerHandlers::default(),
             extended: 0,
             last_received: None,
@@ -283,37 +256,15 @@ impl Connection {
         }
     }
 
-    #[inline]
-    pub(crate) const fn phase(&self) -> Phase {
-        self.phase
-    }
-
-    /// Changes the phase. Only `protocol::lifecycle` calls this.
-    pub(crate) fn enter(&mut self, phase: Phase) {
-        debug_assert!(self.phase.kind().may_become(phase.kind()), "{:?} cannot become {phase:?}", self.phase);
-        self.phase = phase;
-        // Records that have not left by the end of a connection are never sent (contract §6).
-        if self.has_ended() {
-            self.queue.clear();
-        }
-    }
-
-    /// Returns the data of the half-closed phase, if the connection is in it.
-    pub(crate) const fn half_closed_mut(&mut self) -> Option<&mut HalfClosed> {
-        match &mut self.phase {
-            Phase::HalfClosed(half_closed) => Some(half_closed),
-            _ => None,
-        }
-    }
-
     /// Notes that a record of this connection is being handled.
     #[inline]
     pub(crate) const fn note_record(&mut self, now: ClockTime) {
         self.last_received = Some(now);
-        if let Phase::HalfClosed(half_closed) = &mut self.phase {
+        let has_waiting_hello = self.waiting_hello.is_some();
+        if let Some(half_closed) = self.half_closed_mut() {
             half_closed.quiet_since = None;
             // A new run of the peer may wait for the end of this connection, but not for ever.
-            if self.waiting_hello.is_none() && self.awaited_by.is_none() {
+            if !has_waiting_hello && half_closed.remains.awaited_by.is_none() {
                 half_closed.held_back_until = None;
             }
         }
@@ -404,53 +355,6 @@ impl Connection {
         self.peer_bytes_max = if bytes_max == 0 { u32::MAX } else { bytes_max };
     }
 
-    /// Returns whether the connection is ready, and neither end has begun to close it.
-    #[inline]
-    pub(crate) fn is_in_use(&self) -> bool {
-        self.is_ready() && self.confirmed_close.is_none() && !self.window.is_closing
-    }
-
-    #[inline]
-    pub(crate) fn is_ready(&self) -> bool {
-        matches!(self.phase, Phase::Ready)
-    }
-
-    /// Returns whether the peer accepts new work on this connection.
-    #[inline]
-    pub(crate) fn takes_work(&self) -> bool {
-        self.is_in_use() && self.peer_state.takes_work()
-    }
-
-    /// Returns whether only this host keeps the connection from being ready. The peer has sent its opening
-    /// probe, or we dialled and the peer has nothing more to do.
-    pub(crate) fn waits_for_host(&self) -> bool {
-        self.phase == Phase::Admitted && (self.has_opened || matches!(self.side, Side::Dialled { .. }))
-    }
-
-    /// Returns whether the connection waits for the peer to prepare its handlers. The peer sends the opening
-    /// probe when they are prepared. Until then its state can be any but `Serving`: a host that prepares may
-    /// also drain, relocate or fail.
-    pub(crate) fn waits_for_peer(&self) -> bool {
-        self.phase == Phase::Admitted && !self.waits_for_host() && !self.peer_state.takes_work()
-    }
-
-    /// Returns whether records of this connection can still reach the host.
-    #[inline]
-    pub(crate) fn may_deliver(&self) -> bool {
-        matches!(self.phase, Phase::Ready | Phase::HalfClosed(_))
-    }
-
-    /// Returns whether a record that is read now may reach the host, now or after earlier records. On any other
-    /// connection a pack counts as an unknown record.
-    ///
-    /// Admitted connections that are not ready yet are included. Their opening probe may still be held while the
-    /// record behind it is read.
-    #[inline]
-    pub(crate) fn may_bring_work(&self) -> bool {
-        self.may_deliver()
-            || matches!(self.phase, Phase::Admitted | Phase::AwaitingCompletion | Phase::CompletionAdmitted)
-    }
-
     /// Returns whether the engine must go on looking for unused credit. Otherwise the next grant starts that again. No
     /// probe causes a grant on a completion lane, so its last records may be handled without one.
     pub(crate) fn may_have_unused_credit(&self) -> bool {
@@ -460,42 +364,6 @@ impl Connection {
     /// Returns whether the newest record of a topic waits for the host.
     pub(crate) fn has_latest(&self) -> bool {
         self.latest.as_ref().is_some_and(|latest| !latest.is_empty())
-    }
-
-    /// Returns whether the connection has ended. Its last records may still be delivered.
-    #[inline]
-    pub(crate) fn has_ended(&self) -> bool {
-        matches!(self.phase, Phase::HalfClosed(_) | Phase::Closing(_) | Phase::Fenced)
-    }
-
-    /// Returns whether the connection is up from the host's view: admitted and not ended.
-    pub(crate) fn stands(&self) -> bool {
-        matches!(self.phase, Phase::Admitted | Phase::Ready)
-    }
-
-    /// Returns whether the connection has ended, and the host has not got its `Lost` event yet.
-    pub(crate) fn is_loss_unreported(&self) -> bool {
-        matches!(self.phase, Phase::HalfClosed(_) | Phase::Closing(End::Lost(_)))
-    }
-
-    /// Returns whether the connection has ended, and its peer had said that it stops or leaves.
-    pub(crate) fn has_left_in_order(&self) -> bool {
-        matches!(self.phase, Phase::Closing(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_leaving())
-    }
-
-    /// Returns whether a handshake with a time limit is under way.
-    pub(crate) fn is_opening(&self) -> bool {
-        matches!(self.phase, Phase::Dialling | Phase::HelloSent | Phase::AwaitingCompletion | Phase::Admitted)
-    }
-
-    /// Returns how the connection ended: as `lost` if it was admitted, as `failed` if it was a dial without
-    /// success, and otherwise as unadmitted.
-    pub(crate) fn ended_as(&self, lost: LostReason, failed: Failure) -> End {
-        match (&self.side, self.phase) {
-            (_, Phase::Admitted | Phase::Ready | Phase::HalfClosed(_)) => End::Lost(lost),
-            (Side::Dialled { .. }, _) => End::Failed(failed),
-            (Side::Accepted { .. } | Side::Loopback, _) => End::Unadmitted,
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::backoff::{Backoff, STABLE_AFTER};
 use super::descriptor::{Expected, Wanted};
 use crate::clock::{ClockTime, Moment, WatchTime};
 use crate::endpoint::Endpoint;
-use crate::state::connection::phase::End;
+use crate::state::connection::ending::End;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::{ConnectionId, Failure, LostReason};
 
