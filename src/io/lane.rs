@@ -177,8 +177,9 @@ pub(crate) enum Handshake {
 }
 
 /// A connection that a listener has accepted, with a lane of its own. Its first record has arrived, or the beginning
-/// of a large one. The caller must adopt the lane or close it.
-#[derive(Debug, Clone, Copy)]
+/// of a large one.
+#[derive(Debug)]
+#[must_use = "its lane stays open until it is adopted or closed"]
 pub(crate) struct Arrival {
     pub(crate) lane: LaneId,
     /// The owner of the listener.

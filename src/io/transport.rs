@@ -549,7 +549,7 @@ impl Io {
     }
 
     /// Gives the lane of an [`Arrival`] its owner.
-    pub(crate) fn adopt(&mut self, lane: LaneId, owner: u32) {
+    pub(crate) fn adopt(&mut self, Arrival { lane, .. }: Arrival, owner: u32) {
         if let Some(lanes) = self.own_mut() {
             lanes.adopt(lane, owner);
         }

@@ -4,9 +4,18 @@
 
 use std::time::Duration;
 
-use super::serve::{ServedLane, Serving};
+use super::serve::{Round, Serving};
 use super::{AccountKey, LaneKey, Rotation};
 use crate::clock::{ClockTime, RealTime};
+
+/// A pass that has begun, with its number. It takes each lane at most once.
+#[derive(Debug)]
+pub(crate) struct Pass(u64);
+
+/// When the rotation ends whose time a pass has borrowed.
+#[derive(Debug)]
+#[must_use = "the rotation has no time left until it is resumed"]
+pub(crate) struct RestOfRound(RealTime);
 
 impl<R> Rotation<R> {
     /// Sets whether credit bounds the hold of this peer.
@@ -20,13 +29,14 @@ impl<R> Rotation<R> {
         self.settle(index);
     }
 
-    /// Returns the middle of the rotation's time, until which a pass may come before it, and its end.
-    pub(crate) fn halve_time(&self) -> (RealTime, RealTime) {
-        (self.now().plus(self.turn_end.since(self.now()) / 2), self.turn_end)
+    /// Begins a pass before the first lane of a rotation is served. It may take half of the time.
+    pub(crate) fn begin_ahead_of(&mut self, _: &Round) -> (Pass, RestOfRound) {
+        let (now, end) = (self.now(), self.turn_end);
+        (self.begin_ahead(now, now.plus(end.since(now) / 2)), RestOfRound(end))
     }
 
     /// Gives the rotation the rest of its time. It serves at least one lane.
-    pub(crate) fn restore_time(&mut self, end: RealTime) {
+    pub(crate) fn resume_round(&mut self, RestOfRound(end): RestOfRound) {
         self.turn_end = end.max(self.now().plus(Duration::from_nanos(1)));
     }
 
@@ -43,12 +53,12 @@ impl<R> Rotation<R> {
     }
 
     /// Passes over the next lane of the pass if its connection has ended: no peer waits for its reading. Returns whether it has.
-    pub(crate) fn skip_ending(&mut self) -> bool {
+    pub(crate) fn skip_ending(&mut self, pass: &Pass) -> bool {
         let Some(index) = self.unread.head().filter(|index| self.lanes[*index].is_ending) else {
             return false;
         };
-        self.lanes[index].ahead = self.ahead;
-        self.pass_over_ahead();
+        self.lanes[index].ahead = pass.0;
+        self.pass_over_ahead(pass);
         true
     }
 
@@ -59,48 +69,49 @@ impl<R> Rotation<R> {
     }
 
     /// Returns since when the next lane of the pass has waited, and how many peers with credit it has.
-    pub(crate) fn next_unread(&self) -> Option<(ClockTime, u32)> {
-        let lane =
-            self.unread.head().map(|index| &self.lanes[index]).filter(|lane| lane.ahead != self.ahead)?;
+    pub(crate) fn next_unread(&self, pass: &Pass) -> Option<(ClockTime, u32)> {
+        let lane = self.unread.head().map(|index| &self.lanes[index]).filter(|lane| lane.ahead != pass.0)?;
         Some((lane.unread_since, lane.credited))
     }
 
     /// Begins a pass at `now` that lasts until `end`.
-    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime) {
+    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime) -> Pass {
         self.ahead += 1;
-        self.extend_ahead(now, end, 0);
+        let pass = Pass(self.ahead);
+        self.extend_ahead(&pass, now, end, 0);
+        pass
     }
 
     /// Lets the pass go on from `now` until `end`, and in its next lane for at least so many `reads`.
-    pub(crate) fn extend_ahead(&mut self, now: RealTime, end: RealTime, reads: u32) {
+    pub(crate) fn extend_ahead(&mut self, _: &Pass, now: RealTime, end: RealTime, reads: u32) {
         self.meter.begin(now);
         (self.turn_end, self.reads_min) = (end, reads);
     }
 
     /// Lets the lane that was read last wait behind all others, although it still has input.
-    pub(crate) fn pass_over_ahead(&mut self) {
-        let Some(index) = self.unread.head().filter(|index| self.lanes[*index].ahead == self.ahead) else {
+    pub(crate) fn pass_over_ahead(&mut self, pass: &Pass) {
+        let Some(index) = self.unread.head().filter(|index| self.lanes[*index].ahead == pass.0) else {
             return;
         };
         self.lanes[index].unread_since = self.polled_at;
         self.unread.start_after(&mut self.lanes, index);
     }
 
-    /// Returns the next lane to read while [`may_read`](Self::may_read) allows it. If the time ends within a lane, the next
+    /// Returns the owner of the next lane to read while [`may_read`](Self::may_read) allows it. If the time ends within a lane, the next
     /// pass goes on there.
-    pub(crate) fn next_ahead(&mut self) -> Option<ServedLane> {
+    pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
         self.serving = None;
         while self.meter.now() < self.turn_end {
-            self.pass_over_ahead();
+            self.pass_over_ahead(pass);
             let index = self.unread.head()?;
             let lane = &mut self.lanes[index];
-            if std::mem::replace(&mut lane.ahead, self.ahead) == self.ahead {
+            if std::mem::replace(&mut lane.ahead, pass.0) == pass.0 {
                 return None;
             }
             if lane.must_not_read().is_none() {
                 lane.was_too_late = false;
                 self.serving = Some(Serving::ahead(index, !lane.is_dedicated()));
-                return Some(ServedLane { owner: lane.owner, lane: LaneKey(self.lanes.key_at(index)?) });
+                return Some(lane.owner);
             }
         }
         None

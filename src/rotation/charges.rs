@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::lane::Stop;
 use super::meter::{Measured, Meter};
 use super::peer::Cost;
-use super::serve::peer_mut;
+use super::serve::{ServedLane, peer_mut};
 use super::{AccountKey, Load, Rotation};
 use crate::clock::RealTime;
 
@@ -20,9 +20,6 @@ impl<R> Rotation<R> {
     /// charges no time yet.
     #[inline(always)]
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
-        if let Some(key) = self.lent.take() {
-            self.remove_lent(key);
-        }
         self.reads_min = self.reads_min.saturating_sub(1);
         self.step(now);
     }
@@ -40,7 +37,7 @@ impl<R> Rotation<R> {
     /// Ends the service of a lane. If steps are left without a clock reading, reads the clock now, so that no
     /// peer of the next lane is charged for them.
     #[inline]
-    pub(crate) fn leave(&mut self, now: impl FnOnce() -> RealTime) {
+    pub(crate) fn leave(&mut self, _: ServedLane, now: impl FnOnce() -> RealTime) {
         if self.meter.has_steps() && self.has_unmeasured() {
             self.charge_time(now());
         }

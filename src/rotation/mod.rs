@@ -16,38 +16,22 @@
 //! go into its hold, in order. The next rotation serves them first. So one peer's volume does not affect when
 //! the others are served. If only one peer has input, the lane stops when that peer has had its share.
 //!
-//! The caller's loop is
-//!
-//! ```text
-//! rotation.begin(now);
-//! while let Some(lane) = rotation.next_lane() {
-//!     while let Some(held) = rotation.next_held() {
-//!         handle(held);
-//!         rotation.done(|| clock.now());
-//!     }
-//!     while rotation.may_read() {
-//!         match receive(lane) {
-//!             None => rotation.emptied(),
-//!             Some((peer, bytes, record)) => match rotation.offer(peer, bytes, true) {
-//!                 Offer::Deliver => handle(record),
-//!                 Offer::Hold => rotation.hold(record)?,
-//!                 Offer::Gone => drop(record),
-//!             },
-//!         }
-//!         rotation.done(|| clock.now());
-//!     }
-//! }
-//! ```
-//!
-//! A frame can contain many records (a pack). The caller [offers](Rotation::offer_more) each further record.
-//! If the peer's share ends within a pack, the rest of the pack waits in the peer's hold as one piece. The
-//! caller [holds](Rotation::hold_piece) the rest of a pack that it has just read. It [puts
-//! back](Rotation::give_back) the rest of a pack that came from the hold.
+//! A frame can contain many records (a pack). If the peer's share ends within a pack, the rest of it waits in the hold as
+//! one piece.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
 //! the rotation the caller [reads ahead](ahead) on its lane.
 //!
-//! `handle` may mark, add, pause and remove any lane or peer, including those being served.
+//! The caller runs the loop, because a handler needs the whole engine: it may mark, add, pause and remove any lane or peer,
+//! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
+//!
+//! | token | from | allows | used up by |
+//! |---|---|---|---|
+//! | [`Round`] | `begin_until` | `next_lane` | |
+//! | [`ServedLane`] | `next_lane` | `next_held` | `leave` |
+//! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
+//! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
+//! | [`Pass`] | `begin_ahead` | `next_ahead` | |
 
 mod ahead;
 mod caps;
@@ -63,6 +47,7 @@ mod serve;
 mod tests;
 
 pub(crate) use self::{
+    ahead::Pass,
     caps::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
@@ -70,10 +55,10 @@ pub(crate) use self::{
     lane::{Input, LookMark, Looked},
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer, ServedLane},
+    serve::{Held, Offer, Offered, Round, ServedLane},
 };
 #[cfg(test)]
-pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap};
+pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap, serve::Loan};
 
 use self::lane::{Holding, Kind, LaneAccount};
 use self::meter::Meter;
@@ -81,7 +66,7 @@ use self::peer::{Hold, PeerAccount};
 use self::ready::Ready;
 use self::report::RotationReport;
 use self::ring::Ring;
-use self::serve::{InHand, Serving};
+use self::serve::Serving;
 use crate::clock::{ClockTime, RealTime, nanos};
 use crate::collections::slots::{Key, Slots};
 
@@ -130,9 +115,6 @@ pub(crate) struct Rotation<R> {
     turn_end: RealTime,
     meter: Meter,
     serving: Option<Serving>,
-    in_hand: Option<InHand>,
-    /// The peer whose held piece is being handled.
-    lent: Option<AccountKey>,
     /// Whether the clock must be read after the record being handled. `None` while no record is handled.
     metered: Option<bool>,
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
@@ -162,8 +144,6 @@ impl<R> Rotation<R> {
             turn_end: RealTime::START,
             meter: Meter::new(&caps),
             serving: None,
-            in_hand: None,
-            lent: None,
             metered: None,
             spares: Vec::new(),
             report: RotationReport::default(),

@@ -136,9 +136,9 @@ mod tests {
         }
         let (mut now, mut served) = (RealTime::START, [0; 2]);
         for _ in 0..1_000 {
-            rotation.begin(now);
+            let round = rotation.begin(now);
             let mut lanes = Vec::new();
-            while let Some(lane) = rotation.next_lane() {
+            while let Some(lane) = rotation.next_lane(&round) {
                 assert!(!lanes.contains(&lane.owner), "one share a turn");
                 lanes.push(lane.owner);
                 let (ring, account) = accounts[lane.owner as usize];

@@ -15,8 +15,13 @@ use crate::collections::slots::Slots;
 /// The service of a lane ends after so many steps without a whole record.
 const PARTS_MAX: u8 = 16;
 
-/// A lane whose service begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A rotation that has begun.
+#[derive(Debug)]
+pub(crate) struct Round(());
+
+/// A lane whose service has begun.
+#[derive(Debug)]
+#[must_use = "the time of its last records is charged only when the caller leaves it"]
 pub(crate) struct ServedLane {
     /// The lane.
     pub(crate) lane: LaneKey,
@@ -24,11 +29,16 @@ pub(crate) struct ServedLane {
     pub(crate) owner: u32,
 }
 
+/// A held piece that the caller has taken out. It still counts as held, so that a pause or a look in its handler finds the
+/// peer's records in their order.
+#[derive(Debug)]
+#[must_use = "the piece blocks its hold until it is finished or given back"]
+pub(crate) struct Loan(AccountKey);
+
 /// A held record that is served now.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Held<R> {
-    /// The peer that sent the record.
-    pub(crate) peer: AccountKey,
+    pub(crate) loan: Loan,
     /// The number that the caller gave the peer.
     pub(crate) owner: u32,
     /// The size that the caller gave for the record.
@@ -38,14 +48,13 @@ pub(crate) struct Held<R> {
 }
 
 /// The caller's next step with a record just read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Offer {
     /// Handle it now. It is already charged to its peer.
     Deliver,
-    /// Pass the record to [`Rotation::hold`]. Its peer has had its share or has earlier records held, or the
-    /// host is paused.
-    Hold,
+    /// It must wait. Its peer has had its share or has earlier records held, or the host is paused.
+    Hold(Offered),
     /// Drop it: its peer was removed.
     Gone,
 }
@@ -140,9 +149,10 @@ impl Serving {
     }
 }
 
-/// The offered record, between [`Offer::Hold`] and [`Rotation::hold`].
-#[derive(Debug)]
-pub(super) struct InHand {
+/// A record that was read and must wait.
+#[derive(Debug, PartialEq, Eq)]
+#[must_use = "the record is lost without a count unless it is held or dropped"]
+pub(crate) struct Offered {
     peer: AccountKey,
     bytes: u64,
     /// The peer of the record read before this one.
@@ -152,17 +162,18 @@ pub(super) struct InHand {
 impl<R> Rotation<R> {
     /// Begins the turn's only rotation. Its time starts `now`, and ends at `end` at the latest. It serves at least one lane.
     #[inline]
-    pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) {
+    pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Round {
         (self.number, self.reads_min) = (self.number + 1, 0);
         self.meter.begin(now);
         let now = self.meter.now();
         self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
-        (self.serving, self.in_hand, self.lent, self.metered) = (None, None, None, None);
+        (self.serving, self.metered) = (None, None);
+        Round(())
     }
 
     /// Does the same for the whole time of a turn.
-    pub(crate) fn begin(&mut self, now: RealTime) {
-        self.begin_until(now, now.plus_nanos(u64::MAX));
+    pub(crate) fn begin(&mut self, now: RealTime) -> Round {
+        self.begin_until(now, now.plus_nanos(u64::MAX))
     }
 
     /// Returns the next lane to serve. Returns `None` when every ready lane was served or the turn's time is
@@ -171,7 +182,7 @@ impl<R> Rotation<R> {
     /// The lane moves to the tail of the ready set before it is served. So the next rotation starts right
     /// after it, whatever happens meanwhile.
     #[inline(always)]
-    pub(crate) fn next_lane(&mut self) -> Option<ServedLane> {
+    pub(crate) fn next_lane(&mut self, _: &Round) -> Option<ServedLane> {
         self.serving = None;
         let (index, now) = (self.next_ready()?, self.meter.now());
         let (key, lane) = self.lanes.entry_at(index)?;
@@ -202,17 +213,21 @@ impl<R> Rotation<R> {
         Some(ServedLane { lane: LaneKey(key), owner: lane.owner })
     }
 
-    /// Returns the next held record of the lane being served, or `None` when reading may begin. Call
-    /// [`done`](Self::done) after each record.
-    pub(crate) fn next_held(&mut self) -> Option<Held<R>> {
-        self.next_held_unless(|_, _| false)
+    /// Returns the next held record of the lane being served, or `None` when reading may begin. Held records come first,
+    /// because they are older than all that the socket has.
+    pub(crate) fn next_held(&mut self, lane: &ServedLane) -> Option<Held<R>> {
+        self.next_held_unless(lane, |_, _| false)
     }
 
     /// Does the same as [`next_held`](Self::next_held). But if `must_wait` is true of a peer's number and its first
     /// held piece, that peer is stalled until [`unstall`](Self::unstall). Only a peer with credit may be stalled,
     /// because any other hold could stop the reading of its lane.
     #[inline]
-    pub(crate) fn next_held_unless(&mut self, must_wait: impl Fn(u32, &R) -> bool) -> Option<Held<R>> {
+    pub(crate) fn next_held_unless(
+        &mut self,
+        _: &ServedLane,
+        must_wait: impl Fn(u32, &R) -> bool,
+    ) -> Option<Held<R>> {
         if self.serving.as_ref()?.reading { None } else { self.find_held(must_wait) }
     }
 
@@ -234,17 +249,18 @@ impl<R> Rotation<R> {
             self.settle(lane);
         };
         let held = self.lend_held(index)?;
-        self.lent = Some(held.peer);
-        self.charge_record(held.peer, held.bytes);
+        self.charge_record(held.loan.0, held.bytes);
         Some(held)
     }
 
     /// Returns whether the next record of the held piece may be handled now. If it may, charges the record.
-    /// `bytes` is the record's size. Call [`step`](Self::step) before this.
-    pub(crate) fn may_go_on(&mut self, bytes: u64) -> bool {
-        let Some(key) = self.lent.filter(|key| self.going_on(*key).is_some()) else { return false };
-        self.charge_record(key, bytes);
-        true
+    /// `bytes` is the record's size.
+    pub(crate) fn may_go_on(&mut self, loan: &Loan, bytes: u64) -> bool {
+        let may = self.going_on(loan.0).is_some();
+        if may {
+            self.charge_record(loan.0, bytes);
+        }
+        may
     }
 
     /// Returns how much more of the held piece or the offered pack of this peer may be handled in one run, before the caps
@@ -267,10 +283,8 @@ impl<R> Rotation<R> {
     }
 
     /// Puts the rest of a held piece back into its hold. `left` is the size of the rest, and `bytes` the size
-    /// of its next record. Call this before [`done`](Self::done). If the peer is gone, returns the piece as
-    /// an error.
-    pub(crate) fn give_back(&mut self, record: R, bytes: u64, left: Load) -> Result<(), R> {
-        let Some(key) = self.lent.take() else { return Err(record) };
+    /// of its next record. If the peer is gone, returns the piece as an error.
+    pub(crate) fn give_back(&mut self, Loan(key): Loan, record: R, bytes: u64, left: Load) -> Result<(), R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
         let (index, before) = (peer.lane, peer.limited_load());
         let Some(hold) = &mut peer.hold else { return Err(record) };
@@ -283,8 +297,8 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Returns whether one more record may be read from the lane being served. Call [`done`](Self::done)
-    /// after each attempt.
+    /// Returns whether one more record may be read from the lane being served. That changes only when a step is
+    /// [done](Self::done), or the lane is found empty.
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
         self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
@@ -312,6 +326,13 @@ impl<R> Rotation<R> {
             return Offer::Gone;
         }
         self.offer_read(key, bytes, can_take)
+    }
+
+    /// Charges a record that the caller handles in any case. That suits a lane with one peer which no pause applies to: it is
+    /// read only while its share lasts.
+    #[inline(always)]
+    pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
+        let _ = self.offer(key, bytes, true);
     }
 
     /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
@@ -375,8 +396,7 @@ impl<R> Rotation<R> {
             }
         }
         let before = if serving.is_shared { serving.before } else { key.index() };
-        self.in_hand = Some(InHand { peer: key, bytes, before });
-        Offer::Hold
+        Offer::Hold(Offered { peer: key, bytes, before })
     }
 
     /// Notes a record that belongs to no known peer. The clock is read after it, because nobody pays for it,
@@ -391,14 +411,18 @@ impl<R> Rotation<R> {
 
     /// Puts the record that was just offered into its peer's hold, until the peer's next share. Gives the
     /// record back if its peer is gone.
-    pub(crate) fn hold(&mut self, record: R) -> Result<(), R> {
-        let bytes = self.in_hand.as_ref().map_or(0, |in_hand| in_hand.bytes);
-        self.hold_piece(record, Load::of_one(bytes))
+    pub(crate) fn hold(&mut self, offered: Offered, record: R) -> Result<(), R> {
+        let load = Load::of_one(offered.bytes);
+        self.hold_piece(offered, record, load)
     }
 
     /// Holds a piece that begins with the record just offered. Otherwise like [`hold`](Self::hold).
-    pub(crate) fn hold_piece(&mut self, record: R, load: Load) -> Result<(), R> {
-        let Some(InHand { peer: key, bytes, before }) = self.in_hand.take() else { return Err(record) };
+    pub(crate) fn hold_piece(
+        &mut self,
+        Offered { peer: key, bytes, before }: Offered,
+        record: R,
+        load: Load,
+    ) -> Result<(), R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
         let earlier = peer.limited_load();
         peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default()).push(record, bytes, load);
@@ -438,27 +462,27 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Lets `append` add the records just offered to the last piece in the hold of a peer with credit. Returns
-    /// whether it did.
+    /// Lets `append` add the offered records to the last piece in the hold of a peer with credit. A piece costs the same
+    /// memory however small it is, so many small frames would take far more than the window says.
     pub(crate) fn extend_hold(
         &mut self,
-        key: AccountKey,
+        offered: Offered,
         load: Load,
         append: impl FnOnce(&mut R) -> bool,
-    ) -> bool {
-        let Some(peer) = peer_mut(&mut self.peers, key).filter(|peer| peer.has_credit) else { return false };
-        let is_added = peer.hold.as_mut().is_some_and(|hold| hold.extend(load, append));
-        if is_added {
-            self.in_hand = None;
-            peer.counters.held += u64::from(load.records);
-            self.report.held += load.records;
+    ) -> Result<(), Offered> {
+        let Some(peer) = peer_mut(&mut self.peers, offered.peer).filter(|peer| peer.has_credit) else {
+            return Err(offered);
+        };
+        if !peer.hold.as_mut().is_some_and(|hold| hold.extend(load, append)) {
+            return Err(offered);
         }
-        is_added
+        peer.counters.held += u64::from(load.records);
+        self.report.held += load.records;
+        Ok(())
     }
 
     /// Drops the record just offered instead of holding it. The lane's service ends, as with a full hold.
-    pub(crate) fn drop_offered(&mut self) {
-        self.in_hand = None;
+    pub(crate) fn drop_offered(&mut self, _: Offered) {
         self.stop(Stop::HoldFull);
     }
 
@@ -493,8 +517,8 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Call this when a peer has had its share. If this peer is the only one with input on the lane being
-    /// served, ends the lane's service.
+    /// Ends the lane's service if a peer that has had its share is the only one with input there. With others behind the
+    /// lane, reading must go on, because libzmq offers no way to skip one peer.
     #[cold]
     pub(super) fn stop_spent(&mut self, index: u32, cap: Cap) {
         let lane = self.peers[index].lane;
@@ -567,12 +591,12 @@ impl<R> Rotation<R> {
         let key = AccountKey(self.peers.key_at(index)?);
         let peer = &mut self.peers[index];
         let (record, bytes) = peer.hold.as_mut()?.lend()?;
-        Some(Held { peer: key, owner: peer.owner, bytes, record })
+        Some(Held { loan: Loan(key), owner: peer.owner, bytes, record })
     }
 
-    /// Removes the held piece that was lent and is now handled.
+    /// Removes a held piece that is handled to its end.
     #[inline(never)]
-    pub(super) fn remove_lent(&mut self, key: AccountKey) {
+    pub(crate) fn finish(&mut self, Loan(key): Loan) {
         let index = key.index();
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         let lane_index = peer.lane;

@@ -439,7 +439,6 @@ fn calls_with_a_stale_key_do_nothing() {
     rotation.pause(lane, HoldLimits { records: 1, bytes: 1 });
     assert!(!rotation.work_left());
     assert_eq!(rotation.offer(peer, 1, true), Offer::Gone);
-    assert_eq!(rotation.hold(()), Err(()));
 }
 
 #[test]
@@ -592,8 +591,9 @@ fn a_paused_lane_handles_a_probe_even_if_its_peer_has_had_its_share() {
     let [slow, other] = [1, 2].map(|owner| rotation.add_peer(lane, owner).unwrap());
     rotation.pause(lane, HoldLimits { records: 10, bytes: 1 << 20 });
     rotation.mark(lane);
-    rotation.begin(now(0));
-    assert!(rotation.next_lane().is_some() && rotation.next_held().is_none());
+    let round = rotation.begin(now(0));
+    let served = rotation.next_lane(&round).unwrap();
+    assert!(rotation.next_held(&served).is_none());
     for (peer, at) in [(slow, 1_000), (other, 1_001)] {
         assert!(rotation.may_read());
         assert_eq!(rotation.offer(peer, 13, true), Offer::Deliver);

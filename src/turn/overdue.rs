@@ -64,18 +64,21 @@ fn catch_up(core: &mut Core, since: fn(&Core) -> Option<ClockTime>, step: fn(&mu
 fn read_ahead(core: &mut Core) -> bool {
     // A lane that still has input after its time waits anew.
     core.rotation.begin_poll(core.watch.moment().now);
-    core.rotation.begin_ahead(RealTime::START, RealTime::START);
+    let pass = core.rotation.begin_ahead(RealTime::START, RealTime::START);
     let mut has_run = false;
-    while let Some((_, peers)) = core.rotation.next_unread().filter(|(since, _)| is_overdue(core, *since)) {
-        if !core.rotation.skip_ending() {
+    while let Some((_, peers)) =
+        core.rotation.next_unread(&pass).filter(|(since, _)| is_overdue(core, *since))
+    {
+        if !core.rotation.skip_ending(&pass) {
             let now = core.clock.now();
             core.rotation.extend_ahead(
+                &pass,
                 now,
                 now.plus(LANE_TIME_MAX.0 + LANE_TIME_MAX.1 * peers),
                 READS_PER_PEER * peers,
             );
-            intake::read_next_ahead(core);
-            core.rotation.pass_over_ahead();
+            intake::read_next_ahead(core, &pass);
+            core.rotation.pass_over_ahead(&pass);
             has_run = true;
         }
     }

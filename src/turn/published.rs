@@ -1,6 +1,7 @@
 //! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
 //! unread in that socket. Only the rest of a batch is held.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use super::LONG_GAP;
@@ -11,7 +12,7 @@ use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
 use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
-use crate::rotation::Offer;
+use crate::rotation::{Held, Offer, ServedLane};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
@@ -22,6 +23,7 @@ use crate::wire::pack;
 #[inline(never)]
 pub(super) fn serve<H: Host + ?Sized>(
     core: &mut Core,
+    service: &ServedLane,
     lane: LaneId,
     index: ConnectionIx,
     records: &mut Records,
@@ -32,15 +34,17 @@ pub(super) fn serve<H: Host + ?Sized>(
     if state.is_some_and(|state| state.keeps_latest) {
         return serve_latest(core, lane, index, records, host);
     }
-    while let Some(held) = core.rotation.next_held() {
-        let mut batch = held.record;
+    while let Some(Held { loan, record: mut batch, .. }) = core.rotation.next_held(service) {
         subscribing::note_held_records(core, index);
-        match deliver_batch(core, index, &batch, host, |core, bytes| core.rotation.may_go_on(bytes)) {
-            Some((bytes, rest)) => {
-                batch.keep(rest);
-                drop(core.rotation.give_back(batch, bytes, load_of(rest)));
-            }
-            None => core.io.give_back(records, batch),
+        let may_go_on = |core: &mut Core, bytes| {
+            if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
+        };
+        if let Some((bytes, rest)) = deliver_batch(core, index, &batch, host, may_go_on) {
+            batch.keep(rest);
+            drop(core.rotation.give_back(loan, batch, bytes, load_of(rest)));
+        } else {
+            core.io.give_back(records, batch);
+            core.rotation.finish(loan);
         }
         step_done(core);
     }
@@ -122,8 +126,8 @@ fn deliver_latest<H: Host + ?Sized>(
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let Some(record) = subscribing::take_latest(core, index, records) else { return };
     subscribing::note_held_records(core, index);
-    let _ = core.rotation.offer(account, record.walk().record().bytes as u64, true);
-    deliver_batch(core, index, &record, host, |_, _| false);
+    core.rotation.charge_read(account, record.walk().record().bytes as u64);
+    deliver_batch(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
 }
 
@@ -146,7 +150,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut 
         received = Received { head: received.head, ..Received::packed(only) };
     }
     let Some(Published::Batch { records: count @ 2.. }) = published else {
-        let _ = core.rotation.offer(account, received.bytes as u64, true);
+        core.rotation.charge_read(account, received.bytes as u64);
         // During the waiting events, the host may close this publisher or remove the filter.
         super::events::deliver(core, host);
         catch_up(core, index);
@@ -159,23 +163,27 @@ fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut 
         return;
     };
     records.inbound.open_batch(RECORDS_AT, count);
-    let _ = core.rotation.offer(account, records.inbound.walk().record().bytes as u64, true);
-    let may_go_on = |core: &mut Core, bytes| core.rotation.offer_more(account, bytes, true) == Offer::Deliver;
-    if let Some((_, rest)) = deliver_batch(core, index, &records.inbound, host, may_go_on) {
+    core.rotation.charge_read(account, records.inbound.walk().record().bytes as u64);
+    let may_go_on = |core: &mut Core, bytes| match core.rotation.offer_more(account, bytes, true) {
+        Offer::Deliver => Continue(()),
+        other => Break(other),
+    };
+    if let Some((Offer::Hold(offered), rest)) = deliver_batch(core, index, &records.inbound, host, may_go_on)
+    {
         records.inbound.keep(rest);
-        drop(core.rotation.hold_piece(records.take(core.io.pool()), load_of(rest)));
+        drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load_of(rest)));
     }
 }
 
-/// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns the size of the
-/// next record, and the rest.
-fn deliver_batch<H: Host + ?Sized>(
+/// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns what that
+/// has stopped with, and the rest.
+fn deliver_batch<H: Host + ?Sized, Stop>(
     core: &mut Core,
     index: ConnectionIx,
     batch: &Inbound,
     host: &mut H,
-    may_go_on: impl Fn(&mut Core, u64) -> bool,
-) -> Option<(u64, Rest)> {
+    may_go_on: impl Fn(&mut Core, u64) -> ControlFlow<Stop>,
+) -> Option<(Stop, Rest)> {
     let (topic, mut walk) = (batch.look().head, batch.walk());
     let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
     loop {
@@ -200,9 +208,8 @@ fn deliver_batch<H: Host + ?Sized>(
             return None;
         }
         pack_step_done(core);
-        let bytes = walk.record().bytes as u64;
-        if !may_go_on(core, bytes) {
-            return Some((bytes, walk.rest()));
+        if let Break(stop) = may_go_on(core, walk.record().bytes as u64) {
+            return Some((stop, walk.rest()));
         }
     }
 }

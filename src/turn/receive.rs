@@ -12,7 +12,7 @@ use crate::protocol::receiving::records::Step;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, ServedLane};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, Round, ServedLane};
 use crate::state::Core;
 use crate::state::connection::is_same_head;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -48,25 +48,25 @@ pub(super) fn run<H: Host + ?Sized>(
 ) -> RotationEnd {
     // The caps use the real clock, even if the host sets the time of the turn. They limit how long the
     // handling really takes.
-    core.rotation.begin_until(now, end);
+    let round = core.rotation.begin_until(now, end);
     let mut has_own_left = false;
     if core.loopback.yields || core.loopback.has_work() {
         has_own_left = serve_loopback(core, end, host);
     }
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
-        read_first(core);
+        read_first(core, &round);
     }
-    while let Some(service) = core.rotation.next_lane() {
+    while let Some(service) = core.rotation.next_lane(&round) {
         intake::delay_flush(core);
         match service.owner.checked_sub(FIRST_OWNER) {
             Some(session) => super::sessions::serve(core, session, host),
-            None => serve(core, LaneIx::of_number(service.owner), host),
+            None => serve(core, &service, host),
         }
         if core.rotation.work_left() {
-            note_answered(core, service);
+            note_answered(core, &service);
         }
         let clock = &core.clock;
-        core.rotation.leave(|| clock.now());
+        core.rotation.leave(service, || clock.now());
         intake::flush(core);
     }
     match core.rotation.end() {
@@ -77,7 +77,7 @@ pub(super) fn run<H: Host + ?Sized>(
 
 /// Takes a lane without pending requests out of the ring of answers. A lane that is alone may stay.
 #[inline(never)]
-fn note_answered(core: &mut Core, ServedLane { lane, owner }: ServedLane) {
+fn note_answered(core: &mut Core, &ServedLane { lane, owner }: &ServedLane) {
     let is_awaited = match owner.checked_sub(FIRST_OWNER) {
         Some(session) => core.sessions.requests.has_any(session),
         None => match core.table.lane(LaneIx::of_number(owner)) {
@@ -93,11 +93,12 @@ fn note_answered(core: &mut Core, ServedLane { lane, owner }: ServedLane) {
     }
 }
 
+/// Reads ahead before any handler runs, after a [`LONG_GAP`].
 #[cold]
-fn read_first(core: &mut Core) {
-    let (half, end) = core.rotation.halve_time();
-    intake::read_ahead(core, core.rotation.now(), half);
-    core.rotation.restore_time(end);
+fn read_first(core: &mut Core, round: &Round) {
+    let (pass, rest) = core.rotation.begin_ahead_of(round);
+    while intake::read_next_ahead(core, &pass) {}
+    core.rotation.resume_round(rest);
 }
 
 /// Handles records that mesh nodes of this engine sent to themselves, within the caps of one connection.
@@ -138,7 +139,8 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H
 
 /// Serves one lane: first the held records of its peers, then its socket.
 #[inline]
-fn serve<H: Host + ?Sized>(core: &mut Core, index: LaneIx, host: &mut H) {
+fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedLane, host: &mut H) {
+    let index = LaneIx::of_number(service.owner);
     let mut records = core.receiving.records.take().unwrap_or_default();
     if let Some(&LaneEntry {
         id,
@@ -148,9 +150,9 @@ fn serve<H: Host + ?Sized>(core: &mut Core, index: LaneIx, host: &mut H) {
     }) = core.table.lane(index)
     {
         core.schedule.note_change();
-        super::published::serve(core, id, connection, &mut records, host);
+        super::published::serve(core, service, id, connection, &mut records, host);
     } else {
-        while let Some(held) = next_held(core) {
+        while let Some(held) = next_held(core, service) {
             serve_held(core, held, &mut records, host);
             step_done(core);
         }
@@ -161,8 +163,8 @@ fn serve<H: Host + ?Sized>(core: &mut Core, index: LaneIx, host: &mut H) {
 
 /// Returns the next held piece, but none that begins with a request whose reply would find no place.
 #[inline]
-fn next_held(core: &mut Core) -> Option<Held<Inbound>> {
-    core.rotation.next_held_unless(|owner, piece| {
+fn next_held(core: &mut Core, service: &ServedLane) -> Option<Held<Inbound>> {
+    core.rotation.next_held_unless(service, |owner, piece| {
         let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
         connection.is_some_and(|it| it.holds_back(piece.walk().record()))
     })
@@ -172,25 +174,27 @@ fn next_held(core: &mut Core) -> Option<Held<Inbound>> {
 /// remaining records stay held.
 #[inline(never)]
 fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &mut Records, host: &mut H) {
-    let (index, mut piece) = (ConnectionIx::of_number(held.owner), held.record);
+    let (index, loan, mut piece) = (ConnectionIx::of_number(held.owner), held.loan, held.record);
     let mut walk = piece.walk();
     loop {
         handle(core, index, walk.record(), host);
         if !walk.go_on() {
-            return core.io.give_back(records, piece);
+            break;
         }
         pack_step_done(core);
         if !serve_like_messages(core, index, &mut walk, host) {
-            return core.io.give_back(records, piece);
-        }
-        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record()));
-        if must_wait || !core.rotation.may_go_on(walk.record().bytes as u64) {
             break;
         }
+        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record()));
+        let bytes = walk.record().bytes as u64;
+        if must_wait || !core.rotation.may_go_on(&loan, bytes) {
+            let rest = walk.rest();
+            piece.keep(rest);
+            return drop(core.rotation.give_back(loan, piece, bytes, load_of(rest)));
+        }
     }
-    let (bytes, rest) = (walk.record().bytes as u64, walk.rest());
-    piece.keep(rest);
-    drop(core.rotation.give_back(piece, bytes, load_of(rest)));
+    core.io.give_back(records, piece);
+    core.rotation.finish(loan);
 }
 
 /// Delivers the next records of a pack while they are messages of one part, like the last one. They are charged in runs,

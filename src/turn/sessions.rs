@@ -158,7 +158,7 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
             link.scanned += frame.bytes;
             continue;
         }
-        let _ = core.rotation.offer(link.account, frame.bytes as u64, true);
+        core.rotation.charge_read(link.account, frame.bytes as u64);
         frames::take(core, key, &frame);
         rest.cut_out(at..at + frame.bytes);
         step_done(core);
@@ -256,7 +256,7 @@ fn handle_frames<H: Host + ?Sized>(
         match session::parse(&input[used..], payload_bytes_max) {
             Ok(None) => break,
             Ok(Some(frame)) => {
-                let _ = core.rotation.offer(account, frame.bytes as u64, true);
+                core.rotation.charge_read(account, frame.bytes as u64);
                 used += frame.bytes;
                 handle(core, session, frame, host);
                 if !is_last || used < input.len() {
@@ -278,7 +278,7 @@ fn handle_frames<H: Host + ?Sized>(
 /// Charges bytes that are no longer read as frames.
 #[cold]
 fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
-    let _ = core.rotation.offer(account, bytes as u64, true);
+    core.rotation.charge_read(account, bytes as u64);
     step_done(core);
 }
 

@@ -33,6 +33,7 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     if !has_peer || !(connection.is_live() || is_retired && connection.may_deliver()) {
         return finish(core, index, reason);
     }
+    // A stop can overtake a retirement. It changes the reason, but never gives more time.
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
     set(core, index, Some(ConfirmedClose { reason, until, says_stopped, is_announced: false }));
@@ -56,7 +57,8 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
     may
 }
 
-/// Tells a peer with credit that the connection closes, as soon as no request of this host is pending.
+/// Tells a peer with credit that the connection closes, as soon as no request of this host is pending. Until then the close
+/// can be taken back, and the peer never learns of it.
 fn announce(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|each| each.has_credit()) else { return };
     let Some(&close) =
@@ -142,6 +144,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
         || last_call::is_caller(&core.topologies, connection)
             && connection.confirmed_close().is_some_and(|it| !it.is_announced);
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
+    // Only messages are confirmed one by one. That a reply was read shows in the credit that has come back for it.
     let is_taken = |lane: &Connection| {
         let carries_replies =
             if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.is_accepted() };

@@ -1,5 +1,9 @@
 //! Half-closed connections: their transport has ended, or their peer has reported that it stops. The engine
 //! still delivers their readable records, and then ends them.
+//!
+//! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
+//! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
+//! must wait until a complete look at the lane has found nothing.
 
 use std::time::Duration;
 

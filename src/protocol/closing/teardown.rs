@@ -60,6 +60,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     }
     core.table.unbind_rid(index);
     mesh::departed(core, index);
+    // The requests end before `Lost`, so a host that forgets a peer at that event hears nothing more of it.
     confirmed_close::end_requests(core, index, usize::MAX);
     if let (End::Lost(reason), Some(peer)) = (how, peer) {
         core.count_lost(index, reason);
@@ -134,6 +135,7 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let (lane, account, is_confirmed) = (connection.lane, connection.account, connection.is_confirmed());
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
+    // Even after a verdict the socket gets some time: its last record is the reject that tells the peer why.
     let linger = match core.linger_of(connection) {
         _ if !has_stopped && connection.ready_at.is_none() => Linger::Refusal,
         Linger::None => Linger::Orderly,

@@ -8,7 +8,7 @@ use crate::protocol::transfer::egress;
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
-use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
+use crate::state::ids::{LaneIx, TopologyIx};
 use crate::state::table::{Attached, LaneEntry, Table, Traffic};
 use crate::wire::{PairLane, Record, RejectReason, pack};
 
@@ -27,27 +27,28 @@ pub(super) fn place_at(core: &Core, listener: LaneIx) -> Option<(TopologyIx, Pai
 #[inline]
 pub(crate) fn take_arrivals(core: &mut Core) {
     while let Some(arrival) = core.io.next_arrival() {
-        if adopt(core, arrival).is_none() {
-            turn_away(core, arrival);
+        match place_at(core, LaneIx::of_number(arrival.listener)) {
+            Some((topology, pair_lane)) => adopt(core, arrival, topology, pair_lane),
+            None => turn_away(core, arrival),
         }
     }
 }
 
-/// Adds a connection and its lane. Returns `None` if the table is full.
-fn adopt(core: &mut Core, arrival: Arrival) -> Option<ConnectionIx> {
-    let listener = LaneIx::of_number(arrival.listener);
-    let ((topology, pair_lane), traffic) = (place_at(core, listener)?, core.table.lane(listener)?.traffic);
+/// Adds a connection and its lane.
+fn adopt(core: &mut Core, arrival: Arrival, topology: TopologyIx, pair_lane: PairLane) {
+    let (listener, remote) = (LaneIx::of_number(arrival.listener), arrival.remote);
+    let traffic = if pair_lane == PairLane::Completion { Traffic::Completion } else { Traffic::Application };
     let (lane, id) = (core.table.next_lane(), core.table.next_id());
     let (key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
     core.rotation.expect_greeting(key);
     let attached = Attached::Accepted { connection: id.index(), listener };
     core.add_lane(LaneEntry { id: arrival.lane, key, attached, traffic }, Some(topology));
-    core.io.adopt(arrival.lane, lane.number());
+    core.io.adopt(arrival, lane.number());
     let side = Side::Accepted { route: None };
     let mut connection = Connection::new(id, topology, lane, side, Phase::AwaitingHello, account);
-    (connection.pair_lane, connection.remote) = (pair_lane, arrival.remote);
-    connection.is_ipc = arrival.remote.is_none();
-    Some(core.add_connection(connection))
+    (connection.pair_lane, connection.remote) = (pair_lane, remote);
+    connection.is_ipc = remote.is_none();
+    core.add_connection(connection);
 }
 
 /// Closes a connection that finds no place, after a reject to its hello.

@@ -1,5 +1,10 @@
 //! What happens to a frame that was just read from a lane with service records: it is charged to its sender's
 //! credit, and then handled or held.
+//!
+//! Reading and handling are separate because probes and ACKs travel in the same stream as the records for the host. If the engine
+//! read only as fast as its host handles, a slow handler would make a healthy peer look silent. So a peer with credit is always
+//! read: its window bounds what must be held, and its control records act at once. Nothing bounds a peer without credit, so
+//! its records keep their order, and a full hold stops the reading.
 
 use std::time::Duration;
 
@@ -12,7 +17,7 @@ use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress, writable};
-use crate::rotation::{Load, Offer};
+use crate::rotation::{Load, Offer, Offered, Pass};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, LaneIx};
@@ -67,6 +72,7 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
 /// Takes what the last poll has found, and notes whether the poll is complete.
 #[inline(always)]
 pub(crate) fn take_poll(core: &mut Core) {
+    // A poll can take several turns. Its last lanes have then waited since its beginning, which decides when they are overdue.
     let since = core.schedule.polls_since.unwrap_or(core.watch.moment().now);
     core.rotation.begin_poll(since);
     let is_complete = take_input(core) && !core.io.has_unpolled();
@@ -124,6 +130,7 @@ pub(crate) fn delay_flush(core: &mut Core) {
 
 #[inline(always)]
 fn flush_in_time(core: &mut Core) {
+    // Replies share a write as long as they can, but none may wait for all the handlers of a long turn.
     if flushing::is_flush_due(core, core.rotation.now()) {
         flush(core);
         delay_flush(core);
@@ -140,6 +147,7 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
         _ => (entry.id, None),
     };
     if only.is_none() && core.rotation.may_read() {
+        // Otherwise libzmq would go on serving the peers that it knows to have input, and a quiet one would wait.
         core.io.refresh_once(lane);
     }
     let mut is_first = true;
@@ -155,6 +163,7 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
                     flush_first(core, is_last);
                 }
                 if is_last {
+                    // The short read has shown that the socket is empty, which saves the system call that would say so.
                     records.inbound.release(core.io.pool());
                     core.rotation.emptied();
                 }
@@ -169,15 +178,15 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
 
 /// Reads the lanes of peers with credit into the holds, from `now` until `end`.
 pub(crate) fn read_ahead(core: &mut Core, now: RealTime, end: RealTime) {
-    core.rotation.begin_ahead(now, end);
-    while read_next_ahead(core) {}
+    let pass = core.rotation.begin_ahead(now, end);
+    while read_next_ahead(core, &pass) {}
 }
 
 /// Reads the next lane of that pass. Returns false if the pass is over.
-pub(crate) fn read_next_ahead(core: &mut Core) -> bool {
-    let Some(service) = core.rotation.next_ahead() else { return false };
+pub(crate) fn read_next_ahead(core: &mut Core, pass: &Pass) -> bool {
+    let Some(owner) = core.rotation.next_ahead(pass) else { return false };
     let mut records = core.receiving.records.take().unwrap_or_default();
-    read(core, LaneIx::of_number(service.owner), &mut records, &mut ControlOnly);
+    read(core, LaneIx::of_number(owner), &mut records, &mut ControlOnly);
     core.receiving.records = Some(records);
     flush(core);
     true
@@ -196,8 +205,10 @@ pub(crate) fn catch_up(core: &mut Core) {
     core.sending.looked_at = now;
     flushing::flush_stuck(core);
     mark_readable(core);
+    // Shares count by rotation. Without a new one, a peer whose share the last turn has used up could not be read.
     core.rotation.begin(now);
     read_ahead(core, now, now.plus(core.config.share_time_max));
+    // The next turn must not report these records as its own.
     core.rotation.take_report();
     writable::emit_channels(core);
     // The poll has consumed any earlier wake-up.
@@ -255,6 +266,7 @@ fn offer<H: Handler>(
         core.rotation.offer_control(account, walk.record().bytes as u64);
         return handler.handle(core, index, walk.record());
     }
+    // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its part.
     if has_credit {
         if connection.window.is_closing {
             // Its allowance can make the budget short.
@@ -266,11 +278,11 @@ fn offer<H: Handler>(
             return refuse(core, index, left, overrun);
         }
     }
-    if !handle_share(core, index, &mut walk, handler) {
+    if let Some(offered) = handle_share(core, index, &mut walk, handler) {
         if let Some(rest) = walk.is_pack().then(|| walk.rest()) {
             records.inbound.keep(rest);
         }
-        hold(core, index, records);
+        hold(core, index, offered, records);
     }
 }
 
@@ -294,12 +306,12 @@ fn offer_plain<H: Handler>(
     let can_take = !((is_paused || !H::HAS_HOST) && may_bring_work && is_for_the_host(&received));
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
-        Offer::Hold if may_bring_work || !(is_paused || has_ended) => {
-            drop(core.rotation.hold(records.take(core.io.pool())));
+        Offer::Hold(offered) if may_bring_work || !(is_paused || has_ended) => {
+            drop(core.rotation.hold(offered, records.take(core.io.pool())));
         }
-        Offer::Hold => {
+        Offer::Hold(offered) => {
             records::count_unadmitted(core, received.head);
-            core.rotation.drop_offered();
+            core.rotation.drop_offered(offered);
         }
         Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.route(), &received),
     }
@@ -329,17 +341,18 @@ fn refuse(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
     }
 }
 
-/// Handles the records of a frame as far as its peer's share allows. Returns false if the rest must be held.
+/// Handles the records of a frame as far as its peer's share allows. Returns the first one that must be held.
 #[inline(always)]
 fn handle_share<H: Handler>(
     core: &mut Core,
     index: ConnectionIx,
     walk: &mut Walk<'_>,
     handler: &mut H,
-) -> bool {
+) -> Option<Offered> {
     let mut is_first = true;
     loop {
-        let Some(connection) = core.table.get(index) else { return true };
+        // The last handler may have paused the host, filled the queue of replies or closed this connection.
+        let connection = core.table.get(index)?;
         let (account, record) = (connection.account, walk.record());
         let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(record);
         let offered = if std::mem::take(&mut is_first) {
@@ -349,34 +362,37 @@ fn handle_share<H: Handler>(
         };
         match offered {
             Offer::Deliver => handler.handle(core, index, record),
-            Offer::Hold => return false,
-            Offer::Gone => return true,
+            Offer::Hold(offered) => return Some(offered),
+            Offer::Gone => return None,
         }
         if !walk.go_on() {
-            return true;
+            return None;
         }
         pack_step_done(core);
         if !handler.handle_alike(core, index, walk) {
-            return true;
+            return None;
         }
     }
 }
 
 /// Holds what is left of the frame that was just offered, as one piece.
 #[inline(never)]
-fn hold(core: &mut Core, index: ConnectionIx, records: &mut Records) {
+fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let (account, has_credit) = (connection.account, connection.has_credit());
     if has_credit {
+        // A request's time runs from its arrival, and not from the moment at which its handler gets it.
         let (now, Connection { calls, window, .. }) =
             (core.rotation.now().as_clock().max(core.watch.moment().now), connection);
         calls.deadlines.note_held(window.place() + window.held(), window.place(), now);
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
-        drop(core.rotation.hold_piece(records.take(core.io.pool()), load));
-    } else if !core.rotation.extend_hold(account, load, |last| last.append(&records.inbound)) {
-        drop(core.rotation.hold_piece(records.copy(core.io.pool()), load));
+        drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
+    } else if let Err(offered) =
+        core.rotation.extend_hold(offered, load, |last| last.append(&records.inbound))
+    {
+        drop(core.rotation.hold_piece(offered, records.copy(core.io.pool()), load));
     }
 }
 

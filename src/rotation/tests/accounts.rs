@@ -19,25 +19,33 @@ fn reading() -> (Rotation<u32>, LaneKey, [AccountKey; 2]) {
     let lane = rotation.add_shared(0);
     let peers = [1, 2].map(|owner| rotation.add_peer(lane, owner).unwrap());
     rotation.mark(lane);
-    rotation.begin(now(0));
-    assert!(rotation.next_lane().is_some() && rotation.next_held().is_none() && rotation.may_read());
+    let round = rotation.begin(now(0));
+    let served = rotation.next_lane(&round).unwrap();
+    assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     (rotation, lane, peers)
+}
+
+/// Offers a record of 7 bytes that the host cannot take.
+fn must_wait(rotation: &mut Rotation<u32>, peer: AccountKey) -> Offered {
+    let Offer::Hold(offered) = rotation.offer(peer, 7, false) else { panic!("the record must be held") };
+    offered
 }
 
 /// Holds a pack of ten records, and handles the first in the next rotation. That rotation begins at 0 µs, and
 /// each record takes 40 µs.
-fn lent_pack() -> (Rotation<u32>, LaneKey) {
+fn lent_pack() -> (Rotation<u32>, LaneKey, Loan) {
     let (mut rotation, lane, [peer, _]) = reading();
     rotation.pause(lane, PAUSE);
-    assert_eq!(rotation.offer(peer, 7, false), Offer::Hold);
-    rotation.hold_piece(0, Load { records: 10, bytes: 70 }).unwrap();
+    let offered = must_wait(&mut rotation, peer);
+    rotation.hold_piece(offered, 0, Load { records: 10, bytes: 70 }).unwrap();
     rotation.done(|| now(0));
     rotation.resume(lane);
-    rotation.begin(now(0));
-    rotation.next_lane().unwrap();
-    assert_eq!(rotation.next_held().unwrap().bytes, 7);
+    let round = rotation.begin(now(0));
+    let served = rotation.next_lane(&round).unwrap();
+    let held = rotation.next_held(&served).unwrap();
+    assert_eq!(held.bytes, 7);
     rotation.step(|| now(40));
-    (rotation, lane)
+    (rotation, lane, held.loan)
 }
 
 /// The host pauses after the first lane of a rotation. So the second lane is served during the pause only.
@@ -47,24 +55,24 @@ fn after_a_pause_the_lane_that_was_served_only_during_the_pause_comes_first() {
     let [first, second] = [1, 2].map(|owner| rotation.add_shared(owner));
     rotation.mark(first);
     rotation.mark(second);
-    rotation.begin(now(0));
-    assert_eq!(rotation.next_lane().unwrap().lane, first);
+    let round = rotation.begin(now(0));
+    assert_eq!(rotation.next_lane(&round).unwrap().lane, first);
     rotation.pause(first, PAUSE);
     rotation.pause(second, PAUSE);
-    assert_eq!(rotation.next_lane().unwrap().lane, second);
+    assert_eq!(rotation.next_lane(&round).unwrap().lane, second);
     rotation.resume(first);
     rotation.resume(second);
     rotation.begin_with_longest_wait();
-    rotation.begin(now(0));
-    assert_eq!(rotation.next_lane().unwrap().lane, second);
+    let round = rotation.begin(now(0));
+    assert_eq!(rotation.next_lane(&round).unwrap().lane, second);
 }
 
 #[test]
 fn a_peer_has_held_records_until_they_are_handled_or_dropped() {
     let (mut rotation, _, [peer, other]) = reading();
     assert!(!rotation.has_held(peer));
-    assert_eq!(rotation.offer(peer, 7, false), Offer::Hold);
-    rotation.hold(0).unwrap();
+    let offered = must_wait(&mut rotation, peer);
+    rotation.hold(offered, 0).unwrap();
     assert_eq!([peer, other].map(|peer| rotation.has_held(peer)), [true, false]);
     assert_eq!(rotation.drop_held(peer), Some(1));
     assert!(!rotation.has_held(peer));
@@ -132,8 +140,8 @@ fn a_pause_holds_back_the_peers_with_held_records_and_then_all_peers_of_a_full_l
     rotation.pause(lane, PAUSE);
     assert_eq!(held_back(&rotation), [false, false]);
     for number in 1..=PAUSE.records {
-        assert_eq!(rotation.offer(holding, 7, false), Offer::Hold);
-        rotation.hold(number).unwrap();
+        let offered = must_wait(&mut rotation, holding);
+        rotation.hold(offered, number).unwrap();
         rotation.done(|| now(1));
         assert_eq!(held_back(&rotation), [true, number == PAUSE.records]);
     }
@@ -154,16 +162,18 @@ fn a_lane_without_input_needs_no_look() {
 fn a_look_is_complete_if_the_last_held_record_of_an_empty_lane_used_up_the_turn() {
     let (mut rotation, lane, [peer, _]) = reading();
     rotation.pause(lane, PAUSE);
-    assert_eq!(rotation.offer(peer, 7, false), Offer::Hold);
-    rotation.hold(1).unwrap();
+    let offered = must_wait(&mut rotation, peer);
+    rotation.hold(offered, 1).unwrap();
     rotation.done(|| now(0));
     rotation.emptied();
     rotation.done(|| now(0));
     rotation.resume(lane);
-    rotation.begin(now(0));
-    assert!(rotation.next_lane().is_some() && rotation.next_held().is_some());
+    let round = rotation.begin(now(0));
+    let served = rotation.next_lane(&round).unwrap();
+    let held = rotation.next_held(&served).unwrap();
+    rotation.finish(held.loan);
     rotation.done(|| now(200));
-    assert!(rotation.next_held().is_none() && !rotation.may_read());
+    assert!(rotation.next_held(&served).is_none() && !rotation.may_read());
     assert_eq!(rotation.stopped(lane), Some(Stop::TurnTime));
     assert_eq!(rotation.look(peer, None), Some(Looked::Empty));
 }
@@ -229,18 +239,18 @@ fn the_fast_peers_of_one_lane_share_clock_readings() {
 
 #[test]
 fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() {
-    let (mut rotation, _) = lent_pack();
+    let (mut rotation, _, loan) = lent_pack();
     for micros in [80, 120] {
-        assert!(rotation.may_go_on(7));
+        assert!(rotation.may_go_on(&loan, 7));
         rotation.step(|| now(micros));
     }
-    assert!(!rotation.may_go_on(7), "the holds of a shared lane get half of the turn's 200 µs");
+    assert!(!rotation.may_go_on(&loan, 7), "the holds of a shared lane get half of the turn's 200 µs");
 
-    let (mut rotation, lane) = lent_pack();
-    assert!(rotation.may_go_on(7));
+    let (mut rotation, lane, loan) = lent_pack();
+    assert!(rotation.may_go_on(&loan, 7));
     rotation.step(|| now(80));
     rotation.pause(lane, PAUSE);
-    assert!(!rotation.may_go_on(7), "the host is paused");
+    assert!(!rotation.may_go_on(&loan, 7), "the host is paused");
 }
 
 #[test]
@@ -250,23 +260,22 @@ fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_lanes_service_has_ended
     rotation.step(|| now(1));
     assert_eq!(rotation.offer_more(peer, 7, true), Offer::Deliver);
     rotation.step(|| now(2));
-    assert_eq!(rotation.offer_more(peer, 7, false), Offer::Hold);
+    assert!(matches!(rotation.offer_more(peer, 7, false), Offer::Hold(_)));
 
     let (mut rotation, _, [peer, _]) = reading();
     assert_eq!(rotation.offer(peer, 7, true), Offer::Deliver);
     rotation.step(|| now(200));
     assert!(!rotation.may_read(), "the turn's time for receiving is used up");
-    assert_eq!(rotation.offer_more(peer, 7, true), Offer::Hold);
+    assert!(matches!(rotation.offer_more(peer, 7, true), Offer::Hold(_)));
 }
 
 #[test]
 fn a_record_that_is_dropped_or_has_too_many_frames_ends_the_lanes_service() {
     let (mut rotation, lane, [peer, _]) = reading();
     rotation.pause(lane, PAUSE);
-    assert_eq!(rotation.offer(peer, 7, false), Offer::Hold);
-    rotation.drop_offered();
+    let offered = must_wait(&mut rotation, peer);
+    rotation.drop_offered(offered);
     assert_eq!((rotation.may_read(), rotation.stopped(lane)), (false, Some(Stop::HoldFull)));
-    assert_eq!(rotation.hold(1), Err(1), "the dropped record cannot be held afterwards");
 
     let (mut rotation, lane, _) = reading();
     rotation.passed_over();
@@ -328,8 +337,8 @@ fn a_peer_whose_held_records_were_dropped_leaves_room_for_others() {
     let (mut rotation, lane, [gone, other]) = reading();
     rotation.pause(lane, PAUSE);
     for number in 0..PAUSE.records {
-        assert_eq!(rotation.offer(gone, 7, false), Offer::Hold);
-        rotation.hold(number).unwrap();
+        let offered = must_wait(&mut rotation, gone);
+        rotation.hold(offered, number).unwrap();
         rotation.done(|| now(1));
     }
     assert!(rotation.is_held_back(other));
@@ -408,9 +417,10 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     let peer = world.dedicated();
     world.send(peer, 2, 10, 100);
     let rotation = &mut world.rotation;
-    rotation.begin(now(0));
+    let round = rotation.begin(now(0));
     rotation.charge_nobody(Load::default(), now(5_000));
-    assert!(rotation.next_lane().is_some() && rotation.next_held().is_none() && rotation.may_read());
+    let served = rotation.next_lane(&round).unwrap();
+    assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     assert_eq!(rotation.offer(world.peers[peer].key, 10, true), Offer::Deliver);
     rotation.done(|| now(5_001));
     assert!(!rotation.may_read());

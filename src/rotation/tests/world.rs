@@ -373,14 +373,14 @@ impl World {
     pub(super) fn turn_with(&mut self, deeds: &mut VecDeque<(u32, Deed)>) -> Vec<Served> {
         let mut turn = Vec::new();
         self.rotation.take_report();
-        self.rotation.begin(Self::now(self.clock));
-        while let Some(service) = self.rotation.next_lane() {
+        let round = self.rotation.begin(Self::now(self.clock));
+        while let Some(service) = self.rotation.next_lane(&round) {
             let lane = service.owner as usize;
             assert_eq!(service.lane, self.lanes[lane].key);
             let mut served = Served { lane, handled: Vec::new(), began: self.clock, ended: 0 };
-            while let Some(held) = self.rotation.next_held() {
+            while let Some(held) = self.rotation.next_held(&service) {
                 assert_eq!(held.owner as usize, held.record.peer);
-                self.serve_held(held.record, &mut served, deeds);
+                self.serve_held(held.loan, held.record, &mut served, deeds);
                 self.done();
                 self.rotation.check();
             }
@@ -395,7 +395,7 @@ impl World {
                 self.rotation.check();
             }
             let Self { rotation, clock, readings, .. } = self;
-            rotation.leave(|| {
+            rotation.leave(service, || {
                 *readings += 1;
                 Self::now(*clock)
             });
@@ -405,15 +405,24 @@ impl World {
         turn
     }
 
-    fn serve_held(&mut self, mut record: Record, served: &mut Served, deeds: &mut VecDeque<(u32, Deed)>) {
+    fn serve_held(
+        &mut self,
+        loan: Loan,
+        mut record: Record,
+        served: &mut Served,
+        deeds: &mut VecDeque<(u32, Deed)>,
+    ) {
         loop {
             served.handled.push(Handled { record, from_hold: true });
             self.handle(record, deeds);
-            let Some(rest) = record.rest() else { return };
+            let Some(rest) = record.rest() else { return self.rotation.finish(loan) };
             self.step();
-            if !self.rotation.may_go_on(rest.bytes) {
+            if !self.rotation.may_go_on(&loan, rest.bytes) {
                 let is_gone = self.peers[rest.peer].gone;
-                return assert_eq!(self.rotation.give_back(rest, rest.bytes, rest.load()).is_err(), is_gone);
+                return assert_eq!(
+                    self.rotation.give_back(loan, rest, rest.bytes, rest.load()).is_err(),
+                    is_gone
+                );
             }
             record = rest;
         }
@@ -429,8 +438,8 @@ impl World {
                     served.handled.push(Handled { record, from_hold: false });
                     self.handle(record, deeds);
                 }
-                Offer::Hold => {
-                    return assert_eq!(self.rotation.hold_piece(record, record.load()), Ok(()));
+                Offer::Hold(offered) => {
+                    return assert_eq!(self.rotation.hold_piece(offered, record, record.load()), Ok(()));
                 }
                 Offer::Gone => return assert!(self.peers[record.peer].gone),
             }
