@@ -611,7 +611,7 @@ impl Drop for Engine {
         let core = &mut self.core;
         let mut now = core.clock.now();
         let mut left = DROP_TIME_MAX - now.since(begun).min(time);
-        while core.io.lanes() > 0 {
+        while core.io.sockets() > 0 {
             let step = left.min(DROP_STEP);
             if left.is_zero() || core.io.wind_down(step).is_err() {
                 core.io.leave();

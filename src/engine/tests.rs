@@ -1,5 +1,5 @@
 //! Shows what the caps of the rotation are for, by removing them. The floods run twice.
-//! The first engine has its caps. The second engine reads each lane until it is empty, and only then looks at
+//! The first engine has its caps. The second engine reads each socket until it is empty, and only then looks at
 //! the next.
 //!
 //! The last tests are about a stop, and about the cost of a new list of peers.

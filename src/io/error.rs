@@ -1,10 +1,10 @@
-//! Errors of the transport, in terms that a host can act on. This module must not know a lane or an endpoint.
+//! Errors of the transport, in terms that a host can act on. This module must not know a socket or an endpoint.
 
 use std::io;
 
 use thiserror::Error;
 
-/// An error of the operating system or ZeroMQ while a lane was opened or the sockets were polled. Nothing was
+/// An error of the operating system or ZeroMQ while a socket was opened or the sockets were polled. Nothing was
 /// left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -81,9 +81,9 @@ pub(crate) enum SendRefused {
     /// No connection has that routing id any more.
     #[error("no connection has this routing id")]
     NoRoute,
-    /// The lane is closed.
-    #[error("the lane is closed")]
-    NoLane,
+    /// The socket is closed.
+    #[error("the socket is closed")]
+    NoSocket,
 }
 
 impl From<zmq::Error> for SendRefused {

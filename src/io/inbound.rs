@@ -310,7 +310,7 @@ impl Inbound {
         }
     }
 
-    /// Returns whether the receive that brought this record has also found its lane empty.
+    /// Returns whether the receive that brought this record has also found its socket empty.
     #[inline]
     pub(crate) fn is_last(&self) -> bool {
         self.framed.as_ref().is_some_and(|framed| framed.is_last)
@@ -365,8 +365,8 @@ impl Inbound {
         text.split('%').next()?.parse().ok().map(|address: IpAddr| address.to_canonical())
     }
 
-    /// Returns the public key that the sender was admitted with. Call this only for a lane that listens under
-    /// keys: on any other lane a peer can claim any key. Allocates, so call it only for a hello.
+    /// Returns the public key that the sender was admitted with. Call this only for a socket that listens under
+    /// keys: on any other socket a peer can claim any key. Allocates, so call it only for a hello.
     pub(crate) fn key(&mut self) -> Option<PublicKey> {
         self.messages[..self.len].get_mut(usize::from(self.routed))?.gets("User-Id")?.parse().ok()
     }

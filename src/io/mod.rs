@@ -1,16 +1,16 @@
-//! The only module that touches a socket or the poller. It owns the lanes, on libzmq or on the direct transport, and
+//! The only module that touches a socket or the poller. It owns the sockets, on libzmq or on the direct transport, and
 //! the one file descriptor that a host can wait on. It must not know connections, the engine's handshake, liveness
 //! or the rotation. The caller knows what a routing id or a file descriptor stands for.
 //!
 //! The caller never asks which transport runs. Where the two differ, one has nothing to report or to do. The main
-//! difference: behind a listener of libzmq all connections share its lane, and none can be closed. A listener of the
-//! direct transport hands out a lane for each, as an [`Arrival`].
+//! difference: behind a listener of libzmq all connections share its socket, and none can be closed. A listener of the
+//! direct transport hands out a socket for each, as an [`Arrival`].
 //!
 //! **Input.** Sockets are edge-triggered: they report a change only once. So:
-//! * A lane belongs to the caller when [`Io::take_readable`] has passed it on, or when its last [`Io::receive`]
+//! * A socket belongs to the caller when [`Io::take_readable`] has passed it on, or when its last [`Io::receive`]
 //!   returned a record. The module reports no more input on it until `receive` finds it empty. Until then the
 //!   caller must not wait on the file descriptor.
-//! * [`Io::has_work`] checks the other lanes. It runs at the end of a turn and after calls between turns. If
+//! * [`Io::has_work`] checks the other sockets. It runs at the end of a turn and after calls between turns. If
 //!   input or other work is left, the caller uses [`Io::wake`] to make the file descriptor readable.
 //!   [`Io::poll`] checks before it sleeps.
 
@@ -22,12 +22,12 @@ mod error;
 mod framed;
 mod inbound;
 mod ipc;
-mod lane;
 mod libzmq;
 mod parts;
 mod poller;
 mod records;
 mod shared;
+mod socket;
 mod steps;
 mod stream;
 pub(crate) mod tcp;
@@ -37,13 +37,13 @@ pub(crate) use self::acceptor::{Owner, REST, TlsStep};
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
-pub(crate) use self::lane::{
-    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_PATIENCE, LAST_RECORDS, LaneEvent, LaneId,
-    Limits, Linger, Listen, Mechanism, ORDERLY, SubscriberCounts,
-};
 pub(crate) use self::libzmq::{generate_keys, has_curve};
 pub use self::parts::{Parts, PartsIter, Slices};
 pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{LOOK_BYTES, Quota, STEP_BYTES, Shared};
+pub(crate) use self::socket::{
+    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_PATIENCE, LAST_RECORDS, Limits, Linger,
+    Listen, Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,
+};
 pub(crate) use self::transport::{Io, Woken};

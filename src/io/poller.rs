@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::error::IoError;
 use crate::logs::{self, About, Level, anonymous};
 
-/// File descriptors that must stay free for the host when a lane is opened.
+/// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
 /// The most wake-ups that one call of the system returns, and the same under a strict budget.
 const EVENTS_PER_POLL: [usize; 2] = [256, 64];

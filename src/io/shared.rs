@@ -1,4 +1,4 @@
-//! What lies beneath the lanes of both transports and beneath sessions: the poller, the listening sockets, the spare
+//! What lies beneath the sockets of both transports and beneath sessions: the poller, the listening sockets, the spare
 //! buffers, and the size of a step.
 
 use mio::Registry;

@@ -1,16 +1,16 @@
 //! The work that the direct transport leaves to turns, in steps. libzmq's threads do the same by themselves.
 
 use super::direct::Direct;
-use super::lane::LaneId;
 use super::shared::Quota;
-use super::transport::{Io, Lanes};
+use super::socket::SocketId;
+use super::transport::{Io, Sockets};
 use crate::clock::{ClockTime, Moment, RealTime};
 use crate::collections::slots::Key;
 
 /// Evaluates an expression if the direct transport runs.
 macro_rules! on_direct {
-    ($io:ident, $lanes:ident => $call:expr) => {
-        if let Lanes::Direct($lanes) = &mut $io.lanes {
+    ($io:ident, $sockets:ident => $call:expr) => {
+        if let Sockets::Direct($sockets) = &mut $io.sockets {
             $call;
         }
     };
@@ -19,29 +19,29 @@ macro_rules! on_direct {
 impl Io {
     #[inline]
     pub(crate) fn begin_turn(&mut self, moment: &Moment) {
-        on_direct!(self, lanes => lanes.begin_turn(moment));
+        on_direct!(self, sockets => sockets.begin_turn(moment));
     }
 
     /// Lets the listener with this key accept one connection.
     pub(crate) fn accept(&mut self, listener: Key) {
-        on_direct!(self, lanes => lanes.accept(&mut self.shared, listener));
+        on_direct!(self, sockets => sockets.accept(&mut self.shared, listener));
     }
 
     /// Lets the kernel refuse further connections to a listener that is about to close. Otherwise the clients that dial again
     /// would wait at its port, and its close would reset them all in one call.
-    pub(crate) fn shut_port(&mut self, lane: LaneId) {
-        on_direct!(self, lanes => lanes.shut_port(&mut self.shared, lane));
+    pub(crate) fn shut_port(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.shut_port(&mut self.shared, socket));
     }
 
     /// Takes a step of the handshake of TLS on the link with this key.
     pub(crate) fn shake_tls(&mut self, link: Key) {
-        on_direct!(self, lanes => lanes.shake_tls(&mut self.shared, link));
+        on_direct!(self, sockets => sockets.shake_tls(&mut self.shared, link));
     }
 
     /// Begins the turn's work for listeners: the time limits of handshakes, and the subscribers of publishers.
     #[inline]
     pub(crate) fn begin_tending(&mut self) {
-        on_direct!(self, lanes => lanes.begin_tending());
+        on_direct!(self, sockets => sockets.begin_tending());
     }
 
     #[inline]
@@ -55,7 +55,7 @@ impl Io {
     }
 
     pub(crate) fn tend(&mut self) {
-        on_direct!(self, lanes => lanes.tend(&mut self.shared));
+        on_direct!(self, sockets => sockets.tend(&mut self.shared));
     }
 
     /// Returns when that work needs a turn.
@@ -64,15 +64,15 @@ impl Io {
         self.own()?.watch_at()
     }
 
-    /// Returns when the time of the first closed lane is over.
+    /// Returns when the time of the first closed socket is over.
     #[inline]
     pub(crate) fn closes_at(&self) -> Option<RealTime> {
         self.own()?.closes_at()
     }
 
-    /// Ends that lane.
+    /// Ends that socket.
     pub(crate) fn end_overdue(&mut self) {
-        on_direct!(self, lanes => lanes.end_overdue(&mut self.shared));
+        on_direct!(self, sockets => sockets.end_overdue(&mut self.shared));
     }
 
     /// Returns whether a closed listener may have handshakes or subscribers that are still to be closed.
@@ -82,13 +82,13 @@ impl Io {
     }
 
     pub(crate) fn close_some(&mut self) {
-        on_direct!(self, lanes => lanes.close_some(&mut self.shared));
+        on_direct!(self, sockets => sockets.close_some(&mut self.shared));
     }
 
     /// Lets those steps write what the subscribers of a closed publisher take then, drop the rest, and close their sockets.
     /// Returns whether there are any.
-    pub(crate) fn give_up(&mut self, lane: LaneId) -> bool {
-        self.own_mut().is_some_and(|lanes| lanes.give_up(lane))
+    pub(crate) fn give_up(&mut self, socket: SocketId) -> bool {
+        self.own_mut().is_some_and(|sockets| sockets.give_up(socket))
     }
 
     /// Returns whether published records, filters or the rest of a message wait for a write.
@@ -105,11 +105,11 @@ impl Io {
 
     #[inline]
     pub(crate) fn flush_new(&mut self, quota: Quota) {
-        on_direct!(self, lanes => lanes.flush_new(&mut self.shared, quota));
+        on_direct!(self, sockets => sockets.flush_new(&mut self.shared, quota));
     }
 
     pub(crate) fn flush_old(&mut self, quota: Quota) {
-        on_direct!(self, lanes => lanes.flush_old(&mut self.shared, quota));
+        on_direct!(self, sockets => sockets.flush_old(&mut self.shared, quota));
     }
 
     /// Returns how many such writes there were, and how many wait.
@@ -118,28 +118,28 @@ impl Io {
     }
 
     /// Writes or queues all that a publisher has gathered.
-    pub(crate) fn empty_batch(&mut self, lane: LaneId) {
-        on_direct!(self, lanes => lanes.empty_batch(&mut self.shared, lane));
+    pub(crate) fn empty_batch(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.empty_batch(&mut self.shared, socket));
     }
 
-    /// Writes the rest of a lane's message now, if that waits only for its steps.
-    pub(crate) fn hurry(&mut self, lane: LaneId) {
-        on_direct!(self, lanes => lanes.hurry(&mut self.shared, lane));
+    /// Writes the rest of a socket's message now, if that waits only for its steps.
+    pub(crate) fn hurry(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.hurry(&mut self.shared, socket));
     }
 
-    /// Returns whether a lane that had refused a record takes records again, since [`Io::forget_new_room`].
+    /// Returns whether a socket that had refused a record takes records again, since [`Io::forget_new_room`].
     #[inline]
     pub(crate) fn has_new_room(&self) -> bool {
-        self.own().is_some_and(|lanes| lanes.has_new_room)
+        self.own().is_some_and(|sockets| sockets.has_new_room)
     }
 
     #[inline]
     pub(crate) fn forget_new_room(&mut self) {
-        on_direct!(self, lanes => lanes.has_new_room = false);
+        on_direct!(self, sockets => sockets.has_new_room = false);
     }
 
-    /// Returns whether a send on this lane is sure to be refused until that happens.
-    pub(crate) fn is_full(&self, lane: LaneId) -> bool {
-        self.own().is_some_and(|lanes| lanes.is_full(lane))
+    /// Returns whether a send on this socket is sure to be refused until that happens.
+    pub(crate) fn is_full(&self, socket: SocketId) -> bool {
+        self.own().is_some_and(|sockets| sockets.is_full(socket))
     }
 }

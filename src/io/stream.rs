@@ -15,7 +15,7 @@ use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
 
-use super::lane::KEEP_ALIVE;
+use super::socket::KEEP_ALIVE;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 
 /// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of

@@ -1,7 +1,7 @@
 //! Decides when to probe a peer, when its silence counts, and when silence becomes a verdict (contract §2).
 //! Clients and servers, mesh nodes, publishers and subscribers all use this module. It knows no socket, no
 //! record and no host. Its caller sends the probes and reports whether the transport took them. The caller
-//! also looks at the lanes and reports the results.
+//! also looks at the sockets and reports the results.
 //!
 //! A [`Check`] is for one of three things:
 //!
@@ -26,7 +26,7 @@
 //!   verdict comes after 15 s of watched time and at most four more turns. A turn that comes less than 50 ms
 //!   ([`SECOND_LOOK`]) after the last counted turn is not counted.
 //!
-//! In both guarantees, "turn" means a turn in which the engine completes a look at the peer's lane. A look
+//! In both guarantees, "turn" means a turn in which the engine completes a look at the peer's socket. A look
 //! may take several turns.
 
 mod check;
@@ -96,18 +96,18 @@ pub(crate) enum Due {
     Beacon { owner: u32 },
 }
 
-/// This turn's look at the lane that would bring a check's evidence.
+/// This turn's look at the socket that would bring a check's evidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// The lane was not looked at, so silence proves nothing.
+    /// The socket was not looked at, so silence proves nothing.
     None,
     /// The look needs more turns. The next call of `look` gets this number back.
     Begun(NonZeroU32),
-    /// The lane was read until empty.
+    /// The socket was read until empty.
     Empty,
-    /// The engine has read from every connection that had input on this lane. More input may wait.
+    /// The engine has read from every connection that had input on this socket. More input may wait.
     Unread,
-    /// The host's pause delays the lane's records.
+    /// The host's pause delays the socket's records.
     Paused,
 }
 
@@ -118,10 +118,10 @@ pub enum Silence {
     /// No probe was answered within 15 s of watched time. At least three probes went out in that time. The
     /// last of them usually went out just before the verdict.
     NoAnswer,
-    /// Like `NoAnswer`, but the lane was not read until empty. The answer may be behind the peer's own
+    /// Like `NoAnswer`, but the socket was not read until empty. The answer may be behind the peer's own
     /// backlog.
     NoAnswerUnread,
-    /// Like `NoAnswer`, but the host's own pause kept the lane unread.
+    /// Like `NoAnswer`, but the host's own pause kept the socket unread.
     NoAnswerPaused,
     /// Since the last answer, at least one probe could not be sent before the next one was due, because the
     /// queue to the peer stayed full.
@@ -382,7 +382,7 @@ impl Liveness {
         None
     }
 
-    /// Begins a pass of looks at the lanes of all checks whose evidence is missing, unless one is under way. Call this once
+    /// Begins a pass of looks at the sockets of all checks whose evidence is missing, unless one is under way. Call this once
     /// in each turn, after the probes.
     #[inline]
     pub(crate) fn begin_looks(&mut self, moment: &Moment) {

@@ -95,7 +95,7 @@ impl Rig {
         verdicts
     }
 
-    /// Runs a turn after `gap` in which the transport takes every probe and every lane is read until empty.
+    /// Runs a turn after `gap` in which the transport takes every probe and every socket is read until empty.
     fn turn(&mut self, gap: Duration) -> Did {
         self.pass(gap);
         self.work(|_| true, |_| Look::Empty)
@@ -396,7 +396,7 @@ fn a_peer_whose_verdict_must_wait_gets_two_warnings_and_no_extra_probe() {
     let (mut probes, mut warnings) = (0, Vec::new());
     for _ in 0..400 {
         rig.pass(ms(100));
-        // Without a look at the lane there is no verdict.
+        // Without a look at the socket there is no verdict.
         let did = rig.work(|_| true, |_| Look::None);
         probes += did.probes.len();
         warnings.extend(did.warnings);
@@ -416,14 +416,14 @@ fn each_reason_of_a_verdict_has_its_own_text() {
 }
 
 #[test]
-fn a_peer_is_not_judged_while_its_lane_is_not_looked_at() {
+fn a_peer_is_not_judged_while_its_socket_is_not_looked_at() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     for _ in 0..100 {
         rig.pass(s(1));
         assert!(rig.work(|_| true, |_| Look::None).verdicts.is_empty());
         let (at, _) = rig.liveness.wanted(&rig.moment).unwrap();
-        assert!(at > rig.moment.now, "a lane that was not looked at does not make the next turn due now");
+        assert!(at > rig.moment.now, "a socket that was not looked at does not make the next turn due now");
     }
     assert!(rig.answer(key, id));
 }

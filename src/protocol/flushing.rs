@@ -12,7 +12,7 @@ use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 
-/// How long payload without a slot waits for the next try. Any other call on the lane's socket can consume the
+/// How long payload without a slot waits for the next try. Any other call on the socket's socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
 const STUCK_PAUSE: Duration = Duration::from_millis(1);
 /// How long a control record without a slot waits for the next try. If no waiting payload has left for 50 ms, it
@@ -74,7 +74,7 @@ pub(crate) fn has_waiting(core: &Core) -> bool {
 
 /// Flushes the queues that have waited longest. Connections, sessions and publishers take turns to go first.
 pub(crate) fn flush_waiting(core: &mut Core) {
-    const LISTS: [fn(&mut Core, Quota); 3] = [flush_connections, output::flush_old, flush_lanes];
+    const LISTS: [fn(&mut Core, Quota); 3] = [flush_connections, output::flush_old, flush_sockets];
     let quota = core.io.shared.quota();
     core.sending.is_deferred = false;
     core.sending.next_list = (core.sending.next_list + 1) % LISTS.len();
@@ -93,14 +93,14 @@ fn flush_connections(core: &mut Core, quota: Quota) {
     }
 }
 
-fn flush_lanes(core: &mut Core, quota: Quota) {
+fn flush_sockets(core: &mut Core, quota: Quota) {
     publishing::send_batches(core);
     core.io.flush_old(quota);
 }
 
 /// Returns whether queues are open, and the last flush was at least `share_time_max` before `now`. The engine
-/// asks this while it receives. Handlers send while a whole lane is served, and their first record must not wait
-/// until the lane is done.
+/// asks this while it receives. Handlers send while a whole socket is served, and their first record must not wait
+/// until the socket is done.
 #[inline]
 pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
     now >= core.sending.flush_at && has_open(core)
@@ -121,14 +121,15 @@ pub(crate) fn retry_stuck(core: &mut Core) {
     let (quota, mut refreshed) = (core.io.shared.quota(), None);
     while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.stuck.pop()).flatten() {
         core.io.shared.count_work(LOOK_BYTES);
-        let Some(lane) = core.table.find(id).and_then(|each| Some(core.table.lane(each.lane)?.id)) else {
+        let Some(socket) = core.table.find(id).and_then(|each| Some(core.table.socket(each.socket)?.id))
+        else {
             continue;
         };
         // A send learns of free slots only now and then, and a query of the socket's events always does.
-        if refreshed.replace(lane) != Some(lane) {
-            core.io.refresh(lane);
+        if refreshed.replace(socket) != Some(socket) {
+            core.io.refresh(socket);
         }
-        if !(core.io.shared.is_strict() && core.io.is_full(lane)) {
+        if !(core.io.shared.is_strict() && core.io.is_full(socket)) {
             lifecycle::flush(core, id.index());
         }
         if let Some(connection) = core.table.find_mut(id) {

@@ -25,7 +25,7 @@ use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::{Topologies, TopologyEnd};
 use crate::wire::pack;
-use crate::wire::{Admission, HostState, KeptAdmission, PairLane, ProbeId, Record, RejectReason};
+use crate::wire::{Admission, HostState, KeptAdmission, Lane, ProbeId, Record, RejectReason};
 
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
 /// It equals the peer deadline.
@@ -157,10 +157,10 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         return;
     }
     let Some(connection) = core.table.get_mut(index) else { return };
-    match (connection.pair_lane, core.topologies.get(connection.topology).is_mesh()) {
-        (PairLane::Application, false) => connection.enter(Phase::Admitted { has_opened: false }),
-        (PairLane::Application, true) => await_completion(connection),
-        (PairLane::Completion, _) => admit_completion(connection),
+    match (connection.lane, core.topologies.get(connection.topology).is_mesh()) {
+        (Lane::Application, false) => connection.enter(Phase::Admitted { has_opened: false }),
+        (Lane::Application, true) => await_completion(connection),
+        (Lane::Completion, _) => admit_completion(connection),
     }
     let (phase, peer) = (connection.phase(), connection.peer.clone());
     if let Some(peer) = &peer {
@@ -337,8 +337,8 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
 fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     let is_fanout = matches!(core.topologies.get(connection.topology).name, TopologyName::Fanout(_));
-    let lane = core.table.lane(connection.lane).map(|entry| entry.id);
-    is_fanout && lane.is_some_and(|lane| core.io.has_queued_input(lane))
+    let socket = core.table.socket(connection.socket).map(|entry| entry.id);
+    is_fanout && socket.is_some_and(|socket| core.io.has_queued_input(socket))
 }
 
 /// Begins or changes the confirmed close of a connection, or with `None` takes it back.
@@ -346,10 +346,10 @@ pub(super) fn set_close(connection: &mut Connection, close: Option<ConfirmedClos
     if let Some(half_closed) = connection.half_closed_mut() {
         half_closed.close = close;
     } else if !connection.has_ended() {
-        connection.enter(match (close, connection.pair_lane) {
+        connection.enter(match (close, connection.lane) {
             (Some(close), _) => Phase::Ending(Ending::Confirming(close)),
-            (None, PairLane::Application) => Phase::Ready,
-            (None, PairLane::Completion) => Phase::CompletionAdmitted,
+            (None, Lane::Application) => Phase::Ready,
+            (None, Lane::Completion) => Phase::CompletionAdmitted,
         });
     }
 }

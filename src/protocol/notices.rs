@@ -6,7 +6,7 @@ use super::{last_call, lifecycle};
 use crate::flow::Control;
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::wire::PairLane;
+use crate::wire::Lane;
 
 /// Notes a change that the peers learn by an update.
 pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
@@ -38,7 +38,7 @@ pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     if (begins.is_some() || notices.last_call.is_none()) && connection.confirmed_close().is_none() {
         core.ends.end_last_call(connection);
     }
-    let is_caller = connection.pair_lane == PairLane::Application
+    let is_caller = connection.lane == Lane::Application
         && connection.may_bring_work()
         && (topology.is_mesh() || connection.is_accepted() || connection.has_credit());
     let is_told = connection.is_opening() || connection.has_opened() && !connection.has_ended();

@@ -149,11 +149,11 @@ fn opening(tasks: &mut impl Visit) {
         },
     );
     tasks.work(Pace::Usual, |core| core.io.has_steps(), with_input(|core| core.io.step()));
-    // After a stop no timer is left (contract §7). The last lanes then end in a wait, or when the engine is dropped.
+    // After a stop no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
     tasks.task(
         Pace::Usual,
         |core| core.io.closes_at().is_some_and(|at| at <= core.schedule.polled_at),
-        |core| because(DueReason::Closing, teardown::lane_closes_at(core).filter(|_| is_running(core))),
+        |core| because(DueReason::Closing, teardown::socket_closes_at(core).filter(|_| is_running(core))),
         with_input(|core| core.io.end_overdue()),
     );
     tasks.timer(
@@ -316,7 +316,7 @@ fn accept(core: &mut Core) {
 
 fn accept_for(core: &mut Core, owner: Owner) {
     match owner {
-        Owner::Lanes(listener) => core.io.accept(listener),
+        Owner::Sockets(listener) => core.io.accept(listener),
         Owner::Sessions(origin) => session::accepting::step(core, origin),
     }
 }
@@ -448,7 +448,7 @@ fn survey_chores(core: &mut Core) -> bool {
     let mut reader = Reader::new(core, true, None);
     visit(&mut reader);
     let (due, is_idle) = (reader.due(), !reader.is_any_ready);
-    // Any record may be the last that an end waits for. After a stop, closing lanes have no due time.
+    // Any record may be the last that an end waits for. After a stop, closing sockets have no due time.
     let is_ending = core.host.leaving.is_some()
         || !is_running(core)
         || core.ends.has_any()

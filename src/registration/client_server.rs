@@ -19,13 +19,13 @@ use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
 use crate::state::ids::TopologyIx;
-use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
-use crate::wire::{AdmissionBody, Identity, PairLane, Service};
+use crate::wire::{AdmissionBody, Identity, Lane, Service};
 use std::collections::HashMap;
 
 /// The weight of a server until another weight is known.
@@ -265,14 +265,14 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let keys = keys::settle_listener(&core.io, node.keys.clone(), std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
-    let lane = core.table.next_lane();
-    let kind = Listen::Router { identity: PairLane::Application.bound_identity() };
+    let socket = core.table.next_socket();
+    let kind = Listen::Router { identity: Lane::Application.bound_identity() };
     let (id, bound) = core
         .io
         .listen(
             kind,
             &bind,
-            lane.number(),
+            socket.number(),
             FrameBound { bytes_max: node.bytes_max, has_secret: node.secret.is_some(), policy }
                 .at(&bind, &core.tuning),
             Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
@@ -281,15 +281,15 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
     let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
     let body = body(&core.host, &core.tuning, service, &node, endpoint, vec![(channel.clone(), weight)]);
-    let key = core.rotation.add_shared(lane.number());
-    let end = TopologyEnd::Server { lane, bound: bound.clone() };
+    let key = core.rotation.add_shared(socket.number());
+    let end = TopologyEnd::Server { socket, bound: bound.clone() };
     let index = core.next_topology();
     let (body, bytes_max) = (Some(body), node.bytes_max);
     let topology =
         Topology::new(topology, body, bytes_max, None, end).under(keys, node.secret).with_allowed(allowed);
     core.add_topology(index, Topology { policy, ..topology });
     let attached = Attached::Listener { topology: index, routes: Box::default() };
-    core.add_lane(LaneEntry { id, key, attached, traffic: Traffic::Application }, None);
+    core.add_socket(SocketEntry { id, key, attached, traffic: Traffic::Application }, None);
     tls::apply(core, index, secured);
     Ok(bound)
 }

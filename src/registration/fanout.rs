@@ -20,7 +20,7 @@ use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::TopologyIx;
-use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::filters::Filters;
 use crate::state::topology::publishing::{Numbers, Publishing};
@@ -389,7 +389,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let keys = keys::settle_listener(&core.io, keys, std::iter::once(&bind))?;
     keys::check_alone(keys.as_ref(), secret.as_ref())?;
     let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
-    let lane = core.table.next_lane();
+    let socket = core.table.next_socket();
     let frame_bytes_max =
         if keys.is_some() || secret.is_some() { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
     let (id, bound) = core
@@ -403,13 +403,16 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
                 keeps_latest: queue.keeps_latest,
             },
             &bind,
-            lane.number(),
+            socket.number(),
             frame_bytes_max,
             Topology::mechanism_of_listener(keys.as_ref(), secret.is_some()),
         )
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
-    let key = core.rotation.add_shared(lane.number());
-    core.add_lane(LaneEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published }, None);
+    let key = core.rotation.add_shared(socket.number());
+    core.add_socket(
+        SocketEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published },
+        None,
+    );
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {
@@ -420,7 +423,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
             .then(|| Numbers::new(Source { channel: channel_id(&channel), run: random() })),
         ..Publishing::default()
     });
-    let end = TopologyEnd::Publisher { lane, bound: bound.clone(), check, state };
+    let end = TopologyEnd::Publisher { socket, bound: bound.clone(), check, state };
     core.add_topology(
         index,
         Topology::new(topology, None, queue.record_bytes_max, None, end)
@@ -524,15 +527,15 @@ pub(crate) fn set_filter(
     if !is_changed {
         return Ok(false);
     }
-    let lanes: Vec<_> = core
+    let sockets: Vec<_> = core
         .table
         .iter()
         .filter(|(_, connection)| connection.topology == index)
-        .filter_map(|(_, connection)| core.table.lane(connection.lane))
+        .filter_map(|(_, connection)| core.table.socket(connection.socket))
         .map(|entry| entry.id)
         .collect();
-    for lane in lanes {
-        core.io.filter(lane, prefix, wanted);
+    for socket in sockets {
+        core.io.filter(socket, prefix, wanted);
     }
     Ok(true)
 }

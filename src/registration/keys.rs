@@ -177,10 +177,10 @@ pub(super) fn set_own(core: &mut Core, index: TopologyIx, own: KeyPair) -> Resul
     let is_new = topology.keys != keys;
     topology.keys = keys;
     if is_new && core.topologies.get(index).is_mesh() {
-        let has_one_lane = |connection: &Connection| {
+        let has_one_socket = |connection: &Connection| {
             connection.topology == index && connection.partner.is_none() && connection.is_opening()
         };
-        let connections = core.table.iter().filter(|(_, connection)| has_one_lane(connection));
+        let connections = core.table.iter().filter(|(_, connection)| has_one_socket(connection));
         for connection in connections.map(|(index, _)| index).collect::<Vec<_>>() {
             lifecycle::end_locally(core, connection, LostReason::Retired);
         }

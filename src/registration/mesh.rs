@@ -23,16 +23,16 @@ use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{Expected, NodeDescriptor, Serves, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
-use crate::state::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use crate::state::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, PeerFacts};
-use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
 use crate::tls::Tls;
-use crate::wire::{AdmissionBody, Identity, ObjectRole, PairLane, RejectReason, Service, limit};
+use crate::wire::{AdmissionBody, Identity, Lane, ObjectRole, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
 /// own channels.
@@ -323,37 +323,32 @@ fn listen(
 ) -> Result<Listening, RegisterError> {
     let mut opened = Vec::new();
     let mut bound = Vec::new();
-    for (pair_lane, endpoint) in
-        [PairLane::Application, PairLane::Completion].into_iter().zip(bind.as_array())
-    {
-        let lane = core.table.next_lane();
-        let kind = Listen::Router { identity: pair_lane.bound_identity() };
-        match core.io.listen(kind, endpoint, lane.number(), frames.at(endpoint, &core.tuning), mechanism) {
+    for (lane, endpoint) in [Lane::Application, Lane::Completion].into_iter().zip(bind.as_array()) {
+        let socket = core.table.next_socket();
+        let kind = Listen::Router { identity: lane.bound_identity() };
+        match core.io.listen(kind, endpoint, socket.number(), frames.at(endpoint, &core.tuning), mechanism) {
             Ok((id, at)) => {
-                let key = core.rotation.add_shared(lane.number());
+                let key = core.rotation.add_shared(socket.number());
                 let attached = Attached::Listener { topology, routes: Box::default() };
-                let traffic = if pair_lane == PairLane::Application {
-                    Traffic::Application
-                } else {
-                    Traffic::Completion
-                };
-                core.add_lane(LaneEntry { id, key, attached, traffic }, None);
-                opened.push(lane);
+                let traffic =
+                    if lane == Lane::Application { Traffic::Application } else { Traffic::Completion };
+                core.add_socket(SocketEntry { id, key, attached, traffic }, None);
+                opened.push(socket);
                 bound.push(at);
             }
             Err(error) => {
-                for lane in opened {
-                    let Some((id, key)) = core.table.close_lane(lane, None) else { continue };
-                    core.rotation.remove_lane(key);
+                for socket in opened {
+                    let Some((id, key)) = core.table.close_socket(socket, None) else { continue };
+                    core.rotation.remove_socket(key);
                     core.io.close(id, Linger::None);
                 }
                 return Err(RegisterError::Io { endpoint: endpoint.clone(), error });
             }
         }
     }
-    let lanes = opened.try_into().expect("two lanes were opened");
-    let bound = bound.try_into().expect("two lanes were opened");
-    Ok(Listening { lanes, bound: Lanes::from_array(bound) })
+    let sockets = opened.try_into().expect("two sockets were opened");
+    let bound = bound.try_into().expect("two sockets were opened");
+    Ok(Listening { sockets, bound: Lanes::from_array(bound) })
 }
 
 /// Creates the connection by which a node reaches itself.
@@ -378,7 +373,7 @@ fn loopback_connection(
     }
     .into_peer();
     let mut connection =
-        Connection::new(id, index, LaneIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
+        Connection::new(id, index, SocketIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state) = (Some(peer), core.host.state);
     connection.calls.is_extended = true;
     connection.set_peer_limit(node.bytes_max);

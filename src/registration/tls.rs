@@ -79,8 +79,10 @@ pub(super) fn settle(
 /// Gives a topology the settings for its later connections. A new topology needs this before the next turn.
 pub(super) fn apply(core: &mut Core, index: TopologyIx, secured: Option<Secured>) {
     let (topology, Some(secured)) = (core.topologies.get_mut(index), secured) else { return };
-    for lane in topology.end.listening().into_iter().flatten().filter_map(|lane| core.table.lane(lane)) {
-        core.io.secure(lane.id, &secured.settings, tls::Side::Listener);
+    for socket in
+        topology.end.listening().into_iter().flatten().filter_map(|socket| core.table.socket(socket))
+    {
+        core.io.secure(socket.id, &secured.settings, tls::Side::Listener);
     }
     let (name, settings) = (topology.name.clone(), secured.settings.clone());
     (topology.tls, topology.totals.tls_expiry) = (Some(secured), settings.expiry());
@@ -140,5 +142,6 @@ fn is_trusted(core: &Core, connection: &Connection) -> bool {
         None if connection.phase() == Phase::Dialling => Ok(()),
         None => authentication::judge_publisher(core, connection),
     };
-    has_rid.is_ok() && core.table.lane(connection.lane).is_none_or(|lane| core.io.is_trusted(lane.id, tls))
+    has_rid.is_ok()
+        && core.table.socket(connection.socket).is_none_or(|socket| core.io.is_trusted(socket.id, tls))
 }

@@ -39,7 +39,7 @@ pub(crate) struct Caps {
     ///
     /// The cap also bounds the bytes in one peer's hold. A larger cap moves large records in fewer rotations.
     /// A smaller cap needs less memory for holds. Unless the host pauses, the hold of each peer on a shared
-    /// lane contains at most this many bytes plus two records or packs. After a pause it can contain more,
+    /// socket contains at most this many bytes plus two records or packs. After a pause it can contain more,
     /// until the backlog is served.
     pub(crate) bytes: u64,
     /// Time that one rotation spends on one peer's records. It includes the time in which the host handles

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::lane::Stop;
 use super::meter::{Measured, Meter};
 use super::peer::Cost;
-use super::serve::{ServedLane, peer_mut};
+use super::serve::{ServedSocket, peer_mut};
+use super::socket::Stop;
 use super::{AccountKey, Load, Rotation};
 use crate::clock::RealTime;
 
@@ -28,16 +28,16 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn step(&mut self, now: impl FnOnce() -> RealTime) {
         let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
-        // A lane's service ends with a clock reading, so that no peer is charged for another lane.
+        // A socket's service ends with a clock reading, so that no peer is charged for another socket.
         if wants_reading || !self.is_serving() && self.has_unmeasured() {
             self.charge_time(now());
         }
     }
 
-    /// Ends the service of a lane. If steps are left without a clock reading, reads the clock now, so that no
-    /// peer of the next lane is charged for them.
+    /// Ends the service of a socket. If steps are left without a clock reading, reads the clock now, so that no
+    /// peer of the next socket is charged for them.
     #[inline]
-    pub(crate) fn leave(&mut self, _: ServedLane, now: impl FnOnce() -> RealTime) {
+    pub(crate) fn leave(&mut self, _: ServedSocket, now: impl FnOnce() -> RealTime) {
         if self.meter.has_steps() && self.has_unmeasured() {
             self.charge_time(now());
         }
@@ -101,14 +101,14 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Returns whether a record has not been measured, or another lane waits to be served or read.
+    /// Returns whether a record has not been measured, or another socket waits to be served or read.
     #[inline]
     fn has_unmeasured(&self) -> bool {
         self.meter.payer().1 > 0 || !self.ready.is_empty()
     }
 
-    /// Counts records that came through no lane, and charges the time until `now` to no peer. The rotation still serves at
-    /// least one lane.
+    /// Counts records that came through no socket, and charges the time until `now` to no peer. The rotation still serves at
+    /// least one socket.
     pub(crate) fn charge_nobody(&mut self, load: Load, now: RealTime) {
         (self.report.records, self.report.bytes) =
             (self.report.records + load.records, self.report.bytes + load.bytes);

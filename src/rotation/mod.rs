@@ -1,34 +1,34 @@
-//! Decides which lane is read next, and how much each peer may bring in one turn (contract §4). This module owns
+//! Decides which socket is read next, and how much each peer may bring in one turn (contract §4). This module owns
 //! the ready set, the three caps and the holds. A hold is the queue of one peer's records that were read but
 //! must wait. This module knows no socket, no record and no clock. Its caller reads and handles the records,
 //! and passes the time as an argument.
 //!
-//! The [ready set](ready) has two rings of the lanes with unread input or held records. Each turn goes round them
-//! once. This round is called a rotation. Each ring starts right after the lane where the last rotation
-//! stopped. A rotation serves each lane at most once:
+//! The [ready set](ready) has two rings of the sockets with unread input or held records. Each turn goes round them
+//! once. This round is called a rotation. Each ring starts right after the socket where the last rotation
+//! stopped. A rotation serves each socket at most once:
 //!
-//! * A dedicated lane has one peer. It is served until that peer has had its share: 64 records, a byte cap
+//! * A dedicated socket has one peer. It is served until that peer has had its share: 64 records, a byte cap
 //!   and a time cap.
-//! * A shared lane has many peers, and each has its own share. The lane is served until it is empty or a hold
+//! * A shared socket has many peers, and each has its own share. The socket is served until it is empty or a hold
 //!   is full.
 //!
-//! On a shared lane, the engine keeps reading after one peer has had its share. Further records of that peer
+//! On a shared socket, the engine keeps reading after one peer has had its share. Further records of that peer
 //! go into its hold, in order. The next rotation serves them first. So one peer's volume does not affect when
-//! the others are served. If only one peer has input, the lane stops when that peer has had its share.
+//! the others are served. If only one peer has input, the socket stops when that peer has had its share.
 //!
 //! A frame can contain many records (a pack). If the peer's share ends within a pack, the rest of it waits in the hold as
 //! one piece.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
-//! the rotation the caller [reads ahead](ahead) on its lane.
+//! the rotation the caller [reads ahead](ahead) on its socket.
 //!
-//! The caller runs the loop, because a handler needs the whole engine: it may mark, add, pause and remove any lane or peer,
+//! The caller runs the loop, because a handler needs the whole engine: it may mark, add, pause and remove any socket or peer,
 //! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
 //!
 //! | token | from | allows | used up by |
 //! |---|---|---|---|
-//! | [`Round`] | `begin_until` | `next_lane` | |
-//! | [`ServedLane`] | `next_lane` | `next_held` | `leave` |
+//! | [`Round`] | `begin_until` | `next_socket` | |
+//! | [`ServedSocket`] | `next_socket` | `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
 //! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
 //! | [`Pass`] | `begin_ahead` | `next_ahead` | |
@@ -36,13 +36,13 @@
 mod ahead;
 mod caps;
 mod charges;
-mod lane;
 mod meter;
 mod peer;
 mod ready;
 mod report;
 mod ring;
 mod serve;
+mod socket;
 #[cfg(test)]
 mod tests;
 
@@ -52,21 +52,21 @@ pub(crate) use self::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
     },
-    lane::{Input, LookMark, Looked},
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer, Offered, Round, ServedLane},
+    serve::{Held, Offer, Offered, Round, ServedSocket},
+    socket::{Input, LookMark, Looked},
 };
 #[cfg(test)]
-pub(crate) use self::{lane::Stop, meter::STRIDE_MAX, peer::Cap, serve::Loan};
+pub(crate) use self::{meter::STRIDE_MAX, peer::Cap, serve::Loan, socket::Stop};
 
-use self::lane::{Holding, Kind, LaneAccount};
 use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
 use self::ready::Ready;
 use self::report::RotationReport;
 use self::ring::Ring;
 use self::serve::Serving;
+use self::socket::{Holding, Kind, SocketAccount};
 use crate::clock::{ClockTime, RealTime, nanos};
 use crate::collections::slots::{Key, Slots};
 
@@ -76,15 +76,15 @@ const SPARES_MAX: usize = 64;
 /// The largest capacity of an emptied hold whose storage is kept. The storage of a larger hold is freed.
 const SPARE_RECORDS_MAX: usize = 2 * COUNT_CAP as usize;
 
-/// A lane's key. It is invalid after the lane is removed.
+/// A socket's key. It is invalid after the socket is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct LaneKey(Key);
+pub(crate) struct SocketKey(Key);
 
 /// A peer's key. It is invalid after the peer is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct AccountKey(Key);
 
-impl LaneKey {
+impl SocketKey {
     const fn index(self) -> u32 {
         self.0.index()
     }
@@ -106,7 +106,7 @@ pub(crate) struct Rotation<R> {
     /// The caps of time of a share and of a turn, in nanoseconds.
     nanos: (u64, u64),
     hold_limits: HoldLimits,
-    lanes: Slots<LaneAccount>,
+    sockets: Slots<SocketAccount>,
     peers: Slots<PeerAccount<R>>,
     ready: Ready,
     /// The number of the running rotation. An account with an older number counts as empty, so none needs
@@ -120,14 +120,14 @@ pub(crate) struct Rotation<R> {
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
     spares: Vec<Box<Hold<R>>>,
     report: RotationReport,
-    /// The lanes to read ahead, the longest wait first, and the number of the pass over them.
+    /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
     unread: Ring<1>,
     ahead: u64,
-    /// The time does not end the service of a lane before so many further reads.
+    /// The time does not end the service of a socket before so many further reads.
     reads_min: u32,
     /// Since when the input that is marked now may have waited for a turn's budget.
     polled_at: ClockTime,
-    /// Whether lanes may have input that is not marked yet.
+    /// Whether sockets may have input that is not marked yet.
     is_blind: bool,
 }
 
@@ -137,7 +137,7 @@ impl<R> Rotation<R> {
             caps,
             nanos: (nanos(caps.time), nanos(caps.turn_time)),
             hold_limits: HoldLimits::of_share(&caps),
-            lanes: Slots::new(),
+            sockets: Slots::new(),
             peers: Slots::new(),
             ready: Ready::EMPTY,
             number: 0,
@@ -164,58 +164,58 @@ impl<R> Rotation<R> {
     }
 
     /// Adds a dialled socket and the one peer behind it. The two are removed together. The caller chooses the
-    /// owner numbers. Each [`ServedLane`] contains the number of its lane, and each [`Held`] the number of
+    /// owner numbers. Each [`ServedSocket`] contains the number of its socket, and each [`Held`] the number of
     /// its peer.
-    pub(crate) fn add_dedicated(&mut self, lane_owner: u32, peer_owner: u32) -> (LaneKey, AccountKey) {
+    pub(crate) fn add_dedicated(&mut self, socket_owner: u32, peer_owner: u32) -> (SocketKey, AccountKey) {
         let peer = self.peers.next_key().index();
-        let lane = self.add_lane(lane_owner, Kind::Dedicated(peer));
-        (lane, self.insert_peer(lane.index(), peer_owner))
+        let socket = self.add_socket(socket_owner, Kind::Dedicated(peer));
+        (socket, self.insert_peer(socket.index(), peer_owner))
     }
 
     /// Adds a bound socket that has no peers yet.
-    pub(crate) fn add_shared(&mut self, owner: u32) -> LaneKey {
-        self.add_lane(owner, Kind::Shared)
+    pub(crate) fn add_shared(&mut self, owner: u32) -> SocketKey {
+        self.add_socket(owner, Kind::Shared)
     }
 
-    /// Adds a peer behind a shared lane. Returns `None` and changes nothing if the lane is gone or dedicated.
-    pub(crate) fn add_peer(&mut self, lane: LaneKey, owner: u32) -> Option<AccountKey> {
-        self.lane(lane).filter(|lane| lane.kind == Kind::Shared)?;
-        Some(self.insert_peer(lane.index(), owner))
+    /// Adds a peer behind a shared socket. Returns `None` and changes nothing if the socket is gone or dedicated.
+    pub(crate) fn add_peer(&mut self, socket: SocketKey, owner: u32) -> Option<AccountKey> {
+        self.socket(socket).filter(|socket| socket.kind == Kind::Shared)?;
+        Some(self.insert_peer(socket.index(), owner))
     }
 
-    /// Returns whether this lane has its share now.
-    pub(crate) fn serves(&self, key: LaneKey) -> bool {
-        self.serving.as_ref().is_some_and(|serving| serving.lane == key.index())
+    /// Returns whether this socket has its share now.
+    pub(crate) fn serves(&self, key: SocketKey) -> bool {
+        self.serving.as_ref().is_some_and(|serving| serving.socket == key.index())
     }
 
-    /// Removes a lane, its peers and their held records. Returns how many records were dropped, or `None` if
-    /// the lane was gone. For a shared lane this visits every peer of the engine, but it happens only when a
+    /// Removes a socket, its peers and their held records. Returns how many records were dropped, or `None` if
+    /// the socket was gone. For a shared socket this visits every peer of the engine, but it happens only when a
     /// listener closes.
-    pub(crate) fn remove_lane(&mut self, key: LaneKey) -> Option<u32> {
-        let dropped = self.lane(key)?.load.records;
+    pub(crate) fn remove_socket(&mut self, key: SocketKey) -> Option<u32> {
+        let dropped = self.socket(key)?.load.records;
         if self.serves(key) {
             self.serving = None;
         }
-        if self.lanes[key.index()].link.is_in() {
-            self.ready.ring(self.lanes[key.index()].is_awaited).remove(&mut self.lanes, key.index());
+        if self.sockets[key.index()].link.is_in() {
+            self.ready.ring(self.sockets[key.index()].is_awaited).remove(&mut self.sockets, key.index());
         }
-        if self.lanes[key.index()].unread.is_in() {
-            self.unread.remove(&mut self.lanes, key.index());
+        if self.sockets[key.index()].unread.is_in() {
+            self.unread.remove(&mut self.sockets, key.index());
         }
-        let lane = self.lanes.remove(key.0)?;
-        match lane.kind {
+        let socket = self.sockets.remove(key.0)?;
+        match socket.kind {
             Kind::Dedicated(peer) => drop(self.peers.remove_at(peer)),
-            Kind::Shared => self.peers.retain(|peer| peer.lane != key.index()),
+            Kind::Shared => self.peers.retain(|peer| peer.socket != key.index()),
         }
         Some(dropped)
     }
 
-    /// Removes a peer and its held records. If the lane is dedicated, this method removes the lane, too.
+    /// Removes a peer and its held records. If the socket is dedicated, this method removes the socket, too.
     /// Returns how many records were dropped, or `None` if the peer was gone.
     pub(crate) fn remove_peer(&mut self, key: AccountKey) -> Option<u32> {
-        let index = self.peer(key)?.lane;
-        if self.lanes[index].is_dedicated() {
-            return self.lanes.key_at(index).and_then(|key| self.remove_lane(LaneKey(key)));
+        let index = self.peer(key)?.socket;
+        if self.sockets[index].is_dedicated() {
+            return self.sockets.key_at(index).and_then(|key| self.remove_socket(SocketKey(key)));
         }
         let dropped = self.drop_held(key);
         self.set_credit(key, false);
@@ -226,13 +226,13 @@ impl<R> Rotation<R> {
     /// Drops a peer's held records. Returns how many, or `None` if the peer is gone.
     pub(crate) fn drop_held(&mut self, key: AccountKey) -> Option<u32> {
         let peer = self.peers.get_mut(key.0)?;
-        let (index, load, limited) = (peer.lane, peer.load(), peer.limited_load());
+        let (index, load, limited) = (peer.socket, peer.load(), peer.limited_load());
         let Some(hold) = peer.hold.take() else { return Some(0) };
-        let lane = &mut self.lanes[index];
+        let socket = &mut self.sockets[index];
         if !std::mem::take(&mut peer.is_stalled) {
-            lane.held.remove(&mut self.peers, key.index());
+            socket.held.remove(&mut self.peers, key.index());
         }
-        lane.rebook(limited, Load::default(), self.hold_limits);
+        socket.rebook(limited, Load::default(), self.hold_limits);
         self.recycle(hold);
         self.settle(index);
         Some(load.records)
@@ -242,61 +242,62 @@ impl<R> Rotation<R> {
     pub(crate) fn unstall(&mut self, key: AccountKey) {
         let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.is_stalled) else { return };
         peer.is_stalled = false;
-        let index = peer.lane;
-        self.lanes[index].held.push(&mut self.peers, key.index());
+        let index = peer.socket;
+        self.sockets[index].held.push(&mut self.peers, key.index());
         self.settle(index);
     }
 
-    /// Notes that the lane's socket may have unread input. A lane that was not ready joins the end of the
+    /// Notes that the socket's socket may have unread input. A socket that was not ready joins the end of the
     /// ready set.
     #[inline(always)]
-    pub(crate) fn mark(&mut self, lane: LaneKey) {
-        if self.lanes.contains(lane.0) {
-            self.change(lane.index(), |lane| lane.readable = true);
+    pub(crate) fn mark(&mut self, socket: SocketKey) {
+        if self.sockets.contains(socket.0) {
+            self.change(socket.index(), |socket| socket.readable = true);
         }
     }
 
-    /// Notes a poll, before its lanes are marked. It has begun at `since`, maybe in an earlier turn.
+    /// Notes a poll, before its sockets are marked. It has begun at `since`, maybe in an earlier turn.
     #[inline]
     pub(crate) fn begin_poll(&mut self, since: ClockTime) {
         self.polled_at = self.polled_at.max(since);
     }
 
-    /// Notes whether the poll has found all lanes with input.
+    /// Notes whether the poll has found all sockets with input.
     #[inline]
     pub(crate) fn polled(&mut self, is_complete: bool) {
         self.is_blind = !is_complete;
     }
 
     pub(crate) fn reserve(&mut self, count: usize) {
-        self.lanes.reserve(count);
+        self.sockets.reserve(count);
         self.peers.reserve(count);
     }
 
-    /// Pauses a lane, because the host is paused. Held records stay held. The lane is still read until all
+    /// Pauses a socket, because the host is paused. Held records stay held. The socket is still read until all
     /// its holds together reach `limits`. The caller decides which records may be handled despite the pause.
-    pub(crate) fn pause(&mut self, lane: LaneKey, limits: HoldLimits) {
-        self.set_holding(lane, |_| Holding::Pause(limits));
+    pub(crate) fn pause(&mut self, socket: SocketKey, limits: HoldLimits) {
+        self.set_holding(socket, |_| Holding::Pause(limits));
     }
 
-    /// Ends the lane's pause. Each peer's held records are served in order, before any record that is read
+    /// Ends the socket's pause. Each peer's held records are served in order, before any record that is read
     /// from this peer later.
-    pub(crate) fn resume(&mut self, lane: LaneKey) {
-        self.set_holding(lane, |before| match before {
+    pub(crate) fn resume(&mut self, socket: SocketKey) {
+        self.set_holding(socket, |before| match before {
             Holding::Pause(limits) => Holding::Backlog(limits),
             Holding::Shares | Holding::Backlog(_) => before,
         });
     }
 
-    /// Makes the next rotation begin with a lane that the last rotation did not serve, if there is one. Among
-    /// equals, the rotation begins with the lane that was served least recently while the host was not
+    /// Makes the next rotation begin with a socket that the last rotation did not serve, if there is one. Among
+    /// equals, the rotation begins with the socket that was served least recently while the host was not
     /// paused. Call this when the host's pause ends. A host may pause in every turn, after its first records.
-    /// Without this method, these records would always come from the same lane.
+    /// Without this method, these records would always come from the same socket.
     pub(crate) fn begin_with_longest_wait(&mut self) {
-        let ready = self.lanes.iter().filter(|(_, lane)| lane.link.is_in());
-        if let Some((index, lane)) = ready.min_by_key(|(_, lane)| (lane.served == self.number, lane.unpaused))
+        let ready = self.sockets.iter().filter(|(_, socket)| socket.link.is_in());
+        if let Some((index, socket)) =
+            ready.min_by_key(|(_, socket)| (socket.served == self.number, socket.unpaused))
         {
-            self.ready.start_with(index.index(), lane.is_awaited);
+            self.ready.start_with(index.index(), socket.is_awaited);
         }
     }
 
@@ -318,34 +319,36 @@ impl<R> Rotation<R> {
         !self.ready.is_empty()
     }
 
-    /// Continues a look at this peer's lane. Without `begun`, a look begins now. Returns `None` if the peer
+    /// Continues a look at this peer's socket. Without `begun`, a look begins now. Returns `None` if the peer
     /// is gone.
     ///
     /// A complete look shows that the peer had its chance: if the peer had input when the look began, the
-    /// engine has read some of that input. A look may take many rotations. A look is complete when the lane
+    /// engine has read some of that input. A look may take many rotations. A look is complete when the socket
     /// was read until empty, or when every peer behind it had its chance. If records of a peer without credit
     /// are held, the look is complete when this rotation has served any record of this peer.
     ///
-    /// A lane that is not marked as readable counts as empty, unless the last [poll](Self::polled) was cut short. The
-    /// caller must check whether the lane is paused.
+    /// A socket that is not marked as readable counts as empty, unless the last [poll](Self::polled) was cut short. The
+    /// caller must check whether the socket is paused.
     pub(crate) fn look(&self, peer: AccountKey, begun: Option<LookMark>) -> Option<Looked> {
         let peer = self.peer(peer)?;
-        let lane = &self.lanes[peer.lane];
+        let socket = &self.sockets[peer.socket];
         Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
-            _ if self.is_blind && !lane.readable => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
-            None => lane.looked(self.number, begun),
+            _ if self.is_blind && !socket.readable => {
+                Looked::Begun(begun.unwrap_or_else(|| socket.begin_look()))
+            }
+            None => socket.looked(self.number, begun),
             Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
-            Some(_) => Looked::Begun(begun.unwrap_or_else(|| lane.begin_look())),
+            Some(_) => Looked::Begun(begun.unwrap_or_else(|| socket.begin_look())),
         })
     }
 
     /// Returns what waits of this peer, unless that is nothing, or a pause keeps it from the host.
     pub(crate) fn input_of(&self, peer: AccountKey) -> Option<Input> {
         let peer = self.peer(peer)?;
-        let (lane, held) = (&self.lanes[peer.lane], peer.load().records);
-        let is_readable = lane.readable || self.is_blind;
-        let waits = (is_readable || held > 0) && !lane.is_paused() && !peer.is_stalled;
-        waits.then_some(Input { held, is_readable, served: lane.served })
+        let (socket, held) = (&self.sockets[peer.socket], peer.load().records);
+        let is_readable = socket.readable || self.is_blind;
+        let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.is_stalled;
+        waits.then_some(Input { held, is_readable, served: socket.served })
     }
 
     /// Returns whether records of this peer are held.
@@ -358,18 +361,18 @@ impl<R> Rotation<R> {
         self.peer(peer)?.hold.as_ref()?.first()
     }
 
-    /// Returns whether a cap has ended this peer's share of the last rotation, and its lane has more input.
+    /// Returns whether a cap has ended this peer's share of the last rotation, and its socket has more input.
     pub(crate) fn is_capped(&self, peer: AccountKey) -> bool {
         self.peer(peer)
-            .is_some_and(|peer| peer.share.spent(self.number).is_some() && self.lanes[peer.lane].readable)
+            .is_some_and(|peer| peer.share.spent(self.number).is_some() && self.sockets[peer.socket].readable)
     }
 
-    /// Returns whether the host's pause delays this peer's records: some are held, or the lane is not read
+    /// Returns whether the host's pause delays this peer's records: some are held, or the socket is not read
     /// any more.
     pub(crate) fn is_held_back(&self, peer: AccountKey) -> bool {
         self.peer(peer).is_some_and(|peer| {
-            let lane = &self.lanes[peer.lane];
-            lane.is_paused() && (peer.hold.is_some() || lane.is_pause_full())
+            let socket = &self.sockets[peer.socket];
+            socket.is_paused() && (peer.hold.is_some() || socket.is_pause_full())
         })
     }
 
@@ -377,13 +380,15 @@ impl<R> Rotation<R> {
     /// held records.
     pub(crate) fn hides_answers(&self, key: AccountKey) -> bool {
         self.is_held_back(key)
-            && self.peer(key).is_some_and(|peer| !peer.has_credit || self.lanes[peer.lane].is_pause_full())
+            && self
+                .peer(key)
+                .is_some_and(|peer| !peer.has_credit || self.sockets[peer.socket].is_pause_full())
     }
 
-    /// Returns why the lane's last service ended. `None` before the first service and during each service.
+    /// Returns why the socket's last service ended. `None` before the first service and during each service.
     #[cfg(test)]
-    pub(crate) fn stopped(&self, lane: LaneKey) -> Option<Stop> {
-        self.lane(lane)?.stop
+    pub(crate) fn stopped(&self, socket: SocketKey) -> Option<Stop> {
+        self.socket(socket)?.stop
     }
 
     pub(crate) fn counters(&self, peer: AccountKey) -> Option<AccountCounters> {
@@ -396,58 +401,58 @@ impl<R> Rotation<R> {
         Some(self.peer(peer)?.load())
     }
 
-    /// Returns what is held for all peers behind a lane.
+    /// Returns what is held for all peers behind a socket.
     #[cfg(test)]
-    pub(crate) fn lane_holding(&self, lane: LaneKey) -> Option<Load> {
-        Some(self.lane(lane)?.load)
+    pub(crate) fn socket_holding(&self, socket: SocketKey) -> Option<Load> {
+        Some(self.socket(socket)?.load)
     }
 
-    fn add_lane(&mut self, owner: u32, kind: Kind) -> LaneKey {
-        LaneKey(self.lanes.insert(LaneAccount::new(owner, kind)))
+    fn add_socket(&mut self, owner: u32, kind: Kind) -> SocketKey {
+        SocketKey(self.sockets.insert(SocketAccount::new(owner, kind)))
     }
 
-    fn insert_peer(&mut self, lane: u32, owner: u32) -> AccountKey {
-        AccountKey(self.peers.insert(PeerAccount::new(owner, lane)))
+    fn insert_peer(&mut self, socket: u32, owner: u32) -> AccountKey {
+        AccountKey(self.peers.insert(PeerAccount::new(owner, socket)))
     }
 
-    fn lane(&self, key: LaneKey) -> Option<&LaneAccount> {
-        self.lanes.get(key.0)
+    fn socket(&self, key: SocketKey) -> Option<&SocketAccount> {
+        self.sockets.get(key.0)
     }
 
     fn peer(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
         self.peers.get(key.0)
     }
 
-    fn set_holding(&mut self, key: LaneKey, next: impl FnOnce(Holding) -> Holding) {
-        if self.lane(key).is_some() {
-            let lane = &mut self.lanes[key.index()];
-            lane.holding = next(lane.holding);
+    fn set_holding(&mut self, key: SocketKey, next: impl FnOnce(Holding) -> Holding) {
+        if self.socket(key).is_some() {
+            let socket = &mut self.sockets[key.index()];
+            socket.holding = next(socket.holding);
             self.settle(key.index());
         }
     }
 
-    /// Adds the lane to the ready set and to the lanes to read ahead, or removes it, according to its current state.
+    /// Adds the socket to the ready set and to the sockets to read ahead, or removes it, according to its current state.
     #[inline(never)]
     fn settle(&mut self, index: u32) {
         self.change(index, |_| {});
     }
 
-    /// Changes a lane, and settles it.
+    /// Changes a socket, and settles it.
     #[inline(always)]
-    fn change(&mut self, index: u32, change: impl FnOnce(&mut LaneAccount)) {
-        let lane = &mut self.lanes[index];
-        change(lane);
-        let (is_ready, is_unread) = (lane.wants_service(), lane.wants_reading_ahead());
-        if is_unread && !lane.unread.is_in() {
-            lane.unread_since = self.polled_at;
+    fn change(&mut self, index: u32, change: impl FnOnce(&mut SocketAccount)) {
+        let socket = &mut self.sockets[index];
+        change(socket);
+        let (is_ready, is_unread) = (socket.wants_service(), socket.wants_reading_ahead());
+        if is_unread && !socket.unread.is_in() {
+            socket.unread_since = self.polled_at;
         }
-        let ring = self.ready.ring(lane.is_awaited);
-        let is_done = ring.settle_only(&mut lane.link, index, is_ready);
-        if !self.unread.settle_only(&mut lane.unread, index, is_unread) {
-            self.unread.toggle(&mut self.lanes, index, is_unread);
+        let ring = self.ready.ring(socket.is_awaited);
+        let is_done = ring.settle_only(&mut socket.link, index, is_ready);
+        if !self.unread.settle_only(&mut socket.unread, index, is_unread) {
+            self.unread.toggle(&mut self.sockets, index, is_unread);
         }
         if !is_done {
-            ring.toggle(&mut self.lanes, index, is_ready);
+            ring.toggle(&mut self.sockets, index, is_ready);
         }
     }
 

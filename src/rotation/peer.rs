@@ -218,31 +218,31 @@ impl AccountCounters {
 #[derive(Debug)]
 pub(super) struct PeerAccount<R> {
     pub(super) owner: u32,
-    pub(super) lane: u32,
+    pub(super) socket: u32,
     /// After a record of this peer, the clock is read if at least this many records were handled since the
     /// last reading. Records of all peers count. 1 until the peer is known to be fast.
     pub(super) stride: u8,
-    /// Links a lane's peers that have a hold. This peer is linked exactly while it has a hold and is not stalled.
+    /// Links a socket's peers that have a hold. This peer is linked exactly while it has a hold and is not stalled.
     pub(super) link: Link,
     pub(super) share: Share,
-    /// The read numbers of this peer's last two records, older first. A record's read number is the lane's
+    /// The read numbers of this peer's last two records, older first. A record's read number is the socket's
     /// read count after that record.
     pub(super) reads: [u64; 2],
     /// `None` if no record of this peer is held. A hold contains at least one record. Boxed, because few
     /// peers have a hold at the same time.
     pub(super) hold: Option<Box<Hold<R>>>,
     pub(super) counters: AccountCounters,
-    /// Credit bounds this peer's hold. So the hold counts against no limit of the lane, and never stops the reading.
+    /// Credit bounds this peer's hold. So the hold counts against no limit of the socket, and never stops the reading.
     pub(super) has_credit: bool,
     /// The first held record cannot be handled now. So the hold is passed over, and makes no rotation due.
     pub(super) is_stalled: bool,
 }
 
 impl<R> PeerAccount<R> {
-    pub(super) fn new(owner: u32, lane: u32) -> Self {
+    pub(super) fn new(owner: u32, socket: u32) -> Self {
         Self {
             owner,
-            lane,
+            socket,
             stride: 1,
             link: Link::OUT,
             share: Share::UNTOUCHED,
@@ -273,7 +273,7 @@ impl<R> PeerAccount<R> {
         self.hold.as_ref().map_or(Load::default(), |hold| hold.load())
     }
 
-    /// Returns the load that counts against the limits of the lane.
+    /// Returns the load that counts against the limits of the socket.
     pub(super) fn limited_load(&self) -> Load {
         if self.has_credit { Load::default() } else { self.load() }
     }

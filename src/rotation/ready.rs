@@ -1,12 +1,12 @@
-//! The ready set: the lanes that have work, in two rings. Lanes on which the host awaits an answer have a ring of their own.
+//! The ready set: the sockets that have work, in two rings. Sockets on which the host awaits an answer have a ring of their own.
 //! Otherwise a gateway's back end would have one share among those of all its clients.
 //!
-//! While both rings have a lane that the rotation has not served, each gets half of the time. A handler can outlast a turn, so
+//! While both rings have a socket that the rotation has not served, each gets half of the time. A handler can outlast a turn, so
 //! what one ring has had too much is carried into the next rotations.
 
-use super::lane::LaneAccount;
 use super::ring::Ring;
-use super::{AccountKey, LaneKey, Rotation, TURN_TIME_MAX};
+use super::socket::SocketAccount;
+use super::{AccountKey, Rotation, SocketKey, TURN_TIME_MAX};
 use crate::clock::RealTime;
 
 /// No ring is ahead by more nanoseconds, even after a handler that has hung.
@@ -18,7 +18,7 @@ pub(super) struct Ready {
     pub(super) answers: Ring,
     /// How many nanoseconds the answers have had more than the work.
     lead: i64,
-    /// Since when a lane is served although one of the other ring waits, and whether it is awaited.
+    /// Since when a socket is served although one of the other ring waits, and whether it is awaited.
     contest: Option<(RealTime, bool)>,
 }
 
@@ -35,16 +35,16 @@ impl Ready {
         if is_awaited { &mut self.answers } else { &mut self.work }
     }
 
-    /// Moves a lane whose service begins to the tail of its ring.
+    /// Moves a socket whose service begins to the tail of its ring.
     #[inline(always)]
-    pub(super) fn begin(&mut self, lane: &LaneAccount) {
-        self.ring(lane.is_awaited).start_behind(lane.link);
+    pub(super) fn begin(&mut self, socket: &SocketAccount) {
+        self.ring(socket.is_awaited).start_behind(socket.link);
         if self.contest.is_none() {
             self.lead = 0;
         }
     }
 
-    /// Makes this lane the next one.
+    /// Makes this socket the next one.
     pub(super) fn start_with(&mut self, index: u32, is_awaited: bool) {
         self.ring(is_awaited).start_with(index);
         (self.lead, self.contest) = (i64::from(!is_awaited), None);
@@ -60,7 +60,7 @@ impl Ready {
 }
 
 impl<R> Rotation<R> {
-    /// Returns the lane that is next, unless it was served already or the time is over.
+    /// Returns the socket that is next, unless it was served already or the time is over.
     #[inline(always)]
     pub(super) fn next_ready(&mut self) -> Option<u32> {
         if self.ready.contest.is_some() {
@@ -75,43 +75,45 @@ impl<R> Rotation<R> {
     #[inline(never)]
     fn choose(&mut self, work: u32, answer: u32) -> u32 {
         let ([has_work, has_answer], now) =
-            ([work, answer].map(|index| self.lanes[index].served != self.number), self.meter.now());
+            ([work, answer].map(|index| self.sockets[index].served != self.number), self.meter.now());
         let is_awaited = has_answer && (!has_work || self.ready.lead <= 0);
         self.ready.contest = (has_work && has_answer && now < self.turn_end).then_some((now, is_awaited));
         if is_awaited { answer } else { work }
     }
 
-    /// Returns whether a lane is ready besides the one that is being served, which is the last of its ring.
+    /// Returns whether a socket is ready besides the one that is being served, which is the last of its ring.
     pub(crate) fn has_other_ready(&self) -> bool {
-        let own = self.serving.as_ref().map(|serving| serving.lane);
+        let own = self.serving.as_ref().map(|serving| serving.socket);
         [self.ready.work.head(), self.ready.answers.head()]
             .into_iter()
             .flatten()
             .any(|head| Some(head) != own)
     }
 
-    /// Notes that the host awaits an answer of this peer, which has a lane of its own.
+    /// Notes that the host awaits an answer of this peer, which has a socket of its own.
     #[inline(always)]
     pub(crate) fn await_answer(&mut self, peer: AccountKey) {
-        if let Some(index) = self.peer(peer).map(|peer| peer.lane).filter(|it| !self.lanes[*it].is_awaited) {
+        if let Some(index) =
+            self.peer(peer).map(|peer| peer.socket).filter(|it| !self.sockets[*it].is_awaited)
+        {
             self.change_ring(index, true);
         }
     }
 
-    /// Sets whether the host awaits answers on this lane.
+    /// Sets whether the host awaits answers on this socket.
     #[inline]
-    pub(crate) fn set_awaited(&mut self, lane: LaneKey, is_awaited: bool) {
-        if self.lane(lane).is_some_and(|lane| lane.is_awaited != is_awaited) {
-            self.change_ring(lane.index(), is_awaited);
+    pub(crate) fn set_awaited(&mut self, socket: SocketKey, is_awaited: bool) {
+        if self.socket(socket).is_some_and(|socket| socket.is_awaited != is_awaited) {
+            self.change_ring(socket.index(), is_awaited);
         }
     }
 
     #[inline(never)]
     fn change_ring(&mut self, index: u32, is_awaited: bool) {
-        if self.lanes[index].link.is_in() {
-            self.ready.ring(!is_awaited).remove(&mut self.lanes, index);
+        if self.sockets[index].link.is_in() {
+            self.ready.ring(!is_awaited).remove(&mut self.sockets, index);
         }
-        self.change(index, |lane| lane.is_awaited = is_awaited);
+        self.change(index, |socket| socket.is_awaited = is_awaited);
     }
 }
 
@@ -122,26 +124,26 @@ mod tests {
     use super::*;
     use crate::rotation::{Caps, Offer};
 
-    /// Returns how many records the answers and the work get in 1,000 turns. Each ring has so many flooded lanes, whose records take
+    /// Returns how many records the answers and the work get in 1,000 turns. Each ring has so many flooded sockets, whose records take
     /// so many microseconds.
     fn served(rings: [(u32, u64); 2]) -> [u64; 2] {
         let (mut rotation, mut accounts) = (Rotation::<()>::new(Caps::default()), Vec::new());
-        for (ring, (lanes, _)) in rings.into_iter().enumerate() {
-            for _ in 0..lanes {
-                let (lane, account) = rotation.add_dedicated(accounts.len() as u32, 0);
-                rotation.mark(lane);
-                rotation.set_awaited(lane, ring == 0);
+        for (ring, (sockets, _)) in rings.into_iter().enumerate() {
+            for _ in 0..sockets {
+                let (socket, account) = rotation.add_dedicated(accounts.len() as u32, 0);
+                rotation.mark(socket);
+                rotation.set_awaited(socket, ring == 0);
                 accounts.push((ring, account));
             }
         }
         let (mut now, mut served) = (RealTime::START, [0; 2]);
         for _ in 0..1_000 {
             let round = rotation.begin(now);
-            let mut lanes = Vec::new();
-            while let Some(lane) = rotation.next_lane(&round) {
-                assert!(!lanes.contains(&lane.owner), "one share a turn");
-                lanes.push(lane.owner);
-                let (ring, account) = accounts[lane.owner as usize];
+            let mut sockets = Vec::new();
+            while let Some(socket) = rotation.next_socket(&round) {
+                assert!(!sockets.contains(&socket.owner), "one share a turn");
+                sockets.push(socket.owner);
+                let (ring, account) = accounts[socket.owner as usize];
                 while rotation.may_read() {
                     assert_eq!(rotation.offer(account, 1, true), Offer::Deliver);
                     (now, served[ring]) = (now.plus(Duration::from_micros(rings[ring].1)), served[ring] + 1);
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn one_awaited_lane_gets_its_share_in_each_turn_and_the_work_gets_the_rest() {
+    fn one_awaited_socket_gets_its_share_in_each_turn_and_the_work_gets_the_rest() {
         assert_eq!(served([(1, 1), (100, 1_000)]), [64_000, 2_000]);
     }
 }

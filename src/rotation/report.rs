@@ -5,10 +5,10 @@ use super::Rotation;
 /// How a rotation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum RotationEnd {
-    /// No lane is left to serve. Paused lanes may still have input or held records that must wait.
+    /// No socket is left to serve. Paused sockets may still have input or held records that must wait.
     #[default]
     Empty,
-    /// Every ready lane was served, and some have more input.
+    /// Every ready socket was served, and some have more input.
     Round,
     /// The turn's time for receiving was used up.
     TurnTime,
@@ -17,9 +17,9 @@ pub(crate) enum RotationEnd {
 /// What rotations and reading ahead have received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RotationReport {
-    /// Lanes served.
+    /// Sockets served.
     #[cfg(test)]
-    pub(crate) lanes: u32,
+    pub(crate) sockets: u32,
     /// Records handled.
     pub(crate) records: u32,
     /// Bytes of the records handled.

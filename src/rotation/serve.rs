@@ -1,31 +1,31 @@
-//! Runs a rotation: one pass over the lanes that have input or held records. Decides which lane is next,
+//! Runs a rotation: one pass over the sockets that have input or held records. Decides which socket is next,
 //! which record is next, and when to stop.
 //!
 //! A hold is the queue of a peer's records that were read but must wait. Each entry is a piece: one record,
 //! or the rest of a pack.
 
-use super::lane::{Holding, LaneAccount, Stop};
 use super::peer::{Cap, Cost, PeerAccount};
+use super::socket::{Holding, SocketAccount, Stop};
 
 use super::ring::NONE;
-use super::{AccountKey, LaneKey, Load, Rotation};
+use super::{AccountKey, Load, Rotation, SocketKey};
 use crate::clock::RealTime;
 use crate::collections::slots::Slots;
 
-/// The service of a lane ends after so many steps without a whole record.
+/// The service of a socket ends after so many steps without a whole record.
 const PARTS_MAX: u8 = 16;
 
 /// A rotation that has begun.
 #[derive(Debug)]
 pub(crate) struct Round(());
 
-/// A lane whose service has begun.
+/// A socket whose service has begun.
 #[derive(Debug)]
 #[must_use = "the time of its last records is charged only when the caller leaves it"]
-pub(crate) struct ServedLane {
-    /// The lane.
-    pub(crate) lane: LaneKey,
-    /// The number that the caller gave the lane.
+pub(crate) struct ServedSocket {
+    /// The socket.
+    pub(crate) socket: SocketKey,
+    /// The number that the caller gave the socket.
     pub(crate) owner: u32,
 }
 
@@ -59,26 +59,26 @@ pub(crate) enum Offer {
     Gone,
 }
 
-/// The lane being served. Peers are plain indexes here. If a peer is removed during the service and another
+/// The socket being served. Peers are plain indexes here. If a peer is removed during the service and another
 /// reuses its index, the new peer is mistaken for the old one. That costs the new peer at most its place in
 /// one round.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Serving {
-    pub(super) lane: u32,
+    pub(super) socket: u32,
     is_shared: bool,
     /// Why the service ends.
     stop: Option<Stop>,
-    /// The holds were served. Now the lane itself is read.
+    /// The holds were served. Now the socket itself is read.
     reading: bool,
-    /// Held records are served until this time. The rest of the lane's time is for reading.
+    /// Held records are served until this time. The rest of the socket's time is for reading.
     holds_end: RealTime,
     /// The peer whose held records are being served.
     held_peer: Option<u32>,
     /// Not every held peer has had its share, because the time for holds ended or the holds were left out.
     cut_short: bool,
     /// The peer whose record was read just before the record that made a hold full. `None` until a hold
-    /// becomes full. The lane's service ends when the engine reads the next record of this peer.
+    /// becomes full. The socket's service ends when the engine reads the next record of this peer.
     last_reader: Option<u32>,
     /// The peer of the first record that was read.
     first_reader: u32,
@@ -88,7 +88,7 @@ pub(super) struct Serving {
     reads: u32,
     /// Whether records of more than one peer were read.
     has_several_readers: bool,
-    /// Whether the lane is read ahead: records for the host are only held.
+    /// Whether the socket is read ahead: records for the host are only held.
     is_ahead: bool,
     /// How many steps in a row have brought only a part of a record.
     parts: u8,
@@ -96,9 +96,9 @@ pub(super) struct Serving {
 
 impl Serving {
     #[inline]
-    fn new(lane: u32, is_shared: bool, holds_end: RealTime, cut_short: bool) -> Self {
+    fn new(socket: u32, is_shared: bool, holds_end: RealTime, cut_short: bool) -> Self {
         Self {
-            lane,
+            socket,
             is_shared,
             stop: None,
             reading: false,
@@ -115,21 +115,21 @@ impl Serving {
         }
     }
 
-    pub(super) fn ahead(lane: u32, is_shared: bool) -> Self {
-        Self { reading: true, is_ahead: true, ..Self::new(lane, is_shared, RealTime::START, true) }
+    pub(super) fn ahead(socket: u32, is_shared: bool) -> Self {
+        Self { reading: true, is_ahead: true, ..Self::new(socket, is_shared, RealTime::START, true) }
     }
 
-    /// Begins to read the lane after its holds were served, unless there is a reason to stop.
+    /// Begins to read the socket after its holds were served, unless there is a reason to stop.
     #[inline(always)]
-    fn begin_reading(&mut self, lane: &mut LaneAccount) {
+    fn begin_reading(&mut self, socket: &mut SocketAccount) {
         self.reading = true;
-        if lane.full == 0 && !lane.is_paused() {
-            lane.holding = Holding::Shares;
+        if socket.full == 0 && !socket.is_paused() {
+            socket.holding = Holding::Shares;
         }
-        self.stop = self.stop.or(lane.must_not_read());
-        lane.was_too_late = self.is_shared && self.stop == Some(Stop::TurnTime);
+        self.stop = self.stop.or(socket.must_not_read());
+        socket.was_too_late = self.is_shared && self.stop == Some(Stop::TurnTime);
         #[cfg(test)]
-        (lane.stop = self.stop);
+        (socket.stop = self.stop);
     }
 
     fn note_reader(&mut self, index: u32) {
@@ -140,9 +140,9 @@ impl Serving {
         self.has_several_readers |= index != self.first_reader;
     }
 
-    /// Returns whether this peer alone has input behind the lane. libzmq's fair queue alternates between
+    /// Returns whether this peer alone has input behind the socket. libzmq's fair queue alternates between
     /// connections with input, so two records in a row show this. There is one exception: libzmq has just
-    /// found a connection empty (see `LaneAccount::note_read`). The other peers may then wait for the next
+    /// found a connection empty (see `SocketAccount::note_read`). The other peers may then wait for the next
     /// rotation.
     fn reads_only(&self, index: u32) -> bool {
         self.first_reader == index && self.reads >= 2 && !self.has_several_readers
@@ -160,7 +160,7 @@ pub(crate) struct Offered {
 }
 
 impl<R> Rotation<R> {
-    /// Begins the turn's only rotation. Its time starts `now`, and ends at `end` at the latest. It serves at least one lane.
+    /// Begins the turn's only rotation. Its time starts `now`, and ends at `end` at the latest. It serves at least one socket.
     #[inline]
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Round {
         (self.number, self.reads_min) = (self.number + 1, 0);
@@ -176,56 +176,56 @@ impl<R> Rotation<R> {
         self.begin_until(now, now.plus_nanos(u64::MAX))
     }
 
-    /// Returns the next lane to serve. Returns `None` when every ready lane was served or the turn's time is
+    /// Returns the next socket to serve. Returns `None` when every ready socket was served or the turn's time is
     /// used up.
     ///
-    /// The lane moves to the tail of the ready set before it is served. So the next rotation starts right
+    /// The socket moves to the tail of the ready set before it is served. So the next rotation starts right
     /// after it, whatever happens meanwhile.
     #[inline(always)]
-    pub(crate) fn next_lane(&mut self, _: &Round) -> Option<ServedLane> {
+    pub(crate) fn next_socket(&mut self, _: &Round) -> Option<ServedSocket> {
         self.serving = None;
         let (index, now) = (self.next_ready()?, self.meter.now());
-        let (key, lane) = self.lanes.entry_at(index)?;
-        if lane.served == self.number || now >= self.turn_end {
+        let (key, socket) = self.sockets.entry_at(index)?;
+        if socket.served == self.number || now >= self.turn_end {
             return None;
         }
-        self.ready.begin(lane);
-        let leaves_out_holds = lane.was_too_late && lane.must_not_read().is_none();
-        lane.served = self.number;
-        if !lane.is_paused() {
-            lane.unpaused = self.number;
+        self.ready.begin(socket);
+        let leaves_out_holds = socket.was_too_late && socket.must_not_read().is_none();
+        socket.served = self.number;
+        if !socket.is_paused() {
+            socket.unpaused = self.number;
         }
-        // On a shared lane, held records get half of the remaining time. It is rounded up, so at least one
+        // On a shared socket, held records get half of the remaining time. It is rounded up, so at least one
         // held record is served.
-        let is_shared = !lane.is_dedicated();
-        let holds_end = if is_shared && (lane.credited == 0 || lane.readable) {
+        let is_shared = !socket.is_dedicated();
+        let holds_end = if is_shared && (socket.credited == 0 || socket.readable) {
             now.plus_nanos(self.turn_end.nanos_since(now).div_ceil(2))
         } else {
             self.turn_end
         };
         let mut serving = Serving::new(index, is_shared, holds_end, leaves_out_holds);
         #[cfg(test)]
-        (self.report.lanes += 1);
-        if leaves_out_holds || lane.held.head().is_none() {
-            serving.begin_reading(lane);
+        (self.report.sockets += 1);
+        if leaves_out_holds || socket.held.head().is_none() {
+            serving.begin_reading(socket);
         }
         self.serving = Some(serving);
-        Some(ServedLane { lane: LaneKey(key), owner: lane.owner })
+        Some(ServedSocket { socket: SocketKey(key), owner: socket.owner })
     }
 
-    /// Returns the next held record of the lane being served, or `None` when reading may begin. Held records come first,
+    /// Returns the next held record of the socket being served, or `None` when reading may begin. Held records come first,
     /// because they are older than all that the socket has.
-    pub(crate) fn next_held(&mut self, lane: &ServedLane) -> Option<Held<R>> {
-        self.next_held_unless(lane, |_, _| false)
+    pub(crate) fn next_held(&mut self, socket: &ServedSocket) -> Option<Held<R>> {
+        self.next_held_unless(socket, |_, _| false)
     }
 
     /// Does the same as [`next_held`](Self::next_held). But if `must_wait` is true of a peer's number and its first
     /// held piece, that peer is stalled until [`unstall`](Self::unstall). Only a peer with credit may be stalled,
-    /// because any other hold could stop the reading of its lane.
+    /// because any other hold could stop the reading of its socket.
     #[inline]
     pub(crate) fn next_held_unless(
         &mut self,
-        _: &ServedLane,
+        _: &ServedSocket,
         must_wait: impl Fn(u32, &R) -> bool,
     ) -> Option<Held<R>> {
         if self.serving.as_ref()?.reading { None } else { self.find_held(must_wait) }
@@ -236,7 +236,7 @@ impl<R> Rotation<R> {
         let index = loop {
             let Some(index) = self.next_held_peer() else {
                 let serving = self.serving.as_mut()?;
-                serving.begin_reading(&mut self.lanes[serving.lane]);
+                serving.begin_reading(&mut self.sockets[serving.socket]);
                 return None;
             };
             let peer = &mut self.peers[index];
@@ -244,9 +244,9 @@ impl<R> Rotation<R> {
                 break index;
             }
             peer.is_stalled = true;
-            let lane = peer.lane;
-            self.lanes[lane].held.remove(&mut self.peers, index);
-            self.settle(lane);
+            let socket = peer.socket;
+            self.sockets[socket].held.remove(&mut self.peers, index);
+            self.settle(socket);
         };
         let held = self.lend_held(index)?;
         self.charge_record(held.loan.0, held.bytes);
@@ -278,7 +278,7 @@ impl<R> Rotation<R> {
         let serving = self.serving.as_ref()?;
         let is_over =
             if serving.reading { serving.stop.is_some() } else { self.meter.now() >= serving.holds_end };
-        let is_over = is_over || self.lanes[serving.lane].is_paused();
+        let is_over = is_over || self.sockets[serving.socket].is_paused();
         self.peer(key).filter(|peer| !is_over && peer.share.spent(self.number).is_none())
     }
 
@@ -286,37 +286,37 @@ impl<R> Rotation<R> {
     /// of its next record. If the peer is gone, returns the piece as an error.
     pub(crate) fn give_back(&mut self, Loan(key): Loan, record: R, bytes: u64, left: Load) -> Result<(), R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
-        let (index, before) = (peer.lane, peer.limited_load());
+        let (index, before) = (peer.socket, peer.limited_load());
         let Some(hold) = &mut peer.hold else { return Err(record) };
         hold.take_back(record, bytes, left);
-        self.lanes[index].rebook(before, peer.limited_load(), self.hold_limits);
-        // A paused lane is read only until its holds reach a limit. The host may have paused this lane while
-        // it handled these records. They still counted as held then, so the lane may have left the ready set.
+        self.sockets[index].rebook(before, peer.limited_load(), self.hold_limits);
+        // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
+        // it handled these records. They still counted as held then, so the socket may have left the ready set.
         // Now the holds may be below the limit again.
         self.settle(index);
         Ok(())
     }
 
-    /// Returns whether one more record may be read from the lane being served. That changes only when a step is
-    /// [done](Self::done), or the lane is found empty.
+    /// Returns whether one more record may be read from the socket being served. That changes only when a step is
+    /// [done](Self::done), or the socket is found empty.
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
         self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
     }
 
-    /// Notes that the lane being served has nothing more to read.
+    /// Notes that the socket being served has nothing more to read.
     #[inline(always)]
     pub(crate) fn emptied(&mut self) {
-        if let Some(Serving { lane: index, .. }) = self.serving {
+        if let Some(Serving { socket: index, .. }) = self.serving {
             self.stop(Stop::Empty);
-            self.change(index, |lane| {
-                lane.readable = false;
-                lane.note_empty();
+            self.change(index, |socket| {
+                socket.readable = false;
+                socket.note_empty();
             });
         }
     }
 
-    /// Decides what to do with a record of `bytes`, just read for this peer from the lane being served.
+    /// Decides what to do with a record of `bytes`, just read for this peer from the socket being served.
     ///
     /// Set `can_take` to false if the record must wait because the host is paused. The caller must know this
     /// before the call, because [`Offer::Deliver`] charges the record at once.
@@ -328,7 +328,7 @@ impl<R> Rotation<R> {
         self.offer_read(key, bytes, can_take)
     }
 
-    /// Charges a record that the caller handles in any case. That suits a lane with one peer which no pause applies to: it is
+    /// Charges a record that the caller handles in any case. That suits a socket with one peer which no pause applies to: it is
     /// read only while its share lasts.
     #[inline(always)]
     pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
@@ -336,7 +336,7 @@ impl<R> Rotation<R> {
     }
 
     /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
-    /// If it is beyond the peer's share and no other peer has input, the lane's service ends.
+    /// If it is beyond the peer's share and no other peer has input, the socket's service ends.
     pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
         if self.note_read(key) {
             self.charge_record(key, bytes);
@@ -356,9 +356,9 @@ impl<R> Rotation<R> {
         serving.parts = 0;
         if serving.is_shared {
             serving.note_reader(key.index());
-            let lane = &mut self.lanes[serving.lane];
-            lane.note_read(Some(&mut peer.reads));
-            serving.before = std::mem::replace(&mut lane.last_read, key.index());
+            let socket = &mut self.sockets[serving.socket];
+            socket.note_read(Some(&mut peer.reads));
+            serving.before = std::mem::replace(&mut socket.last_read, key.index());
             if serving.last_reader == Some(key.index()) {
                 self.stop(Stop::HoldFull);
             }
@@ -367,7 +367,7 @@ impl<R> Rotation<R> {
     }
 
     /// Decides what to do with a further record of the pack that was read last. The whole pack counts as one
-    /// read. So a further record does not advance a look at the lane.
+    /// read. So a further record does not advance a look at the socket.
     pub(crate) fn offer_more(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         let can_take = can_take && self.is_serving();
         self.offer_read(key, bytes, can_take)
@@ -385,9 +385,9 @@ impl<R> Rotation<R> {
                     self.charge_record(key, bytes);
                     return Offer::Deliver;
                 }
-                // The lane is paused, but this record need not wait for the host. A hold would delay it until
-                // the pause ends. So it is handled beyond the peer's share, and then the lane's service ends.
-                Some(cap) if self.lanes[serving.lane].is_paused() => {
+                // The socket is paused, but this record need not wait for the host. A hold would delay it until
+                // the pause ends. So it is handled beyond the peer's share, and then the socket's service ends.
+                Some(cap) if self.sockets[serving.socket].is_paused() => {
                     self.charge_record(key, bytes);
                     self.stop(Stop::Capped(cap));
                     return Offer::Deliver;
@@ -404,7 +404,7 @@ impl<R> Rotation<R> {
     #[inline(never)]
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
-            self.lanes[serving.lane].note_read(None);
+            self.sockets[serving.socket].note_read(None);
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         }
     }
@@ -430,30 +430,30 @@ impl<R> Rotation<R> {
         peer.counters.held += u64::from(load.records);
         self.report.held += load.records;
 
-        let lane = &mut self.lanes[peer.lane];
-        lane.rebook(earlier, peer.limited_load(), self.hold_limits);
-        let index = peer.lane;
+        let socket = &mut self.sockets[peer.socket];
+        socket.rebook(earlier, peer.limited_load(), self.hold_limits);
+        let index = peer.socket;
         let spent = if peer.has_credit {
             None
-        } else if lane.is_dedicated() {
-            // Charge the held record, too. On a paused lane, this charge limits how much one rotation reads
+        } else if socket.is_dedicated() {
+            // Charge the held record, too. On a paused socket, this charge limits how much one rotation reads
             // into the hold. Without it, the rotation could fill the hold up to the pause's limits.
             peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes)))
         } else {
-            // If the peer has had its share and no other peer has input, the lane's service ends below. More
+            // If the peer has had its share and no other peer has input, the socket's service ends below. More
             // reading would only fill this peer's hold.
-            peer.share.spent(self.number).filter(|_| !lane.is_paused())
+            peer.share.spent(self.number).filter(|_| !socket.is_paused())
         };
         if !peer.link.is_in() && !peer.is_stalled {
-            lane.held.push(&mut self.peers, key.index());
+            socket.held.push(&mut self.peers, key.index());
         }
         if let Some(cap) = spent {
             self.stop_spent(key.index(), cap);
         }
-        let lane = &self.lanes[index];
-        if lane.is_paused() {
+        let socket = &self.sockets[index];
+        if socket.is_paused() {
             self.settle(index);
-            if self.lanes[index].is_pause_full() {
+            if self.sockets[index].is_pause_full() {
                 self.stop(Stop::PauseFull);
             }
         } else if is_full {
@@ -481,12 +481,12 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Drops the record just offered instead of holding it. The lane's service ends, as with a full hold.
+    /// Drops the record just offered instead of holding it. The socket's service ends, as with a full hold.
     pub(crate) fn drop_offered(&mut self, _: Offered) {
         self.stop(Stop::HoldFull);
     }
 
-    /// Ends the lane's service, because the engine is discarding a record with too many frames. The peers
+    /// Ends the socket's service, because the engine is discarding a record with too many frames. The peers
     /// whose records wait behind it have not had their chance.
     pub(crate) fn passed_over(&mut self) {
         self.stop(Stop::PassedOver);
@@ -507,29 +507,29 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| serving.stop.is_none())
     }
 
-    /// Ends the service of the lane being served. The first reason stays.
+    /// Ends the service of the socket being served. The first reason stays.
     #[inline]
     pub(super) fn stop(&mut self, stop: Stop) {
         if let Some(serving) = &mut self.serving {
             serving.stop.get_or_insert(stop);
             #[cfg(test)]
-            (self.lanes[serving.lane].stop = serving.stop);
+            (self.sockets[serving.socket].stop = serving.stop);
         }
     }
 
-    /// Ends the lane's service if a peer that has had its share is the only one with input there. With others behind the
-    /// lane, reading must go on, because libzmq offers no way to skip one peer.
+    /// Ends the socket's service if a peer that has had its share is the only one with input there. With others behind the
+    /// socket, reading must go on, because libzmq offers no way to skip one peer.
     #[cold]
     pub(super) fn stop_spent(&mut self, index: u32, cap: Cap) {
-        let lane = self.peers[index].lane;
-        let Some(serving) = self.serving.as_ref().filter(|serving| serving.lane == lane) else { return };
+        let socket = self.peers[index].socket;
+        let Some(serving) = self.serving.as_ref().filter(|serving| serving.socket == socket) else { return };
         let reads_on = serving.is_ahead && self.peers[index].has_credit;
-        if !reads_on && (self.lanes[lane].is_dedicated() || serving.reads_only(index)) {
+        if !reads_on && (self.sockets[socket].is_dedicated() || serving.reads_only(index)) {
             self.stop(Stop::Capped(cap));
         }
     }
 
-    /// Stops reading the lane because the hold of a flooder is full. Before that, reads one more record from
+    /// Stops reading the socket because the hold of a flooder is full. Before that, reads one more record from
     /// every other peer with input.
     ///
     /// Without this extra round, a peer that comes after the flooder in libzmq's order would always get one
@@ -551,7 +551,7 @@ impl<R> Rotation<R> {
     fn hold_is_full(&mut self, index: u32, was_full: bool, before: u32) {
         let Some(serving) = &mut self.serving else { return };
         if !serving.cut_short {
-            self.lanes[serving.lane].held.start_after(&mut self.peers, index);
+            self.sockets[serving.socket].held.start_after(&mut self.peers, index);
         }
         if was_full || before == index {
             self.stop(Stop::HoldFull);
@@ -561,21 +561,21 @@ impl<R> Rotation<R> {
     }
 
     /// Returns the next peer whose held records are served. Each peer is served up to its share, until all
-    /// were served or the time for holds is over. The next rotation starts this lane's holds with the peer
+    /// were served or the time for holds is over. The next rotation starts this socket's holds with the peer
     /// after the one that was served last. There is one exception. If all held peers were served and reading
     /// then fills a hold, the next rotation begins after the peer with the full hold.
     fn next_held_peer(&mut self) -> Option<u32> {
         let serving = self.serving.as_mut()?;
-        let lane = &mut self.lanes[serving.lane];
-        let is_over = lane.is_paused() || self.meter.now() >= serving.holds_end;
+        let socket = &mut self.sockets[serving.socket];
+        let is_over = socket.is_paused() || self.meter.now() >= serving.holds_end;
         let is_spent =
             |peers: &Slots<PeerAccount<R>>, index: u32| peers[index].share.spent(self.number).is_some();
-        let head = lane.held.head()?;
+        let head = socket.held.head()?;
         if serving.held_peer == Some(head) && (is_over || is_spent(&self.peers, head)) {
-            lane.held.start_after(&mut self.peers, head);
+            socket.held.start_after(&mut self.peers, head);
             serving.held_peer = None;
         }
-        let head = lane.held.head()?;
+        let head = socket.held.head()?;
         if is_spent(&self.peers, head) {
             return None;
         }
@@ -599,24 +599,24 @@ impl<R> Rotation<R> {
     pub(crate) fn finish(&mut self, Loan(key): Loan) {
         let index = key.index();
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
-        let lane_index = peer.lane;
-        let lane = &mut self.lanes[lane_index];
+        let socket_index = peer.socket;
+        let socket = &mut self.sockets[socket_index];
         let before = peer.limited_load();
         let Some(hold) = &mut peer.hold else { return };
         hold.pop();
         let is_empty = hold.load().records == 0;
-        lane.rebook(before, peer.limited_load(), self.hold_limits);
+        socket.rebook(before, peer.limited_load(), self.hold_limits);
         if is_empty {
             let emptied = peer.hold.take();
-            lane.held.remove(&mut self.peers, index);
+            socket.held.remove(&mut self.peers, index);
             if let Some(storage) = emptied {
                 self.recycle(storage);
             }
         }
-        // A paused lane is read only until its holds reach a limit. The host may have paused this lane while
+        // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
         // it handled this piece, and the piece still counted as held. Now the holds may be below the limit
         // again.
-        self.settle(lane_index);
+        self.settle(socket_index);
     }
 }
 

@@ -7,7 +7,7 @@ mod world;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::lane::LOOK_RECORDS_MAX;
+use super::socket::LOOK_RECORDS_MAX;
 use super::*;
 use world::{Deed, RECEIVE, Served, World};
 
@@ -16,8 +16,8 @@ const CAPS: Caps =
 /// Nanoseconds for a slow record: more than a sixteenth of the time cap, so each is measured.
 const SLOW: u64 = 40_000;
 
-fn lanes(turn: &[Served]) -> Vec<usize> {
-    turn.iter().map(|served| served.lane).collect()
+fn sockets(turn: &[Served]) -> Vec<usize> {
+    turn.iter().map(|served| served.socket).collect()
 }
 
 fn total(turn: &[Served], peer: usize) -> usize {
@@ -40,14 +40,14 @@ fn deed(wait: u32, deed: Deed) -> VecDeque<(u32, Deed)> {
     VecDeque::from([(wait, deed)])
 }
 
-/// Adds a shared lane with this many peers. Returns the lane and its first peer.
+/// Adds a shared socket with this many peers. Returns the socket and its first peer.
 fn shared(world: &mut World, peers: usize) -> (usize, usize) {
-    let lane = world.shared();
-    let first = world.peer(lane);
+    let socket = world.shared();
+    let first = world.peer(socket);
     for _ in 1..peers {
-        world.peer(lane);
+        world.peer(socket);
     }
-    (lane, first)
+    (socket, first)
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_flooder_registered_first_does_not_starve_later_peers() {
         assert!(total(&turn, a) > 0);
         assert!(
             world.clock - began < 500_000 + 3 * 20_000,
-            "no lane waits longer than the other lanes' caps"
+            "no socket waits longer than the other sockets' caps"
         );
     }
     let mut tight = World::new(Caps { turn_time: Duration::from_micros(100), ..CAPS });
@@ -72,13 +72,13 @@ fn a_flooder_registered_first_does_not_starve_later_peers() {
         tight.dedicated();
         tight.send(peer, 500, 100, SLOW);
     }
-    let starts: Vec<_> = (0..6).map(|_| tight.turn()[0].lane).collect();
-    assert_eq!(starts, [0, 1, 2, 0, 1, 2], "each rotation starts at the next lane");
+    let starts: Vec<_> = (0..6).map(|_| tight.turn()[0].socket).collect();
+    assert_eq!(starts, [0, 1, 2, 0, 1, 2], "each rotation starts at the next socket");
 }
 
 // Contract §4: the count cap is fixed at 64 per rotation.
 #[test]
-fn a_dedicated_lane_stops_after_64_records() {
+fn a_dedicated_socket_stops_after_64_records() {
     let mut world = World::new(CAPS);
     let peer = world.dedicated();
     world.send(peer, 100, 10, 100);
@@ -125,7 +125,7 @@ fn a_slow_consumer_reduces_only_its_own_share() {
 }
 
 #[test]
-fn a_slow_consumer_on_a_shared_lane_reduces_only_its_own_share() {
+fn a_slow_consumer_on_a_shared_socket_reduces_only_its_own_share() {
     let mut world = World::new(CAPS);
     let (_, slow) = shared(&mut world, 2);
     let quick = slow + 1;
@@ -138,22 +138,22 @@ fn a_slow_consumer_on_a_shared_lane_reduces_only_its_own_share() {
 }
 
 #[test]
-fn the_next_rotation_starts_right_after_the_lane_where_time_ran_out() {
+fn the_next_rotation_starts_right_after_the_socket_where_time_ran_out() {
     let mut world = World::new(CAPS);
     for peer in 0..6 {
         world.dedicated();
         world.send(peer, 40, 10, 100_000);
     }
-    assert_eq!(lanes(&world.turn()), [0, 1, 2, 3]);
+    assert_eq!(sockets(&world.turn()), [0, 1, 2, 3]);
     assert_eq!((world.stopped(3), world.looked(3)), (Some(Stop::Capped(Cap::Time)), Some(Looked::Unread)));
     assert_eq!(world.looked(4), None);
     assert_eq!(world.rotation.end(), RotationEnd::TurnTime);
-    assert_eq!(lanes(&world.turn()), [4, 5, 0, 1]);
-    assert_eq!(lanes(&world.turn()), [2, 3, 4, 5]);
+    assert_eq!(sockets(&world.turn()), [4, 5, 0, 1]);
+    assert_eq!(sockets(&world.turn()), [2, 3, 4, 5]);
 }
 
 #[test]
-fn a_lane_that_becomes_ready_is_served_last() {
+fn a_socket_that_becomes_ready_is_served_last() {
     let mut world = World::new(CAPS);
     for peer in 0..3 {
         world.dedicated();
@@ -162,19 +162,19 @@ fn a_lane_that_becomes_ready_is_served_last() {
     world.turn();
     let late = world.dedicated();
     world.send(late, 1, 10, 100);
-    assert_eq!(lanes(&world.turn()), [0, 1, 2, late]);
+    assert_eq!(sockets(&world.turn()), [0, 1, 2, late]);
 }
 
 #[test]
-fn a_lane_gets_one_service_per_rotation_even_if_a_callback_adds_input() {
+fn a_socket_gets_one_service_per_rotation_even_if_a_callback_adds_input() {
     let mut world = World::new(CAPS);
     let (a, b) = (world.dedicated(), world.dedicated());
     world.send(a, 1, 10, 100);
     world.send(b, 1, 10, 100);
     let more = Deed::Send { peer: a, count: 5, bytes: 10, cost: 100 };
-    assert_eq!(lanes(&world.turn_with(&mut deed(1, more))), [0, 1]);
+    assert_eq!(sockets(&world.turn_with(&mut deed(1, more))), [0, 1]);
     assert!(world.rotation.work_left());
-    assert_eq!(lanes(&world.turn()), [0]);
+    assert_eq!(sockets(&world.turn()), [0]);
 }
 
 #[test]
@@ -191,21 +191,21 @@ fn ten_thousand_records_are_served_after_a_single_wake_up() {
     assert_eq!((world.counters(flooder).served, turns), (10_000, 10_000_u32.div_ceil(64)));
 }
 
-/// Sends one record of another peer. If another peer on the lane has input, too, the engine keeps reading
+/// Sends one record of another peer. If another peer on the socket has input, too, the engine keeps reading
 /// after the flooder has had its share. The flooder's further records go into its hold.
 fn add_reader(world: &mut World, other: usize) {
     world.send(other, 1, 10, 100);
 }
 
 #[test]
-fn a_flooder_alone_on_a_shared_lane_is_capped_as_on_a_dedicated_lane() {
+fn a_flooder_alone_on_a_shared_socket_is_capped_as_on_a_dedicated_socket() {
     let mut world = World::new(CAPS);
-    let (lane, flooder) = shared(&mut world, 2);
+    let (socket, flooder) = shared(&mut world, 2);
     world.send(flooder, 1_000, 10, 1_000_000);
     assert_eq!(total(&world.turn(), flooder), 1);
     let held = world.holding(flooder).records;
     assert_eq!(
-        (held, world.stopped(lane)),
+        (held, world.stopped(socket)),
         (1, Some(Stop::Capped(Cap::Time))),
         "the second record in a row shows that the peer is alone"
     );
@@ -219,7 +219,7 @@ fn a_flooder_alone_on_a_shared_lane_is_capped_as_on_a_dedicated_lane() {
 #[test]
 fn serving_one_peers_hold_does_not_stop_reading_another() {
     let mut world = World::new(CAPS);
-    let (lane, reader) = shared(&mut world, 2);
+    let (socket, reader) = shared(&mut world, 2);
     let held = reader + 1;
     // Both peers are known to be fast. Then ten slow records stay in the hold.
     world.send(reader, 20, 10, 100);
@@ -232,13 +232,13 @@ fn serving_one_peers_hold_does_not_stop_reading_another() {
     world.send(reader, 60, 10, 100);
     assert_eq!(total(&world.turn(), reader), 60);
     assert_eq!((world.counters(held).capped_by_time, world.counters(reader).capped_by_time), (1, 0));
-    assert_eq!(world.stopped(lane), Some(Stop::Empty));
+    assert_eq!(world.stopped(socket), Some(Stop::Empty));
 }
 
 #[test]
 fn a_quiet_peer_gets_its_full_64_records_while_another_floods() {
     let mut world = World::new(CAPS);
-    let (lane, flooder) = shared(&mut world, 2);
+    let (socket, flooder) = shared(&mut world, 2);
     let quiet = flooder + 1;
     for _ in 0..20 {
         world.send(flooder, 1000, 10, 100);
@@ -246,7 +246,7 @@ fn a_quiet_peer_gets_its_full_64_records_while_another_floods() {
         assert_eq!(total(&turn, flooder), 64);
         let stop = Some(Stop::Capped(Cap::Records));
         assert_eq!(
-            (world.holding(flooder).records, world.stopped(lane)),
+            (world.holding(flooder).records, world.stopped(socket)),
             (0, stop),
             "a flooder that is alone fills no hold"
         );
@@ -293,56 +293,56 @@ fn a_65th_held_record_delays_one_record_of_a_quiet_peer_by_one_rotation() {
 #[test]
 fn a_hold_is_full_when_it_reaches_the_byte_cap() {
     let mut world = World::new(CAPS);
-    let (lane, flooder) = shared(&mut world, 2);
+    let (socket, flooder) = shared(&mut world, 2);
     world.send(flooder, 20, 30_000, 100);
     add_reader(&mut world, flooder + 1);
     assert_eq!(total(&world.turn(), flooder), 4);
     assert_eq!(world.holding(flooder), Load { records: 4, bytes: 120_000 });
-    assert_eq!(world.stopped(lane), Some(Stop::HoldFull));
+    assert_eq!(world.stopped(socket), Some(Stop::HoldFull));
 }
 
-/// Adds a shared lane with five peers, four of them with this many records of 100 µs each. The first turn
+/// Adds a shared socket with five peers, four of them with this many records of 100 µs each. The first turn
 /// serves five records of each and holds the others that it reads. Half of a turn's time is enough for the
 /// shares of two peers and one record of a third.
 fn four_slow_peers(records: u64) -> (World, usize, usize) {
     let mut world = World::new(Caps { turn_time: Duration::from_micros(2_200), ..CAPS });
-    let (lane, first) = shared(&mut world, 5);
+    let (socket, first) = shared(&mut world, 5);
     for peer in first..first + 4 {
         world.send(peer, records, 10, 100_000);
     }
     let turn = world.turn();
     assert!((first..first + 4).all(|peer| total(&turn, peer) == 5));
-    (world, lane, first)
+    (world, socket, first)
 }
 
 #[test]
 fn held_records_are_served_starting_after_the_peer_that_stopped() {
-    let (mut world, lane, first) = four_slow_peers(60);
+    let (mut world, socket, first) = four_slow_peers(60);
     assert!((first..first + 4).all(|peer| world.holding(peer).records == 55));
     let order: Vec<_> = (0..4).map(|_| from_holds(&world.turn()[0])).collect();
     assert_eq!(order, [[0, 1, 2], [3, 0, 1], [2, 3, 0], [1, 2, 3]]);
-    assert_eq!(world.stopped(lane), Some(Stop::Empty));
+    assert_eq!(world.stopped(socket), Some(Stop::Empty));
 }
 
 #[test]
 fn a_full_hold_does_not_change_which_peer_is_next_if_the_time_for_holds_ran_out() {
-    let (mut world, lane, first) = four_slow_peers(60);
+    let (mut world, socket, first) = four_slow_peers(60);
     world.send(first, 20, 10, 100_000);
     add_reader(&mut world, first + 4);
     assert_eq!(from_holds(&world.turn()[0]), [0, 1, 2]);
-    assert_eq!((world.holding(first).records, world.stopped(lane)), (64, Some(Stop::HoldFull)));
+    assert_eq!((world.holding(first).records, world.stopped(socket)), (64, Some(Stop::HoldFull)));
     assert_eq!(from_holds(&world.turn()[0]), [3, 0, 1]);
 }
 
 #[test]
-fn held_records_get_half_of_a_shared_lanes_time() {
-    let (mut world, lane, first) = four_slow_peers(60);
+fn held_records_get_half_of_a_shared_sockets_time() {
+    let (mut world, socket, first) = four_slow_peers(60);
     let quiet = first + 4;
     world.send(quiet, 10, 10, 100);
     let turn = world.turn();
     assert_eq!((from_holds(&turn[0]).len(), total(&turn, quiet)), (3, 10));
-    assert_eq!(world.stopped(lane), Some(Stop::Empty));
-    assert!(world.rotation.work_left(), "a lane with held records is ready");
+    assert_eq!(world.stopped(socket), Some(Stop::Empty));
+    assert!(world.rotation.work_left(), "a socket with held records is ready");
     let looked: Vec<_> = (first..=quiet).map(|peer| world.looked(peer)).collect();
     let unread = Some(Looked::Unread);
     assert_eq!(looked, [unread, unread, unread, None, Some(Looked::Empty)]);
@@ -376,37 +376,39 @@ fn a_look_continues_if_the_fair_queue_serves_one_peer_twice_before_another() {
 
 #[test]
 fn a_look_ends_even_if_every_record_comes_from_an_unknown_peer() {
-    let mut lane = LaneAccount::new(0, Kind::Shared);
-    lane.readable = true;
+    let mut socket = SocketAccount::new(0, Kind::Shared);
+    socket.readable = true;
     let mut ready: Ring = Ring::EMPTY;
-    let mut lanes = Slots::new();
-    let index = lanes.insert(lane).index();
-    ready.push(&mut lanes, index);
-    let lane = &mut lanes[index];
-    let Looked::Begun(mark) = lane.looked(1, None) else { panic!("the lane is ready and was not served") };
+    let mut sockets = Slots::new();
+    let index = sockets.insert(socket).index();
+    ready.push(&mut sockets, index);
+    let socket = &mut sockets[index];
+    let Looked::Begun(mark) = socket.looked(1, None) else {
+        panic!("the socket is ready and was not served")
+    };
     for _ in 0..=LOOK_RECORDS_MAX {
-        assert_eq!(lane.looked(1, Some(mark)), Looked::Begun(mark));
-        lane.note_read(None);
+        assert_eq!(socket.looked(1, Some(mark)), Looked::Begun(mark));
+        socket.note_read(None);
     }
-    assert_eq!(lane.looked(1, Some(mark)), Looked::Unread);
+    assert_eq!(socket.looked(1, Some(mark)), Looked::Unread);
 }
 
 #[test]
-fn a_lane_whose_hold_is_still_full_is_not_read() {
-    let (mut world, lane, first) = four_slow_peers(200);
-    assert_eq!((world.holding(first + 3).records, world.stopped(lane)), (64, Some(Stop::HoldFull)));
+fn a_socket_whose_hold_is_still_full_is_not_read() {
+    let (mut world, socket, first) = four_slow_peers(200);
+    assert_eq!((world.holding(first + 3).records, world.stopped(socket)), (64, Some(Stop::HoldFull)));
     let unread = world.unread(first);
     let turn = world.turn();
     assert_eq!(from_holds(&turn[0]).len(), 3);
-    assert_eq!((world.stopped(lane), world.looked(first + 4)), (Some(Stop::StillFull), None));
+    assert_eq!((world.stopped(socket), world.looked(first + 4)), (Some(Stop::StillFull), None));
     assert_eq!(world.unread(first), unread);
     world.turn();
     assert!(world.unread(first) < unread, "the peer with the full hold was served");
 }
 
 #[test]
-fn removing_a_lane_or_peer_during_its_service_ends_that_service() {
-    for removal in [Deed::RemoveLane(0), Deed::RemovePeer(0)] {
+fn removing_a_socket_or_peer_during_its_service_ends_that_service() {
+    for removal in [Deed::RemoveSocket(0), Deed::RemovePeer(0)] {
         let mut world = World::new(CAPS);
         let (gone, other) = (world.dedicated(), world.dedicated());
         world.send(gone, 10, 10, 100);
@@ -428,26 +430,29 @@ fn removing_a_lane_or_peer_during_its_service_ends_that_service() {
 #[test]
 fn calls_with_a_stale_key_do_nothing() {
     let mut rotation = Rotation::<()>::new(CAPS);
-    let (lane, peer) = rotation.add_dedicated(1, 2);
+    let (socket, peer) = rotation.add_dedicated(1, 2);
     assert_eq!(rotation.remove_peer(peer), Some(0));
     let (_, second) = rotation.add_dedicated(3, 4);
     assert_ne!(peer, second);
-    assert_eq!((rotation.remove_lane(lane), rotation.remove_peer(peer)), (None, None));
-    assert_eq!((rotation.add_peer(lane, 0), rotation.counters(peer)), (None, None));
-    assert_eq!((rotation.stopped(lane), rotation.look(peer, None)), (None, None));
-    rotation.mark(lane);
-    rotation.pause(lane, HoldLimits { records: 1, bytes: 1 });
+    assert_eq!((rotation.remove_socket(socket), rotation.remove_peer(peer)), (None, None));
+    assert_eq!((rotation.add_peer(socket, 0), rotation.counters(peer)), (None, None));
+    assert_eq!((rotation.stopped(socket), rotation.look(peer, None)), (None, None));
+    rotation.mark(socket);
+    rotation.pause(socket, HoldLimits { records: 1, bytes: 1 });
     assert!(!rotation.work_left());
     assert_eq!(rotation.offer(peer, 1, true), Offer::Gone);
 }
 
 #[test]
-fn a_paused_lane_is_read_into_holds_up_to_the_pause_limits() {
+fn a_paused_socket_is_read_into_holds_up_to_the_pause_limits() {
     for dedicated in [true, false] {
         let mut world = World::new(CAPS);
         let peer = if dedicated { world.dedicated() } else { shared(&mut world, 1).1 };
         world.act(Deed::Pause(0, HoldLimits { records: 100, bytes: 1 << 20 }));
-        assert!(!world.rotation.is_held_back(world.peers[peer].key), "the lane is read, and nothing is held");
+        assert!(
+            !world.rotation.is_held_back(world.peers[peer].key),
+            "the socket is read, and nothing is held"
+        );
         world.send(peer, 150, 10, 100);
         let mut turns = 0;
         while world.rotation.work_left() {
@@ -467,7 +472,7 @@ fn a_paused_lane_is_read_into_holds_up_to_the_pause_limits() {
 }
 
 #[test]
-fn a_dedicated_lane_serves_its_held_records_before_it_reads_more() {
+fn a_dedicated_socket_serves_its_held_records_before_it_reads_more() {
     let mut world = World::new(Caps { turn_time: Duration::from_micros(200), ..CAPS });
     let peer = world.dedicated();
     world.act(Deed::Pause(0, HoldLimits { records: 100, bytes: 1 << 20 }));
@@ -513,7 +518,7 @@ fn single_records_are_enough_to_detect_a_slow_peer() {
 }
 
 #[test]
-fn no_peer_is_charged_for_the_time_of_the_previous_lane() {
+fn no_peer_is_charged_for_the_time_of_the_previous_socket() {
     let mut world = World::new(CAPS);
     let (turned_slow, quick) = (world.dedicated(), world.dedicated());
     world.send(turned_slow, 63, 10, 100);
@@ -584,15 +589,15 @@ fn a_peer_that_is_capped_in_every_rotation_reuses_its_storage() {
 /// A pause delays only records for the host. A probe must be handled even after its peer's share is spent. In
 /// a hold it would wait until the pause ends.
 #[test]
-fn a_paused_lane_handles_a_probe_even_if_its_peer_has_had_its_share() {
+fn a_paused_socket_handles_a_probe_even_if_its_peer_has_had_its_share() {
     let now = |micros| RealTime::START.plus(Duration::from_micros(micros));
     let mut rotation: Rotation<u32> = Rotation::new(Caps::default());
-    let lane = rotation.add_shared(0);
-    let [slow, other] = [1, 2].map(|owner| rotation.add_peer(lane, owner).unwrap());
-    rotation.pause(lane, HoldLimits { records: 10, bytes: 1 << 20 });
-    rotation.mark(lane);
+    let socket = rotation.add_shared(0);
+    let [slow, other] = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
+    rotation.pause(socket, HoldLimits { records: 10, bytes: 1 << 20 });
+    rotation.mark(socket);
     let round = rotation.begin(now(0));
-    let served = rotation.next_lane(&round).unwrap();
+    let served = rotation.next_socket(&round).unwrap();
     assert!(rotation.next_held(&served).is_none());
     for (peer, at) in [(slow, 1_000), (other, 1_001)] {
         assert!(rotation.may_read());
@@ -602,7 +607,7 @@ fn a_paused_lane_handles_a_probe_even_if_its_peer_has_had_its_share() {
     assert!(rotation.may_read(), "other peers may still be read");
     assert_eq!(rotation.offer(slow, 13, true), Offer::Deliver);
     rotation.done(|| now(1_002));
-    assert!(!rotation.may_read(), "the lane stops after one record beyond the share");
+    assert!(!rotation.may_read(), "the socket stops after one record beyond the share");
     assert_eq!((rotation.holding(slow).unwrap().records, rotation.take_report().records), (0, 3));
     assert!(rotation.work_left());
 }

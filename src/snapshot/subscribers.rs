@@ -50,8 +50,8 @@ pub struct Reach {
 impl Reach {
     pub(crate) fn of(core: &Core, channel: &ChannelName, topic: &[u8]) -> Option<Self> {
         let topology = core.topologies.get(core.topologies.publisher(channel)?);
-        let TopologyEnd::Publisher { lane, .. } = topology.end else { return None };
-        let (subscribers, queued) = core.io.reach(core.table.lane(lane)?.id, topic)?;
+        let TopologyEnd::Publisher { socket, .. } = topology.end else { return None };
+        let (subscribers, queued) = core.io.reach(core.table.socket(socket)?.id, topic)?;
         Some(Self { subscribers, queued })
     }
 }
@@ -69,7 +69,7 @@ pub struct Sockets {
 
 impl Sockets {
     pub(crate) fn of(core: &Core) -> Self {
-        Self { open: core.io.lanes(), reset: core.io.resets() }
+        Self { open: core.io.sockets(), reset: core.io.resets() }
     }
 }
 
@@ -77,8 +77,9 @@ impl Snapshot {
     pub(super) fn take_subscribers(&mut self, core: &Core, limit: usize) {
         self.subscribers.clear();
         for (index, topology) in core.topologies.iter() {
-            let TopologyEnd::Publisher { lane, state, .. } = &topology.end else { continue };
-            let (dropped, all) = core.table.lane(*lane).and_then(|lane| core.io.subscribers(lane.id)).unzip();
+            let TopologyEnd::Publisher { socket, state, .. } = &topology.end else { continue };
+            let (dropped, all) =
+                core.table.socket(*socket).and_then(|socket| core.io.subscribers(socket.id)).unzip();
             if let Some(place) = self.place_of(index) {
                 self.topologies[place].dropped = dropped.or(state.dropped);
             }

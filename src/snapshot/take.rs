@@ -28,7 +28,7 @@ use crate::state::stats::traffic::Measured;
 use crate::state::table::Table;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::AdmissionBody;
-use crate::wire::{HostState, PairLane};
+use crate::wire::{HostState, Lane};
 
 impl Snapshot {
     /// Copies the engine's present state. The lists `intents`, `nodes`, `connections` and `sources` get at
@@ -182,7 +182,7 @@ impl Snapshot {
                 continue;
             }
             let standing = standing(&core.liveness, &core.watch, connection);
-            if state == RouteState::Ready && connection.pair_lane == PairLane::Application {
+            if state == RouteState::Ready && connection.lane == Lane::Application {
                 if let Some(topology) = place.map(|place| &mut self.topologies[place]) {
                     topology.ready += 1;
                     topology.late += usize::from(standing.is_some_and(Standing::is_late));

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::connection::Connection;
 use super::ids::IntentIx;
-use super::ids::{ConnectionIx, LaneIx, TopologyIx};
+use super::ids::{ConnectionIx, SocketIx, TopologyIx};
 use super::peer::ConnectionId;
 use super::peer::LostReason;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::worklist::{Scan, ScanEnd, Worklist};
-use crate::io::LaneId;
+use crate::io::SocketId;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ends {
@@ -29,16 +29,16 @@ pub(crate) struct Ends {
     pub(crate) scan: Scan,
     /// Where it has done so for all topologies that stop.
     pub(crate) stops_scanned: ScanEnd,
-    /// Intents whose dial waits for the close of an earlier lane.
+    /// Intents whose dial waits for the close of an earlier socket.
     pub(crate) awaiting_close: BTreeSet<IntentIx>,
     /// Ended connections that the sweep has not closed yet.
     pub(crate) closing: VecDeque<ConnectionIx>,
     /// Registrations that the host drains, until it has heard that they are done.
     pub(crate) draining: Vec<TopologyIx>,
     pub(crate) stopping: Vec<Stopping>,
-    /// The lanes of publishers that have stopped and still send their last records, with their deadlines. `None` once
+    /// The sockets of publishers that have stopped and still send their last records, with their deadlines. `None` once
     /// that has passed.
-    pub(crate) publishers: Vec<(LaneId, Option<ClockTime>)>,
+    pub(crate) publishers: Vec<(SocketId, Option<ClockTime>)>,
 }
 
 /// A topology that has stopped.
@@ -48,9 +48,9 @@ pub(crate) struct Stopping {
     /// Why its connections end, and when at the latest.
     pub(crate) reason: LostReason,
     pub(crate) until: ClockTime,
-    /// The listening lanes, which close after the last confirmed close.
-    pub(crate) lanes: [Option<LaneIx>; 2],
-    /// Whether that is over, and the connections that are left at these lanes are being removed.
+    /// The listening sockets, which close after the last confirmed close.
+    pub(crate) sockets: [Option<SocketIx>; 2],
+    /// Whether that is over, and the connections that are left at these sockets are being removed.
     pub(crate) is_confirmed: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::clock::ClockTime;
 
 /// The shortest time between two checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How many descriptors must be free again before an exhaustion ends. A new lane and its context take about
+/// How many descriptors must be free again before an exhaustion ends. A new socket and its context take about
 /// this number of descriptors.
 const FREE_AGAIN: usize = 20;
 /// How many checks in a row must find [`FREE_AGAIN`] free descriptors before an exhaustion ends. If one check
@@ -23,7 +23,7 @@ pub(crate) struct FileDescriptors {
     looked: ClockTime,
     /// Whether a descriptor was taken since the last check.
     used: bool,
-    /// Whether a lane could not be opened since the last check, because no descriptor was left.
+    /// Whether a socket could not be opened since the last check, because no descriptor was left.
     missed: bool,
     /// During an exhaustion: how many checks in a row have found enough free descriptors.
     free_looks: u8,
@@ -48,7 +48,7 @@ impl FileDescriptors {
         self.used = true;
     }
 
-    /// Notes that a lane could not be opened.
+    /// Notes that a socket could not be opened.
     pub(crate) fn note_missed(&mut self) {
         self.missed = true;
     }
@@ -64,7 +64,7 @@ impl FileDescriptors {
     }
 
     /// Returns when the next check is due. Returns `None` if descriptors are left and, since the last check,
-    /// none was taken and no lane failed to open. The next check then waits for a turn that is due anyway.
+    /// none was taken and no socket failed to open. The next check then waits for a turn that is due anyway.
     pub(crate) fn look_at(&self) -> Option<ClockTime> {
         (self.exhausted.is_some() || self.used || self.missed).then(|| self.looked.plus(LOOK_INTERVAL))
     }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_that_cannot_be_opened_counts_as_exhaustion() {
+    fn a_socket_that_cannot_be_opened_counts_as_exhaustion() {
         let start = ClockTime::START;
         let mut known = FileDescriptors::new(start);
         assert_eq!(known.look_at(), None);

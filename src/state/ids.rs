@@ -45,8 +45,8 @@ macro_rules! number {
 index! {
     /// A connection in the table.
     ConnectionIx;
-    /// A lane in the table.
-    LaneIx;
+    /// A socket in the table.
+    SocketIx;
     /// A registered topology.
     TopologyIx;
     /// An intent in the table.
@@ -55,10 +55,10 @@ index! {
     MemberIx;
 }
 
-place! { LaneIx TopologyIx IntentIx MemberIx }
-number! { ConnectionIx LaneIx TopologyIx IntentIx }
+place! { SocketIx TopologyIx IntentIx MemberIx }
+number! { ConnectionIx SocketIx TopologyIx IntentIx }
 
-impl LaneIx {
-    /// The index of a connection that has no lane.
+impl SocketIx {
+    /// The index of a connection that has no socket.
     pub(crate) const NONE: Self = Self(u32::MAX);
 }

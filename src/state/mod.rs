@@ -47,13 +47,13 @@ use ends::{Ends, Stopping};
 use events::{HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
 use host::{HostStatus, Leaving};
-use ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
 use stats::Stats;
 use stats::log_text::{self, Carried};
 use stats::traffic::Sent;
-use table::{LaneEntry, Table, Traffic};
+use table::{SocketEntry, Table, Traffic};
 use timers::Timers;
 use topology::{Topologies, Topology};
 
@@ -229,7 +229,7 @@ impl Core {
         self.topologies.get(topology).body.as_ref().map_or(self.host.state, AdmissionBody::state)
     }
 
-    /// Returns how long the last records of a lane may take to leave after an orderly close.
+    /// Returns how long the last records of a socket may take to leave after an orderly close.
     pub(crate) fn orderly_linger(&self) -> Linger {
         match self.host.leaving {
             Some(Leaving { until, .. }) => Linger::For(until.since(self.clock_now())),
@@ -265,15 +265,15 @@ impl Core {
         self.host.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
     }
 
-    /// Adds a lane. If the host is paused, the lane is paused before any peer can use it. A new registration has
+    /// Adds a socket. If the host is paused, the socket is paused before any peer can use it. A new registration has
     /// no pressure of its own yet, so it passes no `topology`.
-    pub(crate) fn add_lane(&mut self, entry: LaneEntry, topology: Option<TopologyIx>) -> LaneIx {
+    pub(crate) fn add_socket(&mut self, entry: SocketEntry, topology: Option<TopologyIx>) -> SocketIx {
         let is_paused = topology.map_or(self.host.pressure == Pressure::Paused, |it| self.is_paused(it));
         if is_paused && entry.traffic == Traffic::Application {
             self.rotation.pause(entry.key, self.config.pause_limits());
         }
         self.rotation.set_awaited(entry.key, entry.traffic == Traffic::Completion);
-        self.table.insert_lane(entry)
+        self.table.insert_socket(entry)
     }
 
     /// Adds a connection that has a socket.
@@ -287,7 +287,7 @@ impl Core {
 
     /// Returns what the peer of a connection has shown under TLS.
     pub(crate) fn certificate(&self, connection: &Connection) -> Option<Arc<PeerCertificate>> {
-        self.io.certificate(self.table.lane(connection.lane)?.id)
+        self.io.certificate(self.table.socket(connection.socket)?.id)
     }
 
     /// Returns the topology of a registration that the host wants to change.
@@ -385,8 +385,8 @@ impl Core {
                 last_end_at: moment.now,
                 was_ready: false,
                 connection: None,
-                open_lanes: 0,
-                closed_lanes: 0,
+                open_sockets: 0,
+                closed_sockets: 0,
                 outage: Outage::default(),
             };
             let index = self.table.add_intent(intent, free.next());

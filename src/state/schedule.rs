@@ -17,7 +17,7 @@ pub enum DueReason {
     WorkLeft,
     /// A probe or a beacon is due.
     Probe,
-    /// It is time to check the lane of a silent peer for unread records.
+    /// It is time to check the socket of a silent peer for unread records.
     Look,
     /// A deadline or a handshake runs in watched time. One turn adds at most 1 s of watched time,
     /// so the next turn must come before 1 s has passed.

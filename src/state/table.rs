@@ -1,4 +1,4 @@
-//! The table of connections, lanes and intents, with every index on them. Only this module changes an index,
+//! The table of connections, sockets and intents, with every index on them. Only this module changes an index,
 //! together with the entry that it points to. [`Table::verify`] checks that the indexes and the entries
 //! agree.
 
@@ -9,24 +9,24 @@ use slab::Slab;
 use super::connection::routes::Routes;
 use super::connection::{Connection, Side};
 use super::dial::intents::{Intent, IntentPhase};
-use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::peer::ConnectionId;
 use crate::collections::slots::{EngineNumber, Slots};
-use crate::io::LaneId;
+use crate::io::SocketId;
 use crate::name::Rid;
-use crate::rotation::LaneKey;
-use crate::wire::PairLane;
+use crate::rotation::SocketKey;
+use crate::wire::Lane;
 
-/// A lane: its socket, its place in the rotation, and the peers behind it.
+/// A socket: its socket, its place in the rotation, and the peers behind it.
 #[derive(Debug)]
-pub(crate) struct LaneEntry {
-    pub(crate) id: LaneId,
-    pub(crate) key: LaneKey,
+pub(crate) struct SocketEntry {
+    pub(crate) id: SocketId,
+    pub(crate) key: SocketKey,
     pub(crate) attached: Attached,
     pub(crate) traffic: Traffic,
 }
 
-/// The kind of records on a lane.
+/// The kind of records on a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traffic {
     /// Probes, messages and requests, and in ClientServer also replies and updates. A pause holds back the
@@ -38,14 +38,14 @@ pub(crate) enum Traffic {
     Published,
 }
 
-/// The peers behind a lane.
+/// The peers behind a socket.
 #[derive(Debug)]
 pub(crate) enum Attached {
     /// The one peer that we dialled.
     Dialled { connection: ConnectionIx },
-    /// One peer whose connection that listening lane accepted, and gave a lane of its own.
-    Accepted { connection: ConnectionIx, listener: LaneIx },
-    /// A lane that accepts connections. On libzmq they all stay behind it, and have routes.
+    /// One peer whose connection that listening socket accepted, and gave a socket of its own.
+    Accepted { connection: ConnectionIx, listener: SocketIx },
+    /// A socket that accepts connections. On libzmq they all stay behind it, and have routes.
     Listener { topology: TopologyIx, routes: Box<Routes> },
     /// The subscribers of our publisher. They send no records.
     Publisher,
@@ -53,18 +53,18 @@ pub(crate) enum Attached {
     Closed { intent: Option<IntentIx> },
 }
 
-/// All connections, lanes and intents of one engine.
+/// All connections, sockets and intents of one engine.
 #[derive(Debug)]
 pub(crate) struct Table {
     connections: Slots<Connection>,
     engine: EngineNumber,
-    lanes: Slab<LaneEntry>,
+    sockets: Slab<SocketEntry>,
     intents: Vec<Intent>,
     /// The current connection of each peer, by topology and RID.
     peers: HashMap<(TopologyIx, Rid), ConnectionIx>,
-    /// The closed lanes whose last event has not arrived yet.
-    closed: BTreeMap<LaneId, LaneIx>,
-    /// How often [`Self::iter`] or [`Self::lanes`] was called.
+    /// The closed sockets whose last event has not arrived yet.
+    closed: BTreeMap<SocketId, SocketIx>,
+    /// How often [`Self::iter`] or [`Self::sockets`] was called.
     #[cfg(test)]
     pub(crate) walks: std::cell::Cell<usize>,
 }
@@ -74,7 +74,7 @@ impl Table {
         Self {
             connections: Slots::new(),
             engine,
-            lanes: Slab::new(),
+            sockets: Slab::new(),
             intents: Vec::new(),
             peers: HashMap::new(),
             closed: BTreeMap::new(),
@@ -101,7 +101,7 @@ impl Table {
 
     pub(crate) fn reserve(&mut self, count: usize) {
         self.connections.reserve(count);
-        self.lanes.reserve(count);
+        self.sockets.reserve(count);
         self.intents.reserve(count);
         self.peers.reserve(count);
     }
@@ -139,10 +139,10 @@ impl Table {
 
     /// Returns a connection with its socket.
     #[inline]
-    pub(crate) fn with_lane(&mut self, index: ConnectionIx) -> Option<(&mut Connection, LaneId)> {
+    pub(crate) fn with_socket(&mut self, index: ConnectionIx) -> Option<(&mut Connection, SocketId)> {
         let connection = self.connections.at_mut(index.number())?;
-        let lane = self.lanes.get(connection.lane.place())?.id;
-        Some((connection, lane))
+        let socket = self.sockets.get(connection.socket.place())?.id;
+        Some((connection, socket))
     }
 
     /// Returns the id for the next connection.
@@ -154,12 +154,12 @@ impl Table {
     pub(crate) fn insert(&mut self, connection: Connection) -> ConnectionIx {
         let id = connection.id;
         let index = id.index();
-        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.lane)) {
+        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.socket)) {
             routes.insert(route.clone(), index);
         }
         if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
-            intent.open_lanes += 1;
-            if connection.pair_lane == PairLane::Application {
+            intent.open_sockets += 1;
+            if connection.lane == Lane::Application {
                 intent.connection = Some(index);
             }
         }
@@ -188,9 +188,7 @@ impl Table {
     /// Returns the application lane of a pair. A connection without a partner is returned as it is.
     pub(crate) fn application_lane_of(&self, index: ConnectionIx) -> ConnectionIx {
         match self.get(index) {
-            Some(Connection { pair_lane: PairLane::Completion, partner: Some(application), .. }) => {
-                *application
-            }
+            Some(Connection { lane: Lane::Completion, partner: Some(application), .. }) => *application,
             _ => index,
         }
     }
@@ -201,10 +199,10 @@ impl Table {
         self.unlink_pair(index);
         let connection = self.connections.remove_at(index.number())?;
         if let Some(intent) = connection.intent().map(|intent| &mut self.intents[intent.place()]) {
-            intent.open_lanes -= 1;
+            intent.open_sockets -= 1;
             intent.connection.take_if(|own| *own == index);
         }
-        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.lane)) {
+        if let Some((route, routes)) = connection.route().zip(self.routes_at(connection.socket)) {
             routes.remove(route, index);
         }
         Some(connection)
@@ -234,11 +232,11 @@ impl Table {
 
     /// Counts the transports that libzmq has accepted, and that have sent no record yet.
     pub(crate) fn silent(&self) -> usize {
-        let silent = |entry: &LaneEntry| match &entry.attached {
+        let silent = |entry: &SocketEntry| match &entry.attached {
             Attached::Listener { routes, .. } => routes.silent(),
             _ => 0,
         };
-        self.lanes().map(|(_, entry)| silent(entry)).sum()
+        self.sockets().map(|(_, entry)| silent(entry)).sum()
     }
 
     /// Adds an intent. It takes the place `free`, if there is one from [`Self::free_places`].
@@ -251,84 +249,90 @@ impl Table {
         IntentIx::at(self.intents.len() - 1)
     }
 
-    /// Returns the places of the retired intents that have no connection and no closing lane left.
+    /// Returns the places of the retired intents that have no connection and no closing socket left.
     pub(crate) fn free_places(&self) -> Vec<IntentIx> {
         let is_free = |intent: &Intent| {
-            intent.phase == IntentPhase::Retired && intent.open_lanes + intent.closed_lanes == 0
+            intent.phase == IntentPhase::Retired && intent.open_sockets + intent.closed_sockets == 0
         };
         self.intents().filter(|(_, intent)| is_free(intent)).map(|(index, _)| index).collect()
     }
 
-    /// Returns the intent of each closed lane whose last event has not arrived yet.
+    /// Returns the intent of each closed socket whose last event has not arrived yet.
     pub(crate) fn closing(&self) -> impl Iterator<Item = IntentIx> {
-        self.closed.values().filter_map(|lane| match self.lane(*lane)?.attached {
+        self.closed.values().filter_map(|socket| match self.socket(*socket)?.attached {
             Attached::Closed { intent } => intent,
             _ => None,
         })
     }
 
-    /// Returns whether a topology still has a connection, or a closed lane whose last event has not arrived
+    /// Returns whether a topology still has a connection, or a closed socket whose last event has not arrived
     /// yet.
     pub(crate) fn belongs_to(&self, topology: TopologyIx) -> bool {
         self.iter().any(|(_, connection)| connection.topology == topology)
             || self.closing().any(|intent| self.intent(intent).topology == topology)
     }
 
-    /// Returns every connection that a lane accepted.
-    pub(crate) fn accepted_on(&self, lane: LaneIx) -> impl Iterator<Item = ConnectionIx> {
+    /// Returns every connection that a socket accepted.
+    pub(crate) fn accepted_on(&self, socket: SocketIx) -> impl Iterator<Item = ConnectionIx> {
         let is_there = move |connection: &Connection| {
-            self.listener_of(connection.lane).unwrap_or(connection.lane) == lane && connection.is_accepted()
+            self.listener_of(connection.socket).unwrap_or(connection.socket) == socket
+                && connection.is_accepted()
         };
         self.iter().filter(move |(_, connection)| is_there(connection)).map(|(index, _)| index)
     }
 
-    /// Returns the listening lane that has handed out this lane, if it is the own lane of an accepted connection.
-    pub(crate) fn listener_of(&self, lane: LaneIx) -> Option<LaneIx> {
-        if let Attached::Accepted { listener, .. } = self.lane(lane)?.attached {
+    /// Returns the listening socket that has handed out this socket, if it is the own socket of an accepted connection.
+    pub(crate) fn listener_of(&self, socket: SocketIx) -> Option<SocketIx> {
+        if let Attached::Accepted { listener, .. } = self.socket(socket)?.attached {
             Some(listener)
         } else {
             None
         }
     }
 
-    /// Removes the own lane of an accepted connection. Returns its key in `io`.
-    pub(crate) fn remove_own_lane(&mut self, lane: LaneIx) -> Option<LaneId> {
-        self.listener_of(lane).map(|_| self.lanes.remove(lane.place()).id)
+    /// Removes the own socket of an accepted connection. Returns its key in `io`.
+    pub(crate) fn remove_own_socket(&mut self, socket: SocketIx) -> Option<SocketId> {
+        self.listener_of(socket).map(|_| self.sockets.remove(socket.place()).id)
     }
 
-    /// Returns the index for the next lane.
-    pub(crate) fn next_lane(&self) -> LaneIx {
-        LaneIx::at(self.lanes.vacant_key())
+    /// Returns the index for the next socket.
+    pub(crate) fn next_socket(&self) -> SocketIx {
+        SocketIx::at(self.sockets.vacant_key())
     }
 
-    pub(crate) fn insert_lane(&mut self, entry: LaneEntry) -> LaneIx {
-        LaneIx::at(self.lanes.insert(entry))
+    pub(crate) fn insert_socket(&mut self, entry: SocketEntry) -> SocketIx {
+        SocketIx::at(self.sockets.insert(entry))
     }
 
-    /// Returns every lane, including closed lanes whose last event has not arrived yet.
-    pub(crate) fn lanes(&self) -> impl Iterator<Item = (LaneIx, &LaneEntry)> {
+    /// Returns every socket, including closed sockets whose last event has not arrived yet.
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = (SocketIx, &SocketEntry)> {
         #[cfg(test)]
         self.walks.set(self.walks.get() + 1);
-        self.lanes.iter().map(|(lane, entry)| (LaneIx::at(lane), entry))
+        self.sockets.iter().map(|(socket, entry)| (SocketIx::at(socket), entry))
     }
 
-    /// Marks a lane as closed. Returns its keys in `io` and in `rotation`.
-    pub(crate) fn close_lane(&mut self, lane: LaneIx, intent: Option<IntentIx>) -> Option<(LaneId, LaneKey)> {
-        let entry = self.lanes.get_mut(lane.place())?;
+    /// Marks a socket as closed. Returns its keys in `io` and in `rotation`.
+    pub(crate) fn close_socket(
+        &mut self,
+        socket: SocketIx,
+        intent: Option<IntentIx>,
+    ) -> Option<(SocketId, SocketKey)> {
+        let entry = self.sockets.get_mut(socket.place())?;
         entry.attached = Attached::Closed { intent };
-        self.closed.insert(entry.id, lane);
+        self.closed.insert(entry.id, socket);
         if let Some(intent) = intent {
-            self.intents[intent.place()].closed_lanes += 1;
+            self.intents[intent.place()].closed_sockets += 1;
         }
         Some((entry.id, entry.key))
     }
 
-    /// Removes a closed lane after its last event. Returns the intent that it was dialled for.
-    pub(crate) fn remove_lane(&mut self, id: LaneId) -> Option<IntentIx> {
-        let Attached::Closed { intent } = self.lanes.remove(self.closed.remove(&id)?.place()).attached else {
+    /// Removes a closed socket after its last event. Returns the intent that it was dialled for.
+    pub(crate) fn remove_socket(&mut self, id: SocketId) -> Option<IntentIx> {
+        let Attached::Closed { intent } = self.sockets.remove(self.closed.remove(&id)?.place()).attached
+        else {
             return None;
         };
-        intent.inspect(|intent| self.intents[intent.place()].closed_lanes -= 1)
+        intent.inspect(|intent| self.intents[intent.place()].closed_sockets -= 1)
     }
 
     /// Returns an intent. Intents are never removed, but a new intent can take the place of a retired one.
@@ -350,31 +354,31 @@ impl Table {
         self.intents.iter_mut().enumerate().map(|(intent, entry)| (IntentIx::at(intent), entry))
     }
 
-    pub(crate) fn lane(&self, lane: LaneIx) -> Option<&LaneEntry> {
-        self.lanes.get(lane.place())
+    pub(crate) fn socket(&self, socket: SocketIx) -> Option<&SocketEntry> {
+        self.sockets.get(socket.place())
     }
 
-    /// Returns the topology for which a lane accepts connections.
-    pub(crate) fn listening_for(&self, lane: LaneIx) -> Option<TopologyIx> {
-        if let Attached::Listener { topology, .. } = self.lane(lane)?.attached {
+    /// Returns the topology for which a socket accepts connections.
+    pub(crate) fn listening_for(&self, socket: SocketIx) -> Option<TopologyIx> {
+        if let Attached::Listener { topology, .. } = self.socket(socket)?.attached {
             Some(topology)
         } else {
             None
         }
     }
 
-    /// Returns the routes of a listening lane.
+    /// Returns the routes of a listening socket.
     #[inline]
-    pub(crate) fn routes_at(&mut self, lane: LaneIx) -> Option<&mut Routes> {
-        match &mut self.lanes.get_mut(lane.place())?.attached {
+    pub(crate) fn routes_at(&mut self, socket: SocketIx) -> Option<&mut Routes> {
+        match &mut self.sockets.get_mut(socket.place())?.attached {
             Attached::Listener { routes, .. } => Some(routes),
             _ => None,
         }
     }
 
-    /// Returns the routes among which a connection is, unless it has a lane of its own.
+    /// Returns the routes among which a connection is, unless it has a socket of its own.
     pub(crate) fn routes_of(&mut self, index: ConnectionIx) -> Option<&mut Routes> {
-        self.routes_at(self.get(index)?.lane)
+        self.routes_at(self.get(index)?.socket)
     }
 
     /// Panics if an index and its connections disagree. This walks the whole table, so only tests and debug
@@ -388,9 +392,9 @@ impl Table {
                 "a RID must point to a connection of its peer"
             );
         }
-        for (lane, entry) in &self.lanes {
+        for (socket, entry) in &self.sockets {
             if let Attached::Listener { routes, .. } = &entry.attached {
-                routes.verify(|index| self.get(index).filter(|it| it.lane.place() == lane)?.route());
+                routes.verify(|index| self.get(index).filter(|it| it.socket.place() == socket)?.route());
             }
         }
         for (index, connection) in self.iter() {
@@ -403,23 +407,20 @@ impl Table {
             assert_eq!(connection.check.is_some(), is_judged, "{connection:?}");
             if let Some(partner) = connection.partner {
                 let partner = self.get(partner).expect("the partner of a lane must be in the table");
-                assert!(
-                    partner.partner == Some(index) && partner.pair_lane != connection.pair_lane,
-                    "{connection:?}"
-                );
+                assert!(partner.partner == Some(index) && partner.lane != connection.lane, "{connection:?}");
                 assert!(partner.pair == connection.pair && partner.topology == connection.topology);
             }
-            if let Some(LaneEntry { attached: Attached::Accepted { connection: own, listener }, .. }) =
-                self.lane(connection.lane)
+            if let Some(SocketEntry { attached: Attached::Accepted { connection: own, listener }, .. }) =
+                self.socket(connection.socket)
             {
                 assert!(*own == index && self.listening_for(*listener).is_some(), "{connection:?}");
             } else if let Some(route) = connection.route() {
-                let attached = self.lane(connection.lane).map(|entry| &entry.attached);
+                let attached = self.socket(connection.socket).map(|entry| &entry.attached);
                 assert!(
                     matches!(attached, Some(Attached::Listener { routes, .. }) if routes.has(route, index))
                 );
             } else {
-                assert!(!connection.is_accepted(), "{connection:?} has neither a lane nor a route");
+                assert!(!connection.is_accepted(), "{connection:?} has neither a socket nor a route");
             }
         }
     }

@@ -80,7 +80,7 @@ pub enum StopReason {
     /// No record was left to receive, except records that wait until the host's pause ends.
     #[default]
     Empty,
-    /// Every lane with work was served once, and some connections have more records.
+    /// Every socket with work was served once, and some connections have more records.
     Shares,
     /// The turn's budget was spent.
     TurnTime,

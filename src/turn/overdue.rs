@@ -13,9 +13,9 @@ use crate::state::Core;
 
 /// Such work waits at most 500 ms. It is overdue a little sooner, because catching up takes time, too.
 const WAIT_MAX: Duration = Duration::from_millis(450);
-/// An overdue lane is read until it is empty. A peer with credit could keep it from that with control records. So it gets
+/// An overdue socket is read until it is empty. A peer with credit could keep it from that with control records. So it gets
 /// at most the first time, which a whole window needs, and the second for each peer behind it.
-const LANE_TIME_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_micros(50));
+const SOCKET_TIME_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_micros(50));
 /// However slow the processor is, each of them gets so many reads.
 const READS_PER_PEER: u32 = 4;
 
@@ -60,9 +60,9 @@ fn catch_up(core: &mut Core, since: fn(&Core) -> Option<ClockTime>, step: fn(&mu
         > 0
 }
 
-/// Reads the overdue lanes. Returns whether there were any.
+/// Reads the overdue sockets. Returns whether there were any.
 fn read_ahead(core: &mut Core) -> bool {
-    // A lane that still has input after its time waits anew.
+    // A socket that still has input after its time waits anew.
     core.rotation.begin_poll(core.watch.moment().now);
     let pass = core.rotation.begin_ahead(RealTime::START, RealTime::START);
     let mut has_run = false;
@@ -74,7 +74,7 @@ fn read_ahead(core: &mut Core) -> bool {
             core.rotation.extend_ahead(
                 &pass,
                 now,
-                now.plus(LANE_TIME_MAX.0 + LANE_TIME_MAX.1 * peers),
+                now.plus(SOCKET_TIME_MAX.0 + SOCKET_TIME_MAX.1 * peers),
                 READS_PER_PEER * peers,
             );
             intake::read_next_ahead(core, &pass);

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use super::LONG_GAP;
 use crate::clock::{Moment, nanos};
 use crate::host::{Event, Host, Outbox};
-use crate::io::{Inbound, LaneId, Reading, Received, Records, Rest};
+use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
 use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
-use crate::rotation::{Held, Offer, ServedLane};
+use crate::rotation::{Held, Offer, ServedSocket};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
@@ -23,8 +23,8 @@ use crate::wire::pack;
 #[inline(never)]
 pub(super) fn serve<H: Host + ?Sized>(
     core: &mut Core,
-    service: &ServedLane,
-    lane: LaneId,
+    service: &ServedSocket,
+    socket: SocketId,
     index: ConnectionIx,
     records: &mut Records,
     host: &mut H,
@@ -32,7 +32,7 @@ pub(super) fn serve<H: Host + ?Sized>(
     catch_up(core, index);
     let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
     if state.is_some_and(|state| state.keeps_latest) {
-        return serve_latest(core, lane, index, records, host);
+        return serve_latest(core, socket, index, records, host);
     }
     while let Some(Held { loan, record: mut batch, .. }) = core.rotation.next_held(service) {
         subscribing::note_held_records(core, index);
@@ -49,7 +49,7 @@ pub(super) fn serve<H: Host + ?Sized>(
         step_done(core);
     }
     while core.rotation.may_read() {
-        match core.io.receive(lane, &mut records.inbound) {
+        match core.io.receive(socket, &mut records.inbound) {
             Reading::Record => handle(core, index, records, host),
             Reading::PassedOver => core.rotation.passed_over(),
             Reading::Unfinished => core.rotation.note_part(),
@@ -60,18 +60,18 @@ pub(super) fn serve<H: Host + ?Sized>(
 }
 
 /// Reads to the end of the socket, and only then gives the host the newest record of each topic. Reading costs the share only
-/// time, or a busy publisher would get ahead. The lane stays ready while records wait.
+/// time, or a busy publisher would get ahead. The socket stays ready while records wait.
 #[inline(never)]
 fn serve_latest<H: Host + ?Sized>(
     core: &mut Core,
-    lane: LaneId,
+    socket: SocketId,
     index: ConnectionIx,
     records: &mut Records,
     host: &mut H,
 ) {
     let Moment { now, gap_nanos, .. } = core.watch.moment();
     let until = core.rotation.now().plus(core.config.share_time_max);
-    // A host that has had a long gap has no use for a short turn. So catching up may take the time that no other lane wants.
+    // A host that has had a long gap has no use for a short turn. So catching up may take the time that no other socket wants.
     let is_over = |core: &Core| {
         core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
     };
@@ -84,7 +84,7 @@ fn serve_latest<H: Host + ?Sized>(
             core.rotation.passed_over();
         } else {
             has_caught_up = false;
-            match core.io.receive(lane, &mut records.inbound) {
+            match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
                 Reading::PassedOver => core.rotation.passed_over(),
                 Reading::Unfinished => core.rotation.note_part(),

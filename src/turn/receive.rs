@@ -1,4 +1,4 @@
-//! The receive phase of a turn: one rotation over the lanes with input. Here a record reaches the host.
+//! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
 
 use super::LONG_GAP;
 use crate::clock::{RealTime, nanos};
@@ -12,13 +12,13 @@ use crate::protocol::receiving::records::Step;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, Round, ServedLane};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, Round, ServedSocket};
 use crate::state::Core;
 use crate::state::connection::is_same_head;
-use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::peer::Peer;
 use crate::state::sessions::FIRST_OWNER;
-use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::wire::credit::cost;
 use crate::wire::{Command, Name, Outcome, Record, pack};
 
@@ -56,7 +56,7 @@ pub(super) fn run<H: Host + ?Sized>(
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
         read_first(core, &round);
     }
-    while let Some(service) = core.rotation.next_lane(&round) {
+    while let Some(service) = core.rotation.next_socket(&round) {
         intake::delay_flush(core);
         match service.owner.checked_sub(FIRST_OWNER) {
             Some(session) => super::sessions::serve(core, session, host),
@@ -75,21 +75,21 @@ pub(super) fn run<H: Host + ?Sized>(
     }
 }
 
-/// Takes a lane without pending requests out of the ring of answers. A lane that is alone may stay.
+/// Takes a socket without pending requests out of the ring of answers. A socket that is alone may stay.
 #[inline(never)]
-fn note_answered(core: &mut Core, &ServedLane { lane, owner }: &ServedLane) {
+fn note_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket) {
     let is_awaited = match owner.checked_sub(FIRST_OWNER) {
         Some(session) => core.sessions.requests.has_any(session),
-        None => match core.table.lane(LaneIx::of_number(owner)) {
-            Some(LaneEntry { traffic: Traffic::Completion, .. }) => true,
-            Some(LaneEntry { attached: Attached::Dialled { connection }, .. }) => {
+        None => match core.table.socket(SocketIx::of_number(owner)) {
+            Some(SocketEntry { traffic: Traffic::Completion, .. }) => true,
+            Some(SocketEntry { attached: Attached::Dialled { connection }, .. }) => {
                 core.requests.has_any(connection.number())
             }
             _ => false,
         },
     };
     if !is_awaited {
-        core.rotation.set_awaited(lane, false);
+        core.rotation.set_awaited(socket, false);
     }
 }
 
@@ -137,17 +137,17 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H
     core.loopback.has_work()
 }
 
-/// Serves one lane: first the held records of its peers, then its socket.
+/// Serves one socket: first the held records of its peers, then its socket.
 #[inline]
-fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedLane, host: &mut H) {
-    let index = LaneIx::of_number(service.owner);
+fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedSocket, host: &mut H) {
+    let index = SocketIx::of_number(service.owner);
     let mut records = core.receiving.records.take().unwrap_or_default();
-    if let Some(&LaneEntry {
+    if let Some(&SocketEntry {
         id,
         traffic: Traffic::Published,
         attached: Attached::Dialled { connection },
         ..
-    }) = core.table.lane(index)
+    }) = core.table.socket(index)
     {
         core.schedule.note_change();
         super::published::serve(core, service, id, connection, &mut records, host);
@@ -163,7 +163,7 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedLane, host: &mut H) 
 
 /// Returns the next held piece, but none that begins with a request whose reply would find no place.
 #[inline]
-fn next_held(core: &mut Core, service: &ServedLane) -> Option<Held<Inbound>> {
+fn next_held(core: &mut Core, service: &ServedSocket) -> Option<Held<Inbound>> {
     core.rotation.next_held_unless(service, |owner, piece| {
         let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
         connection.is_some_and(|it| it.holds_back(piece.walk().record()))

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use thiserror::Error;
 
 use super::bytes::{DecodeError, Fault, Reader};
-use super::values::{HostState, Name, ObjectRole, Pair, PairLane, Revision, Sender, TopologyKind};
+use super::values::{HostState, Lane, Name, ObjectRole, Pair, Revision, Sender, TopologyKind};
 use crate::endpoint::Endpoint;
 use crate::name::{Generation, Weight};
 
@@ -18,7 +18,7 @@ use crate::name::{Generation, Weight};
 pub(crate) struct Admission<'a> {
     body: &'a [u8],
     topology: TopologyKind,
-    lane: PairLane,
+    lane: Lane,
     role: ObjectRole,
     state: HostState,
     name: Name<'a>,
@@ -52,7 +52,7 @@ impl<'a> Admission<'a> {
         Ok(Self {
             topology,
             lane: reader.checked("lane", Reader::u8, |number| {
-                PairLane::from_number(number).filter(|&lane| mesh || lane == PairLane::Application)
+                Lane::from_number(number).filter(|&lane| mesh || lane == Lane::Application)
             })?,
             role: reader.checked("role", Reader::u8, |number| {
                 ObjectRole::from_number(number).filter(|&role| mesh || role != ObjectRole::None)
@@ -85,7 +85,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Returns the lane that this admission opens or updates.
-    pub(crate) fn lane(&self) -> PairLane {
+    pub(crate) fn lane(&self) -> Lane {
         self.lane
     }
 
@@ -164,7 +164,7 @@ impl<'a> Admission<'a> {
 
     /// Returns whether the admission fits this topology, lane and sender. If the admission in a hello does
     /// not fit, the answer is `reject 2`.
-    pub(crate) fn fits(&self, topology: TopologyKind, lane: PairLane, sender: Sender) -> bool {
+    pub(crate) fn fits(&self, topology: TopologyKind, lane: Lane, sender: Sender) -> bool {
         let role_fits = match (topology, sender) {
             (TopologyKind::RouteMesh, _) => true,
             (TopologyKind::ClientServer, Sender::Dialler) => self.role == ObjectRole::Client,

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use super::bytes::{HEAD_BYTES_MAX, put_bytes8, put_text16};
 use super::record::{BODY_AT, put_head};
-use super::values::{Command, HostState, Name, ObjectRole, Pair, PairLane, Revision, TopologyKind};
+use super::values::{Command, HostState, Lane, Name, ObjectRole, Pair, Revision, TopologyKind};
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, Generation, MeshName, Rid, SecurityId, Weight};
 
@@ -166,9 +166,9 @@ impl AdmissionBody {
 
     /// Appends the head of a hello, admit or update for one lane of the connection that `pair` identifies.
     /// ClientServer has only the application lane, so its admissions ignore `lane`.
-    pub(crate) fn emit(&self, announce: Announce, lane: PairLane, pair: Pair, out: &mut Vec<u8>) {
+    pub(crate) fn emit(&self, announce: Announce, lane: Lane, pair: Pair, out: &mut Vec<u8>) {
         let Identity { service, rid, generation, security, endpoint } = &self.identity;
-        let lane = if service.topology() == TopologyKind::RouteMesh { lane } else { PairLane::Application };
+        let lane = if service.topology() == TopologyKind::RouteMesh { lane } else { Lane::Application };
         out.reserve(self.head_bytes());
         let start = out.len();
 

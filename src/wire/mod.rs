@@ -32,7 +32,7 @@ pub(crate) use self::{
     bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
     record::{Allowed, MAGIC, PARTS_MAX, Record},
-    values::{Command, Correlation, Name, Pair, PairLane, ProbeId, Revision, Sender, TopologyKind},
+    values::{Command, Correlation, Lane, Name, Pair, ProbeId, Revision, Sender, TopologyKind},
 };
 #[cfg(test)]
 pub(crate) use self::{

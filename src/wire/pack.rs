@@ -25,7 +25,7 @@ pub(crate) const PACK_BYTES_MAX: u32 = 16 << 10;
 
 /// The most records of one pack. This is also the most records that a peer's share has in one turn (contract §4).
 /// So a held pack never has more records than one share. A larger pack could keep the peer's held records at
-/// their limit for longer, and the engine does not read a shared lane while one peer behind it is at that
+/// their limit for longer, and the engine does not read a shared socket while one peer behind it is at that
 /// limit.
 pub(crate) const PACK_RECORDS_MAX: u32 = 64;
 

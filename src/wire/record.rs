@@ -9,7 +9,7 @@ use super::calls::CANCELS_MAX;
 use super::grant::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
-use super::values::{Command, Correlation, HostState, Name, PairLane, ProbeId, Sender, TopologyKind};
+use super::values::{Command, Correlation, HostState, Lane, Name, ProbeId, Sender, TopologyKind};
 
 /// The most payload parts of an application record.
 pub(crate) const PARTS_MAX: usize = 255;
@@ -328,7 +328,7 @@ impl<'a> Record<'a> {
 
     /// Returns whether `sender` may send this record on this lane. Ignores the phase of the connection.
     #[inline(always)]
-    pub(crate) fn allowed(&self, topology: TopologyKind, lane: PairLane, sender: Sender) -> Allowed {
+    pub(crate) fn allowed(&self, topology: TopologyKind, lane: Lane, sender: Sender) -> Allowed {
         let command = match self {
             // These go where the plain request goes.
             Self::TimedRequest { channel: None, .. } => Command::NodeRequest,
@@ -336,9 +336,9 @@ impl<'a> Record<'a> {
             _ => self.command(),
         };
         let allowed = match (topology, lane) {
-            (TopologyKind::ClientServer, PairLane::Completion) => false,
-            _ if self.needs_credit() => command != Command::LastCall || lane == PairLane::Application,
-            (TopologyKind::RouteMesh, PairLane::Application) => match command {
+            (TopologyKind::ClientServer, Lane::Completion) => false,
+            _ if self.needs_credit() => command != Command::LastCall || lane == Lane::Application,
+            (TopologyKind::RouteMesh, Lane::Application) => match command {
                 Command::LivenessProbe
                 | Command::LivenessAck
                 | Command::NodeSend
@@ -348,11 +348,11 @@ impl<'a> Record<'a> {
                 Command::Update => return self.allowed_while_opening(),
                 _ => opens_lane(command, sender),
             },
-            (TopologyKind::RouteMesh, PairLane::Completion) => match command {
+            (TopologyKind::RouteMesh, Lane::Completion) => match command {
                 Command::Update | Command::Reply => true,
                 _ => opens_lane(command, sender),
             },
-            (TopologyKind::ClientServer, PairLane::Application) => match command {
+            (TopologyKind::ClientServer, Lane::Application) => match command {
                 Command::LivenessProbe | Command::LivenessAck | Command::Update => true,
                 Command::ChannelSend | Command::ChannelRequest => sender == Sender::Dialler,
                 Command::Reply => sender == Sender::Acceptor,

@@ -53,7 +53,7 @@ fn channel(name: &str, weight: u32) -> (ChannelName, Weight) {
     (ChannelName::new(name).unwrap(), Weight::new(weight).unwrap())
 }
 
-fn emitted(body: &AdmissionBody, announce: Announce, lane: PairLane) -> Vec<u8> {
+fn emitted(body: &AdmissionBody, announce: Announce, lane: Lane) -> Vec<u8> {
     let mut head = Vec::new();
     body.emit(announce, lane, PAIR, &mut head);
     head

@@ -75,13 +75,13 @@ numbered! {
 
 numbered! {
     /// The lane of a connection. ClientServer has only the application lane.
-    pub(crate) PairLane {
+    pub(crate) Lane {
         Application = 1,
         Completion = 2,
     }
 }
 
-impl PairLane {
+impl Lane {
     /// Returns the ZeroMQ identity that a bound ROUTER of this lane sets. A dialling ROUTER addresses it by
     /// this identity (WIRE.md).
     pub(crate) const fn bound_identity(self) -> u8 {

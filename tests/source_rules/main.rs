@@ -23,7 +23,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/io",
-        "error anchor calls lane poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
+        "error anchor calls socket poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
     ),
     (
         "src/state",
@@ -86,18 +86,18 @@ type Rule = fn(&File) -> Vec<String>;
 
 #[test]
 fn a_module_imports_only_from_modules_listed_before_it() {
-    catches(imports, "src/wire/record.rs", "use crate::io::Lane;");
+    catches(imports, "src/wire/record.rs", "use crate::io::Socket;");
     catches(imports, "src/wire/mod.rs", "use crate::{clock::Moment, state::{phase::Phase, table}};");
     catches(imports, "src/clock.rs", "fn f(watch: &crate::liveness::Grid) {}");
     catches(imports, "src/clock.rs", "use super::wire::Record;");
-    catches(imports, "src/wire/record.rs", "mod deep { use super::super::super::io::Lane; }");
+    catches(imports, "src/wire/record.rs", "mod deep { use super::super::super::io::Socket; }");
     catches(imports, "src/wire/mod.rs", "use crate::Rid;");
     catches(imports, "src/wire/mod.rs", "use crate::*;");
     catches(imports, "src/config.rs", "use crate::error::StartError;");
     catches(imports, "src/unlisted.rs", "struct S;");
     passes(
         imports,
-        "src/io/lane.rs",
+        "src/io/socket.rs",
         "use crate::{clock::Moment, config::Config, wire, io::error::IoError};",
     );
     passes(imports, "src/wire/record.rs", "use super::head::Head; mod deep { pub(crate) use super::Head; }");

@@ -9,8 +9,8 @@ use super::securing::BATCH_BYTES;
 use super::{Direct, id_of_listener};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::collections::slots::Key;
-use crate::io::lane::{Handshake as Failure, LaneEvent};
 use crate::io::shared::Shared;
+use crate::io::socket::{Handshake as Failure, SocketEvent};
 use crate::io::stream::{Stream, Unaccepted};
 use crate::tls::Side;
 use crate::wire::HEAD_BYTES_MAX;
@@ -19,7 +19,8 @@ impl Direct {
     /// Accepts one connection, if the listener has a place for it.
     pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key) {
         let now = self.moment.watched;
-        let Some((socket, listener)) = self.listeners.get_mut(key).and_then(|it| Some((it.socket()?, it)))
+        let Some((acceptor, listener)) =
+            self.listeners.get_mut(key).and_then(|it| Some((it.acceptor()?, it)))
         else {
             return;
         };
@@ -28,21 +29,21 @@ impl Direct {
         let safe_until = idlest.map_or(now, |(since, _)| since).plus(OPENING_SAFE);
         if listener.opening >= OPENINGS_MAX && safe_until > now {
             listener.is_full = true;
-            return shared.acceptors.rest(socket, self.moment.watches(safe_until));
+            return shared.acceptors.rest(acceptor, self.moment.watches(safe_until));
         }
         if idlest.is_some_and(|idlest| self.goes_on(shared, idlest)) {
-            return shared.acceptors.wake(socket);
+            return shared.acceptors.wake(acceptor);
         }
-        let accepted = shared.acceptors.accept(socket, self.moment.now);
+        let accepted = shared.acceptors.accept(acceptor, self.moment.now);
         if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
-            self.heard.push_back((id_of_listener(key), LaneEvent::UsedDescriptors));
+            self.heard.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
         }
         let Ok((stream, remote)) = accepted else { return };
         let Some(link) = self.begin_opening(shared, key, stream) else { return };
         self.links.all[link].remote = remote.map(|remote| remote.ip().to_canonical());
         if let Some((_, idlest)) = idlest {
             self.end(shared, idlest.index(), Failure::CutOff);
-            self.heard.push_back((id_of_listener(key), LaneEvent::Evicted));
+            self.heard.push_back((id_of_listener(key), SocketEvent::Evicted));
         }
     }
 
@@ -131,8 +132,8 @@ impl Direct {
         listener.opening -= 1;
         listener.awaited.remove(index);
         link.frame_bytes_max = listener.frame_bytes_max;
-        if let Some(socket) = listener.socket().filter(|_| mem::take(&mut listener.is_full)) {
-            shared.acceptors.wake(socket);
+        if let Some(acceptor) = listener.acceptor().filter(|_| mem::take(&mut listener.is_full)) {
+            shared.acceptors.wake(acceptor);
         }
     }
 }

@@ -17,7 +17,7 @@ use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
-use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId, Linger, ORDERLY};
+use crate::io::socket::{Handshake as Failure, Linger, ORDERLY, SocketEvent, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
 
@@ -36,16 +36,16 @@ impl Direct {
         let is_health_check = listener.is_some() && link.stream().is_some_and(Stream::has_ended_before_tls);
         let failure = if is_health_check { Failure::NotBegun } else { of_tls.map_or(failure, Failure::Tls) };
         let event = match stage {
-            Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => LaneEvent::Unreachable,
-            Stage::Shaking(_) => LaneEvent::HandshakeFailed(failure),
-            _ => LaneEvent::Disconnected,
+            Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
+            Stage::Shaking(_) => SocketEvent::HandshakeFailed(failure),
+            _ => SocketEvent::Disconnected,
         };
         if owner.is_some() {
             self.opened(shared, index);
             self.links.disconnect(shared, index);
-            return self.heard.push_back((LaneId(key), event));
+            return self.heard.push_back((SocketId(key), event));
         }
-        if let (Some(listener), LaneEvent::HandshakeFailed(_)) = (listener, event) {
+        if let (Some(listener), SocketEvent::HandshakeFailed(_)) = (listener, event) {
             self.heard.push_back((id_of_listener(*listener), event));
         }
         self.remove(shared, index);
@@ -63,7 +63,7 @@ impl Direct {
             return;
         };
         let Some(listener) = link.listener else {
-            return self.heard.push_back((LaneId(key), LaneEvent::Stopped));
+            return self.heard.push_back((SocketId(key), SocketEvent::Stopped));
         };
         let publisher = self.listeners.get_mut(listener).and_then(|listener| listener.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(link.subscriber) {
@@ -76,62 +76,63 @@ impl Direct {
     /// Frees a closed listener that has no handshakes and no subscribers left.
     fn remove_if_done(&mut self, key: Key) {
         let is_done = self.listeners.get(key).is_some_and(|listener| {
-            listener.socket().is_none()
+            listener.acceptor().is_none()
                 && listener.opening == 0
                 && listener.publisher.as_ref().is_none_or(|publisher| !publisher.has_links())
         });
         if is_done {
             if let Some(publisher) = self.listeners.remove(key).and_then(|listener| listener.publisher) {
                 self.dropped += publisher.dropped;
-                self.heard.push_back((id_of_listener(key), LaneEvent::Dropped(publisher.dropped)));
+                self.heard.push_back((id_of_listener(key), SocketEvent::Dropped(publisher.dropped)));
             }
-            self.heard.push_back((id_of_listener(key), LaneEvent::Stopped));
+            self.heard.push_back((id_of_listener(key), SocketEvent::Stopped));
         }
     }
 
-    pub(in crate::io) fn allow_last(&mut self, lane: LaneId) {
-        if let Some(link) = self.links.all.get_mut(lane.0) {
+    pub(in crate::io) fn allow_last(&mut self, socket: SocketId) {
+        if let Some(link) = self.links.all.get_mut(socket.0) {
             link.allow_last(self.limits.hwm);
-        } else if let Some(publisher) = self.publisher_mut(lane) {
+        } else if let Some(publisher) = self.publisher_mut(socket) {
             publisher.allow_last();
         }
     }
 
-    pub(in crate::io) fn give_up(&mut self, lane: LaneId) -> bool {
-        let listener = self.listeners.get_mut(key_of_listener(lane)).filter(|it| it.socket().is_none());
+    pub(in crate::io) fn give_up(&mut self, socket: SocketId) -> bool {
+        let listener = self.listeners.get_mut(key_of_listener(socket)).filter(|it| it.acceptor().is_none());
         let Some(listener) = listener else { return false };
         listener.port = Port::GivenUp;
         self.scan.begin(self.links.all.end());
         true
     }
 
-    fn publisher_mut(&mut self, lane: LaneId) -> Option<&mut Publisher> {
-        self.listeners.get_mut(key_of_listener(lane))?.publisher.as_mut()
+    fn publisher_mut(&mut self, socket: SocketId) -> Option<&mut Publisher> {
+        self.listeners.get_mut(key_of_listener(socket))?.publisher.as_mut()
     }
 
-    pub(in crate::io) fn shut_port(&self, shared: &mut Shared, lane: LaneId) {
-        if let Some(socket) = self.listeners.get(key_of_listener(lane)).and_then(Listener::socket) {
-            shared.acceptors.shut(shared.poller.registry(), socket);
+    pub(in crate::io) fn shut_port(&self, shared: &mut Shared, socket: SocketId) {
+        if let Some(acceptor) = self.listeners.get(key_of_listener(socket)).and_then(Listener::acceptor) {
+            shared.acceptors.shut(shared.poller.registry(), acceptor);
         }
     }
 
     pub(in crate::io) fn close(
         &mut self,
         shared: &mut Shared,
-        lane: LaneId,
+        socket: SocketId,
         linger: Linger,
         is_confirmed: bool,
     ) {
         let until = self.clock.now().plus(linger.time());
-        if self.links.all.contains(lane.0) {
-            return self.close_link(shared, lane.0.index(), linger, until, is_confirmed);
+        if self.links.all.contains(socket.0) {
+            return self.close_link(shared, socket.0.index(), linger, until, is_confirmed);
         }
-        let key = key_of_listener(lane);
-        let Some((socket, listener)) = self.listeners.get_mut(key).and_then(|it| Some((it.socket()?, it)))
+        let key = key_of_listener(socket);
+        let Some((acceptor, listener)) =
+            self.listeners.get_mut(key).and_then(|it| Some((it.acceptor()?, it)))
         else {
             return;
         };
-        shared.acceptors.close(shared.poller.registry(), socket);
+        shared.acceptors.close(shared.poller.registry(), acceptor);
         (listener.path, listener.port) = (None, Port::Closed((linger != Linger::None).then_some(until)));
         self.remove_if_done(key);
         if self.listeners.contains(key) {
@@ -151,7 +152,7 @@ impl Direct {
             let listener = self
                 .listeners
                 .get(link.listener.filter(|_| link.is_opening || link.subscriber.is_some())?)?;
-            Some(listener.port).filter(|_| listener.socket().is_none())
+            Some(listener.port).filter(|_| listener.acceptor().is_none())
         };
         let mut indexes = self.scan.by_ref().take(SCANNED_MAX);
         let Some((index, port)) =

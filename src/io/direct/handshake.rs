@@ -1,6 +1,6 @@
 //! The steps of ZeroMQ's own handshake, under the mechanisms NULL and PLAIN. This module must not know a socket.
 
-use crate::io::lane::{FULL_STATUS, Handshake as Failure, REFUSED_STATUS};
+use crate::io::socket::{FULL_STATUS, Handshake as Failure, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};

@@ -38,9 +38,9 @@ pub(super) enum Stage {
     Spoiled(Met),
     /// It leads to a subscriber, and brings filters.
     Subscribed,
-    /// The socket is gone, and all its input was read. The caller still has to close the lane.
+    /// The socket is gone, and all its input was read. The caller still has to close the socket.
     Ended,
-    /// The caller has closed the lane. The last output leaves, and input is discarded until the peer closes, too.
+    /// The caller has closed the socket. The last output leaves, and input is discarded until the peer closes, too.
     Closing {
         writing: Writing,
         is_confirmed: bool,
@@ -62,7 +62,7 @@ pub(super) enum Writing {
 pub(super) enum Listing {
     Quiet,
     Listed,
-    /// The lane belongs to the caller, who has not yet found it empty.
+    /// The socket belongs to the caller, who has not yet found it empty.
     Taken,
 }
 

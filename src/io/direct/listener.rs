@@ -24,7 +24,7 @@ pub(super) const OPENING_SAFE: Duration = Duration::from_secs(1);
 pub(super) enum Port {
     /// It has the socket with this key among the acceptors.
     Open(Key),
-    /// The lane is closed. A publisher stays until its subscribers have their last messages. They have until this time
+    /// The socket is closed. A publisher stays until its subscribers have their last messages. They have until this time
     /// for that, or none at all.
     Closed(Option<RealTime>),
     /// That time is over.
@@ -33,7 +33,7 @@ pub(super) enum Port {
 
 pub(super) struct Listener {
     pub(super) port: Port,
-    /// The place of a lane that listens at `ipc://*`.
+    /// The place of a socket that listens at `ipc://*`.
     pub(super) path: Option<TemporaryPath>,
     pub(super) owner: u32,
     pub(super) own: Own,
@@ -52,13 +52,13 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub(super) fn socket(&self) -> Option<Key> {
-        if let Port::Open(socket) = self.port { Some(socket) } else { None }
+    pub(super) fn acceptor(&self) -> Option<Key> {
+        if let Port::Open(acceptor) = self.port { Some(acceptor) } else { None }
     }
 
     /// Returns when its publisher has subscribers to count, or filters to remove.
     pub(super) fn due_at(&self, now: WatchTime) -> Option<WatchTime> {
-        let publisher = self.socket().and(self.publisher.as_ref())?;
+        let publisher = self.acceptor().and(self.publisher.as_ref())?;
         if publisher.is_tidy() { publisher.counts_at } else { Some(now) }
     }
 }

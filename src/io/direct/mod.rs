@@ -1,4 +1,4 @@
-//! The direct transport: lanes that speak ZMTP on the engine's own sockets, without a thread. A dialled lane and each
+//! The direct transport: sockets that speak ZMTP on the engine's own sockets, without a thread. A dialled socket and each
 //! accepted connection is a *link*, with one socket. This module must not know libzmq.
 //!
 //! The caller reads the records of open links. All other work happens in small steps that the caller takes as its budget
@@ -25,7 +25,7 @@ mod writing;
 use std::collections::VecDeque;
 use std::mem;
 
-use super::lane::ORDERLY;
+use super::socket::ORDERLY;
 use crate::collections::timer_heap::TimerHeap;
 use crate::collections::worklist::{Scan, Worklist};
 use crate::io::shared::Shared;
@@ -34,7 +34,7 @@ use mio::event::Event;
 use self::input::Unread;
 use self::link::{Links, Listing, Stage};
 use self::listener::Listener;
-use super::lane::{Arrival, LaneEvent, LaneId, Limits, SubscriberCounts};
+use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
 use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime, nanos};
 use crate::collections::slots::{Key, Slots};
@@ -45,11 +45,11 @@ const SMALL_READ_BYTES: usize = 8 << 10;
 /// This bit of its index tells the id of a listener from the id of a link.
 const LISTENER_BIT: u64 = 1 << 31;
 
-fn id_of_listener(key: Key) -> LaneId {
-    LaneId(Key::from_u64(key.to_u64() | LISTENER_BIT).unwrap_or(Key::NOTHING))
+fn id_of_listener(key: Key) -> SocketId {
+    SocketId(Key::from_u64(key.to_u64() | LISTENER_BIT).unwrap_or(Key::NOTHING))
 }
 
-fn key_of_listener(LaneId(key): LaneId) -> Key {
+fn key_of_listener(SocketId(key): SocketId) -> Key {
     Key::from_u64(key.to_u64() ^ LISTENER_BIT).unwrap_or(Key::NOTHING)
 }
 
@@ -70,7 +70,7 @@ pub(super) struct Direct {
     /// The scan over all links that follows the close of a listener.
     scan: Scan,
     /// What the caller has not taken yet.
-    heard: VecDeque<(LaneId, LaneEvent)>,
+    heard: VecDeque<(SocketId, SocketEvent)>,
     arrivals: VecDeque<Arrival>,
     /// Links that wait for the decision about their password.
     undecided: VecDeque<Key>,
@@ -179,7 +179,7 @@ impl Direct {
             && !link.is_opening
             && !mem::replace(&mut link.is_end_told, true)
         {
-            self.heard.extend(key.map(|key| (LaneId(key), LaneEvent::Ending)));
+            self.heard.extend(key.map(|key| (SocketId(key), SocketEvent::Ending)));
         }
     }
 
@@ -252,10 +252,10 @@ impl Direct {
         let Some(key) = self.attended.pop() else { return self.end_overdue_opening(shared) };
         let Some(listener) = self.listeners.get_mut(key) else { return };
         let mut has_more = false;
-        if let (Some(_), Some(publisher)) = (listener.socket(), &mut listener.publisher) {
+        if let (Some(_), Some(publisher)) = (listener.acceptor(), &mut listener.publisher) {
             has_more = publisher.tidy(&self.links, now);
             let changes = publisher.changes.drain(..);
-            self.heard.extend(changes.map(|count| (id_of_listener(key), LaneEvent::Subscribers(count))));
+            self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
         }
         listener.is_attended = listener.due_at(now).is_some();
         if listener.is_attended {
@@ -294,7 +294,7 @@ impl Direct {
         !(self.heard.is_empty() && self.arrivals.is_empty())
     }
 
-    /// Returns whether a lane is listed.
+    /// Returns whether a socket is listed.
     #[inline(always)]
     fn has_listed(&self) -> bool {
         let is_listed =
@@ -314,7 +314,7 @@ impl Direct {
     }
 
     #[inline]
-    pub(super) fn next_event(&mut self) -> Option<(LaneId, LaneEvent)> {
+    pub(super) fn next_event(&mut self) -> Option<(SocketId, SocketEvent)> {
         self.heard.pop_front()
     }
 
@@ -322,10 +322,10 @@ impl Direct {
     pub(super) fn next_arrival(&mut self) -> Option<Arrival> {
         // A link can give way to a newer one before it is adopted.
         std::iter::from_fn(|| self.arrivals.pop_front())
-            .find(|arrival| self.links.all.contains(arrival.lane.0))
+            .find(|arrival| self.links.all.contains(arrival.socket.0))
     }
 
-    pub(super) fn adopt(&mut self, LaneId(key): LaneId, owner: u32) {
+    pub(super) fn adopt(&mut self, SocketId(key): SocketId, owner: u32) {
         if let Some(link) = self.links.all.get_mut(key) {
             link.owner = Some(owner);
             self.links.attend(key.index());
@@ -333,26 +333,26 @@ impl Direct {
     }
 
     #[inline]
-    pub(super) fn owner(&self, lane: LaneId) -> Option<u32> {
-        match self.links.all.get(lane.0) {
+    pub(super) fn owner(&self, socket: SocketId) -> Option<u32> {
+        match self.links.all.get(socket.0) {
             Some(link) => link.owner,
-            None => self.listeners.get(key_of_listener(lane)).map(|listener| listener.owner),
+            None => self.listeners.get(key_of_listener(socket)).map(|listener| listener.owner),
         }
     }
 
-    pub(super) fn refresh(&self, lane: LaneId) -> bool {
-        self.links.all.get(lane.0).is_some_and(link::Link::may_have_input)
+    pub(super) fn refresh(&self, socket: SocketId) -> bool {
+        self.links.all.get(socket.0).is_some_and(link::Link::may_have_input)
     }
 
-    pub(super) fn is_full(&self, lane: LaneId) -> bool {
-        self.links.all.get(lane.0).is_some_and(link::Link::has_rest)
+    pub(super) fn is_full(&self, socket: SocketId) -> bool {
+        self.links.all.get(socket.0).is_some_and(link::Link::has_rest)
     }
 
-    pub(super) fn has_ended(&self, lane: LaneId) -> bool {
-        self.links.all.get(lane.0).is_some_and(|link| matches!(link.stage, Stage::Ended))
+    pub(super) fn has_ended(&self, socket: SocketId) -> bool {
+        self.links.all.get(socket.0).is_some_and(|link| matches!(link.stage, Stage::Ended))
     }
 
-    pub(super) fn lanes(&self) -> usize {
+    pub(super) fn sockets(&self) -> usize {
         self.links.all.len() + self.listeners.len()
     }
 
@@ -361,13 +361,16 @@ impl Direct {
         routers.map(|(_, listener)| listener.opening).sum()
     }
 
-    pub(super) fn subscribers(&self, lane: LaneId) -> Option<(u64, impl Iterator<Item = SubscriberCounts>)> {
-        let publisher = self.listeners.get(key_of_listener(lane))?.publisher.as_ref()?;
+    pub(super) fn subscribers(
+        &self,
+        socket: SocketId,
+    ) -> Option<(u64, impl Iterator<Item = SubscriberCounts>)> {
+        let publisher = self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?;
         Some((publisher.dropped, publisher.counts(&self.links)))
     }
 
-    pub(super) fn reach(&self, lane: LaneId, topic: &[u8]) -> Option<(usize, usize)> {
-        Some(self.listeners.get(key_of_listener(lane))?.publisher.as_ref()?.reach(topic))
+    pub(super) fn reach(&self, socket: SocketId, topic: &[u8]) -> Option<(usize, usize)> {
+        Some(self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?.reach(topic))
     }
 
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.

@@ -13,10 +13,10 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::acceptor::Owner;
 use crate::io::error::IoError;
 use crate::io::ipc;
-use crate::io::lane::{
-    Answered, Arrival, Credential, Dial, Handshake as Failure, LaneEvent, LaneId, Listen, Mechanism,
-};
 use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
+use crate::io::socket::{
+    Answered, Arrival, Credential, Dial, Handshake as Failure, Listen, Mechanism, SocketEvent, SocketId,
+};
 use crate::io::stream::{self, Stream};
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
 
@@ -56,7 +56,7 @@ impl Direct {
         owner: u32,
         frame_bytes_max: u32,
         mechanism: Mechanism<'_>,
-    ) -> Result<LaneId, IoError> {
+    ) -> Result<SocketId, IoError> {
         let socket_type = match kind {
             Dial::Dealer => SocketType::Dealer,
             Dial::Router => SocketType::Router,
@@ -79,13 +79,13 @@ impl Direct {
             None => Stream::to_path(path_of(endpoint.as_str())),
         };
         if let Ok(stream) = stream {
-            return Ok(LaneId(self.links.insert(shared, link, stream)?));
+            return Ok(SocketId(self.links.insert(shared, link, stream)?));
         }
         // Whether the system refuses at once or later makes no difference to the caller.
         link.stage = Stage::Ended;
-        let lane = LaneId(self.links.all.insert(link));
-        self.heard.push_back((lane, LaneEvent::Unreachable));
-        Ok(lane)
+        let socket = SocketId(self.links.all.insert(link));
+        self.heard.push_back((socket, SocketEvent::Unreachable));
+        Ok(socket)
     }
 
     pub(in crate::io) fn listen(
@@ -96,7 +96,7 @@ impl Direct {
         owner: u32,
         frame_bytes_max: u32,
         mechanism: Mechanism<'_>,
-    ) -> Result<(LaneId, BindEndpoint), IoError> {
+    ) -> Result<(SocketId, BindEndpoint), IoError> {
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
             Listen::Pub { frames, filters_max, subscribers_max, keeps_latest, .. } => {
@@ -111,18 +111,18 @@ impl Direct {
         check_descriptors(shared)?;
         let path = ipc::prepare(endpoint)?;
         let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);
-        let (socket, bound) = if let Some(mut address) = endpoint.socket_addr() {
-            let (socket, bound) = stream::Listener::at_port(address)?;
+        let (listening, bound) = if let Some(mut address) = endpoint.socket_addr() {
+            let (listening, bound) = stream::Listener::at_port(address)?;
             address.set_port(bound.port());
-            (socket, address.into())
+            (listening, address.into())
         } else {
             let path = path_of(endpoint.as_str());
             ipc::remove_dead(path);
             (stream::Listener::at_path(path)?, endpoint.clone())
         };
-        let owned_by = Owner::Lanes(self.listeners.next_key());
+        let owned_by = Owner::Sockets(self.listeners.next_key());
         let key = self.listeners.insert(Listener {
-            port: Port::Open(shared.acceptors.add(shared.poller.registry(), socket, owned_by)?),
+            port: Port::Open(shared.acceptors.add(shared.poller.registry(), listening, owned_by)?),
             path,
             owner,
             own,
@@ -225,7 +225,7 @@ impl Direct {
         let link = &mut self.links.all[index];
         let Some(listener) = link.listener else {
             link.stage = Stage::Open(met);
-            self.heard.push_back((LaneId(key), LaneEvent::Connected));
+            self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
                 self.links.attend(index);
             }
@@ -276,7 +276,7 @@ impl Direct {
         if let (Stage::Silent(met), Some(listener)) = (&link.stage, listener) {
             link.stage = Stage::Open(*met);
             self.arrivals.push_back(Arrival {
-                lane: LaneId(key),
+                socket: SocketId(key),
                 listener: listener.owner,
                 remote: link.remote,
             });

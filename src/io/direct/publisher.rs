@@ -19,7 +19,7 @@ use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
 use crate::config::FILTER_BYTES_MAX;
-use crate::io::lane::SubscriberCounts;
+use crate::io::socket::SubscriberCounts;
 use crate::wire::{RESERVED_TOPIC, zmtp};
 
 /// What a write to a link returns if its socket is broken.

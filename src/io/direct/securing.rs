@@ -11,7 +11,7 @@ use super::input::Unread;
 use super::link::{Link, Stage};
 use super::{Direct, key_of_listener};
 use crate::collections::slots::Key;
-use crate::io::lane::{Handshake as Failure, LaneId};
+use crate::io::socket::{Handshake as Failure, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::{PeerCertificate, Side, Tls};
 
@@ -19,16 +19,16 @@ use crate::tls::{PeerCertificate, Side, Tls};
 pub(super) const BATCH_BYTES: usize = 128 << 10;
 
 impl Direct {
-    /// Puts a lane that was just dialled under TLS, or all further connections of a listener.
-    pub(in crate::io) fn secure(&mut self, shared: &mut Shared, lane: LaneId, tls: &Tls, side: Side<'_>) {
-        if let Some(listener) = self.listeners.get_mut(key_of_listener(lane)) {
+    /// Puts a socket that was just dialled under TLS, or all further connections of a listener.
+    pub(in crate::io) fn secure(&mut self, shared: &mut Shared, socket: SocketId, tls: &Tls, side: Side<'_>) {
+        if let Some(listener) = self.listeners.get_mut(key_of_listener(socket)) {
             listener.tls = Some(tls.clone());
-            listener.socket().into_iter().for_each(|socket| shared.acceptors.secure(socket));
+            listener.acceptor().into_iter().for_each(|acceptor| shared.acceptors.secure(acceptor));
         }
-        let Some(link) = self.links.all.get_mut(lane.0) else { return };
+        let Some(link) = self.links.all.get_mut(socket.0) else { return };
         if let Some(Err(failure)) = link.stream_mut().map(|stream| stream.secure(tls, side, BATCH_BYTES)) {
             await_tls(link);
-            self.end(shared, lane.0.index(), Failure::Tls(failure));
+            self.end(shared, socket.0.index(), Failure::Tls(failure));
         }
     }
 
@@ -84,12 +84,12 @@ impl Direct {
         }
     }
 
-    pub(in crate::io) fn certificate(&self, lane: LaneId) -> Option<Arc<PeerCertificate>> {
-        self.links.all.get(lane.0)?.certificate.clone()
+    pub(in crate::io) fn certificate(&self, socket: SocketId) -> Option<Arc<PeerCertificate>> {
+        self.links.all.get(socket.0)?.certificate.clone()
     }
 
-    pub(in crate::io) fn is_trusted(&self, lane: LaneId, tls: &Tls) -> bool {
-        self.links.all.get(lane.0).is_none_or(|link| is_trusted(link, tls))
+    pub(in crate::io) fn is_trusted(&self, socket: SocketId, tls: &Tls) -> bool {
+        self.links.all.get(socket.0).is_none_or(|link| is_trusted(link, tls))
     }
 
     /// Closes each accepted link that the caller does not know, and whose peer its listener no longer trusts. Returns

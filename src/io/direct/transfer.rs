@@ -12,7 +12,7 @@ use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::io::error::SendRefused;
 use crate::io::framed::Framed;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::lane::{Handshake as Failure, LaneEvent, LaneId};
+use crate::io::socket::{Handshake as Failure, SocketEvent, SocketId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
@@ -35,7 +35,7 @@ impl Direct {
     pub(in crate::io) fn receive(
         &mut self,
         shared: &mut Shared,
-        LaneId(key): LaneId,
+        SocketId(key): SocketId,
         into: &mut Inbound,
     ) -> Reading {
         let (index, into) = (key.index(), into.begin_framed());
@@ -259,12 +259,12 @@ impl Direct {
     pub(in crate::io) fn send(
         &mut self,
         shared: &mut Shared,
-        lane: LaneId,
+        socket: SocketId,
         to: Option<&[u8]>,
         head: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendRefused> {
-        let link = self.links.all.get_mut(lane.0).ok_or(SendRefused::NoLane)?;
+        let link = self.links.all.get_mut(socket.0).ok_or(SendRefused::NoSocket)?;
         match (&link.stage, to) {
             // A dialling ROUTER reaches a listener only by the identity that the listener has shown.
             (Stage::Open(Met { identity, .. }) | Stage::Spoiled(Met { identity, .. }), Some([wanted]))
@@ -275,31 +275,31 @@ impl Direct {
             (Stage::Open(_) | Stage::Spoiled(_), _) => {}
             (Stage::Shaking(_), _) => return Err(SendRefused::WouldBlock),
             (Stage::Ended, _) => return Err(SendRefused::NoRoute),
-            _ => return Err(SendRefused::NoLane),
+            _ => return Err(SendRefused::NoSocket),
         }
         if self.is_blind {
             link.input.unread = link.input.unread.max(Unread::Maybe);
-            self.links.attend(lane.0.index());
+            self.links.attend(socket.0.index());
         }
-        self.links.send(shared, lane.0.index(), head, parts)
+        self.links.send(shared, socket.0.index(), head, parts)
     }
 
     pub(in crate::io) fn filter(
         &mut self,
         shared: &mut Shared,
-        lane: LaneId,
+        socket: SocketId,
         prefix: &[u8],
         is_wanted: bool,
     ) -> bool {
-        let Some(link) = self.links.all.get_mut(lane.0) else { return false };
+        let Some(link) = self.links.all.get_mut(socket.0) else { return false };
         match &mut link.stage {
             Stage::Shaking(handshake) => handshake.keep_filter(prefix, is_wanted),
             Stage::Open(Met { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
                 if !link.has_rest() {
-                    self.links.list_writer(lane.0.index());
+                    self.links.list_writer(socket.0.index());
                 }
-                self.links.keep(shared, lane.0.index());
+                self.links.keep(shared, socket.0.index());
             }
             _ => return false,
         }
@@ -314,7 +314,7 @@ impl Direct {
             self.attend(listener);
         }
         if let (Err(_), Some(listener)) = (&result, listener) {
-            self.heard.push_back((id_of_listener(listener), LaneEvent::BadSubscriber));
+            self.heard.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
         }
         if !result.is_ok_and(|is_up| is_up) {
             self.end(shared, index, Failure::Broken);

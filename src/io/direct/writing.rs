@@ -5,8 +5,8 @@ use super::publisher::Publisher;
 use super::{Direct, key_of_listener};
 use crate::collections::slots::Key;
 use crate::io::error::SendRefused;
-use crate::io::lane::LaneId;
 use crate::io::shared::{Quota, Shared};
+use crate::io::socket::SocketId;
 
 impl Direct {
     /// Returns whether the batch is full.
@@ -14,15 +14,15 @@ impl Direct {
     pub(in crate::io) fn publish(
         &mut self,
         shared: &mut Shared,
-        lane: LaneId,
+        socket: SocketId,
         topic: &[u8],
         parts: &[&[u8]],
         records: u32,
     ) -> Result<bool, SendRefused> {
-        let key = key_of_listener(lane);
-        let listener = self.listeners.get_mut(key).filter(|listener| listener.socket().is_some());
+        let key = key_of_listener(socket);
+        let listener = self.listeners.get_mut(key).filter(|listener| listener.acceptor().is_some());
         let publisher =
-            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoLane)?;
+            listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
         let is_full = publisher.publish(&mut shared.pool, topic, parts, records);
         if publisher.readers() > 0 && !std::mem::replace(&mut publisher.is_listed, true) {
             self.unflushed.push(key);
@@ -30,15 +30,15 @@ impl Direct {
         Ok(is_full)
     }
 
-    pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, lane: LaneId) {
+    pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(publisher) =
-            self.listeners.get_mut(key_of_listener(lane)).and_then(|it| it.publisher.as_mut())
+            self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
         {
             publisher.empty_batch(shared, &mut self.links);
         }
     }
 
-    pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, LaneId(key): LaneId) {
+    pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, SocketId(key): SocketId) {
         if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_blocked()) {
             shared.with_steps_of(usize::MAX, |shared| self.links.flush(shared, key.index()));
         }

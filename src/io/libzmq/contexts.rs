@@ -1,14 +1,14 @@
 //! ZeroMQ contexts, opened on demand. A context has an authentication socket if it needs one. This module
-//! counts lanes, and must not know what they are for.
+//! counts sockets, and must not know what they are for.
 
 use super::zap::ZapSocket;
 use crate::io::error::IoError;
 
-/// The most lanes of one context. A lane takes three of the context's 1,023 sockets: its own, its monitor and
+/// The most sockets of one context. A socket takes three of the context's 1,023 sockets: its own, its monitor and
 /// the monitor's reader. The rest is for closed sockets that ZeroMQ has not removed yet.
-const LANES_MAX: usize = 300;
+const SOCKETS_MAX: usize = 300;
 
-const _: () = assert!(3 * LANES_MAX < 1023);
+const _: () = assert!(3 * SOCKETS_MAX < 1023);
 
 /// The contexts of one engine. Each runs two threads of ZeroMQ: one for I/O and one that closes sockets. A
 /// context stays open once it is opened. Ending it would wait for its threads, and no turn may do that.
@@ -23,16 +23,17 @@ struct Shared {
     /// Declared first, so that it is dropped first: dropping the context waits for all its sockets.
     authentication: Option<ZapSocket>,
     context: zmq::Context,
-    lanes: usize,
+    sockets: usize,
 }
 
 impl Contexts {
-    /// Returns the first context with room for another lane, and its number. Opens a context if all are full.
-    /// The lane counts only after [`Contexts::take`].
+    /// Returns the first context with room for another socket, and its number. Opens a context if all are full.
+    /// The socket counts only after [`Contexts::take`].
     pub(super) fn with_room(&mut self) -> (usize, &zmq::Context) {
-        let number = self.all.iter().position(|shared| shared.lanes < LANES_MAX).unwrap_or(self.all.len());
+        let number =
+            self.all.iter().position(|shared| shared.sockets < SOCKETS_MAX).unwrap_or(self.all.len());
         if number == self.all.len() {
-            self.all.push(Shared { authentication: None, context: zmq::Context::new(), lanes: 0 });
+            self.all.push(Shared { authentication: None, context: zmq::Context::new(), sockets: 0 });
         }
         (number, &self.all[number].context)
     }
@@ -66,7 +67,7 @@ impl Contexts {
         self.all.get_mut(number)?.authentication.as_mut()
     }
 
-    /// Closes the authentication sockets. No lane may listen any more.
+    /// Closes the authentication sockets. No socket may listen any more.
     pub(super) fn close_authentication(&mut self) {
         self.all.iter_mut().for_each(|shared| shared.authentication = None);
     }
@@ -76,19 +77,19 @@ impl Contexts {
         self.all.iter().filter_map(|shared| shared.authentication.as_ref()).any(ZapSocket::is_listed)
     }
 
-    /// Returns whether a lane can be opened without another context.
+    /// Returns whether a socket can be opened without another context.
     pub(super) fn have_room(&self) -> bool {
-        self.all.iter().any(|shared| shared.lanes < LANES_MAX)
+        self.all.iter().any(|shared| shared.sockets < SOCKETS_MAX)
     }
 
-    /// Counts a lane that was opened.
+    /// Counts a socket that was opened.
     pub(super) fn take(&mut self, number: usize) {
-        self.all[number].lanes += 1;
+        self.all[number].sockets += 1;
     }
 
-    /// Stops counting a lane that is gone.
+    /// Stops counting a socket that is gone.
     pub(super) fn give_back(&mut self, number: usize) {
-        self.all[number].lanes -= 1;
+        self.all[number].sockets -= 1;
     }
 
     /// Returns how many contexts were opened.

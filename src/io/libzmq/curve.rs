@@ -1,5 +1,5 @@
 //! CURVE, ZeroMQ's encryption: whether the linked ZeroMQ has it, and new keys. This module must not know a
-//! lane.
+//! socket.
 
 use std::sync::OnceLock;
 

@@ -1,15 +1,15 @@
-//! Lanes on libzmq: one ZeroMQ socket each, with their monitors, contexts and authentication. This module must not
+//! Sockets on libzmq: one ZeroMQ socket each, with their monitors, contexts and authentication. This module must not
 //! know the direct transport.
 //!
 //! **The edge rule.** The file descriptor of a ZeroMQ socket is edge-triggered: it reports a change only once. Any
-//! call on the socket may consume that edge. So this module lists each lane that woke, and each lane on which it
-//! made a call. [`Libzmq::settle`] checks the listed lanes for input before the host sleeps.
+//! call on the socket may consume that edge. So this module lists each socket that woke, and each socket on which it
+//! made a call. [`Libzmq::settle`] checks the listed sockets for input before the host sleeps.
 
 mod contexts;
 mod curve;
-mod lane;
 mod leftovers;
 mod monitor;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod zap;
@@ -21,26 +21,26 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 
 use self::contexts::Contexts;
-use self::lane::{Input, Lane, Plan};
+use self::socket::{Input, Plan, Socket};
 use self::zap::ZapSocket;
 use super::calls::{retry, send_whole};
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
 use super::ipc;
-use super::lane::{
-    Answered, Credential, Dial, FULL_STATUS, Handshake, LaneEvent, LaneId, Limits, Linger, Listen, Mechanism,
-    REFUSED_STATUS,
-};
 use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
+use super::socket::{
+    Answered, Credential, Dial, FULL_STATUS, Handshake, Limits, Linger, Listen, Mechanism, REFUSED_STATUS,
+    SocketEvent, SocketId,
+};
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::anchor::Anchor;
 
 pub(crate) use self::curve::{generate_keys, has_curve};
 
-/// File descriptors that a lane takes until it is connected: two each for its socket, its monitor and the
+/// File descriptors that a socket takes until it is connected: two each for its socket, its monitor and the
 /// monitor's reader, and one for the connection.
-const DESCRIPTORS_PER_LANE: usize = 7;
+const DESCRIPTORS_PER_SOCKET: usize = 7;
 /// File descriptors that a new context takes in addition, for its two threads and their mailboxes.
 const DESCRIPTORS_PER_CONTEXT: usize = 8;
 /// File descriptors that a context's authentication socket takes.
@@ -54,20 +54,20 @@ const MONITOR_EVENTS_MAX: usize = 16_384;
 const FIRST_AUTHENTICATION: usize = usize::MAX - 1;
 
 /// The ZeroMQ sockets of one engine. Dropping this ends its contexts. The drop blocks until the last records of
-/// closed lanes have left, at most for the [`Linger`] of each lane.
+/// closed sockets have left, at most for the [`Linger`] of each socket.
 pub(super) struct Libzmq {
-    /// The lane whose events were queried last, if no poll and no read has happened since.
+    /// The socket whose events were queried last, if no poll and no read has happened since.
     fresh: Option<u32>,
     limits: Limits,
-    lanes: Slots<Lane>,
+    sockets: Slots<Socket>,
     opened: u32,
     contexts: Contexts,
-    /// Lanes to check for input, because they woke or the engine made a call on them. An index may be out of
+    /// Sockets to check for input, because they woke or the engine made a call on them. An index may be out of
     /// date.
     listed: VecDeque<u32>,
     /// Monitor events that the caller has not taken yet.
-    heard: VecDeque<(LaneId, LaneEvent)>,
-    /// Lanes whose monitors may have events.
+    heard: VecDeque<(SocketId, SocketEvent)>,
+    /// Sockets whose monitors may have events.
     unheard: VecDeque<u32>,
 }
 
@@ -76,7 +76,7 @@ impl Libzmq {
         Self {
             fresh: None,
             limits,
-            lanes: Slots::new(),
+            sockets: Slots::new(),
             opened: 0,
             contexts: Contexts::default(),
             listed: VecDeque::new(),
@@ -93,9 +93,9 @@ impl Libzmq {
         owner: u32,
         frame_bytes_max: u32,
         mechanism: Mechanism<'_>,
-    ) -> Result<LaneId, IoError> {
+    ) -> Result<SocketId, IoError> {
         let key = self.open(registry, &Plan::dial(kind, endpoint, owner, frame_bytes_max, mechanism))?;
-        let begun = self.lanes[key.index()].connect(endpoint);
+        let begun = self.sockets[key.index()].connect(endpoint);
         Ok(self.hand_out(registry, key, begun)?.0)
     }
 
@@ -107,11 +107,11 @@ impl Libzmq {
         owner: u32,
         frame_bytes_max: u32,
         mechanism: Mechanism<'_>,
-    ) -> Result<(LaneId, BindEndpoint), IoError> {
+    ) -> Result<(SocketId, BindEndpoint), IoError> {
         let path = ipc::prepare(endpoint)?;
         let key = self.open(registry, &Plan::listen(kind, endpoint, owner, frame_bytes_max, mechanism))?;
-        self.lanes[key.index()].path = path;
-        let bound = self.lanes[key.index()].bind(endpoint);
+        self.sockets[key.index()].path = path;
+        let bound = self.sockets[key.index()].bind(endpoint);
         self.hand_out(registry, key, bound)
     }
 
@@ -133,12 +133,12 @@ impl Libzmq {
     /// Reads some events of the monitor that has waited longest. If it has more, it goes back on the list.
     pub(super) fn hear_next(&mut self, registry: &Registry) {
         let Some(index) = self.unheard.pop_front() else { return };
-        if self.lanes.at_mut(index).is_some_and(|lane| mem::take(&mut lane.is_unheard)) {
+        if self.sockets.at_mut(index).is_some_and(|socket| mem::take(&mut socket.is_unheard)) {
             self.hear_up_to(registry, index, MONITOR_EVENTS_PER_STEP);
         }
     }
 
-    /// Returns whether a lane is listed, and may have input.
+    /// Returns whether a socket is listed, and may have input.
     #[inline]
     pub(super) fn has_listed(&self) -> bool {
         !self.listed.is_empty()
@@ -149,28 +149,28 @@ impl Libzmq {
         self.contexts.has_requests()
     }
 
-    /// Returns the next lane with input, if the first `most` listed lanes have one.
-    pub(super) fn next_readable(&mut self, most: &mut usize) -> Option<LaneId> {
+    /// Returns the next socket with input, if the first `most` listed sockets have one.
+    pub(super) fn next_readable(&mut self, most: &mut usize) -> Option<SocketId> {
         if !self.settle(most) {
             return None;
         }
         let index = self.listed.pop_front()?;
-        self.lanes.at_mut(index)?.input = Input::Unread;
+        self.sockets.at_mut(index)?.input = Input::Unread;
         self.fresh = Some(index);
-        Some(LaneId(self.lanes.key_at(index)?))
+        Some(SocketId(self.sockets.key_at(index)?))
     }
 
-    /// Checks `most` listed lanes for input, and counts them off. Returns whether a lane has some; the first such lane is then at the
-    /// front of the list. Lanes that belong to the caller are not listed. Costs nothing if no lane woke and
+    /// Checks `most` listed sockets for input, and counts them off. Returns whether a socket has some; the first such socket is then at the
+    /// front of the list. Sockets that belong to the caller are not listed. Costs nothing if no socket woke and
     /// no call was made.
     pub(super) fn settle(&mut self, most: &mut usize) -> bool {
         while let Some(&index) = self.listed.front().filter(|_| *most > 0) {
             *most -= 1;
-            if let Some(lane) = self.lanes.at_mut(index).filter(|lane| lane.input == Input::Listed) {
-                if lane.has_input() {
+            if let Some(socket) = self.sockets.at_mut(index).filter(|socket| socket.input == Input::Listed) {
+                if socket.has_input() {
                     return true;
                 }
-                lane.input = Input::Quiet;
+                socket.input = Input::Quiet;
             }
             self.listed.pop_front();
         }
@@ -185,23 +185,23 @@ impl Libzmq {
             || self.has_listed()
     }
 
-    /// Does the same as [`Libzmq::refresh`] before a read, unless the lane has just been found readable in this way.
-    pub(super) fn refresh_once(&mut self, lane: LaneId) {
-        if self.fresh.take() != Some(lane.0.index()) {
-            self.refresh(lane);
+    /// Does the same as [`Libzmq::refresh`] before a read, unless the socket has just been found readable in this way.
+    pub(super) fn refresh_once(&mut self, socket: SocketId) {
+        if self.fresh.take() != Some(socket.0.index()) {
+            self.refresh(socket);
         }
     }
 
     #[inline]
-    pub(super) fn receive(&mut self, lane: LaneId, into: &mut Inbound, anchor: &mut Anchor) -> Reading {
+    pub(super) fn receive(&mut self, socket: SocketId, into: &mut Inbound, anchor: &mut Anchor) -> Reading {
         self.fresh = None;
         into.offer_payload(anchor);
-        let Some(Lane { socket: Some(socket), routed, input, .. }) = self.lane_mut(lane) else {
+        let Some(Socket { raw: Some(raw), routed, input, .. }) = self.socket_mut(socket) else {
             into.clear();
             return Reading::Nothing;
         };
         let mut is_in_excess = *input == Input::UnreadExcess;
-        let reading = into.fill(socket, *routed, &mut is_in_excess);
+        let reading = into.fill(raw, *routed, &mut is_in_excess);
         *input = match reading {
             Reading::Nothing => Input::Quiet,
             _ if is_in_excess => Input::UnreadExcess,
@@ -211,56 +211,55 @@ impl Libzmq {
     }
 
     /// Makes libzmq process its pending commands. Connections that have just become readable then join the
-    /// lane's fair queue. Credit that peers have returned becomes usable. Call this right before reading a
-    /// shared lane. A lane with one connection does not need this call, because receiving does the same. Returns
-    /// whether the lane has unread input.
-    pub(super) fn refresh(&mut self, lane: LaneId) -> bool {
-        let has_input = self.lane(lane).is_some_and(Lane::has_input);
+    /// socket's fair queue. Credit that peers have returned becomes usable. Call this right before reading a
+    /// shared socket. A socket with one connection does not need this call, because receiving does the same. Returns
+    /// whether the socket has unread input.
+    pub(super) fn refresh(&mut self, socket: SocketId) -> bool {
+        let has_input = self.socket(socket).is_some_and(Socket::has_input);
         if has_input {
-            self.list(lane.0.index());
+            self.list(socket.0.index());
         }
         has_input
     }
 
     pub(super) fn send(
         &mut self,
-        lane: LaneId,
+        socket: SocketId,
         to: Option<&[u8]>,
         head: &[u8],
         parts: &[&[u8]],
         anchor: &mut Anchor,
     ) -> Result<(), SendRefused> {
-        let socket = self.lane(lane).and_then(|lane| lane.socket.as_ref()).ok_or(SendRefused::NoLane)?;
-        let sent = send_whole(socket, to, head, parts, anchor);
-        self.list(lane.0.index());
+        let raw = self.socket(socket).and_then(|socket| socket.raw.as_ref()).ok_or(SendRefused::NoSocket)?;
+        let sent = send_whole(raw, to, head, parts, anchor);
+        self.list(socket.0.index());
         sent
     }
 
-    pub(super) fn filter(&mut self, lane: LaneId, prefix: &[u8], wanted: bool) -> bool {
-        let Some(socket) = self.lane(lane).and_then(|lane| lane.socket.as_ref()) else { return false };
-        let set =
-            retry(|| if wanted { socket.set_subscribe(prefix) } else { socket.set_unsubscribe(prefix) });
-        self.list(lane.0.index());
+    pub(super) fn filter(&mut self, socket: SocketId, prefix: &[u8], wanted: bool) -> bool {
+        let Some(raw) = self.socket(socket).and_then(|socket| socket.raw.as_ref()) else { return false };
+        let set = retry(|| if wanted { raw.set_subscribe(prefix) } else { raw.set_unsubscribe(prefix) });
+        self.list(socket.0.index());
         set.is_ok()
     }
 
-    pub(super) fn next_event(&mut self) -> Option<(LaneId, LaneEvent)> {
+    pub(super) fn next_event(&mut self) -> Option<(SocketId, SocketEvent)> {
         self.heard.pop_front()
     }
 
-    pub(super) fn drain_monitor(&mut self, registry: &Registry, lane: LaneId) -> bool {
-        self.lane(lane).is_none() || self.hear_up_to(registry, lane.0.index(), MONITOR_EVENTS_MAX)
+    pub(super) fn drain_monitor(&mut self, registry: &Registry, socket: SocketId) -> bool {
+        self.socket(socket).is_none() || self.hear_up_to(registry, socket.0.index(), MONITOR_EVENTS_MAX)
     }
 
-    pub(super) fn close(&mut self, registry: &Registry, lane: LaneId, linger: Linger) {
-        let Some(lane) = self.lane_mut(lane) else { return };
-        let Some(socket) = lane.socket.take() else { return };
-        lane.input = Input::Quiet;
+    pub(super) fn close(&mut self, registry: &Registry, socket: SocketId, linger: Linger) {
+        let Some(socket) = self.socket_mut(socket) else { return };
+        let Some(raw) = socket.raw.take() else { return };
+        socket.input = Input::Quiet;
         // The socket closes when this function returns. Its monitor reports `Stopped` once the connections
         // are gone, too.
-        forget(registry, &socket);
+        forget(registry, &raw);
         // This fails only while the context ends. Then no record leaves anyway.
-        let _ = socket.set_linger(lane.linger(linger).as_millis().try_into().unwrap_or(i32::MAX));
+        let _ = raw.set_linger(socket.linger(linger).as_millis().try_into().unwrap_or(i32::MAX));
     }
 
     /// Leaks every socket and context, and makes no call on them.
@@ -268,18 +267,18 @@ impl Libzmq {
         mem::forget(mem::replace(self, Self::new(self.limits)));
     }
 
-    /// Leaves the lanes to end by themselves.
+    /// Leaves the sockets to end by themselves.
     pub(super) fn leave(&mut self) {
-        let Self { lanes, contexts, .. } = mem::replace(self, Self::new(self.limits));
-        leftovers::free_later(lanes, contexts);
+        let Self { sockets, contexts, .. } = mem::replace(self, Self::new(self.limits));
+        leftovers::free_later(sockets, contexts);
     }
 
-    pub(super) fn owner(&self, lane: LaneId) -> Option<u32> {
-        self.lane(lane).map(|lane| lane.owner)
+    pub(super) fn owner(&self, socket: SocketId) -> Option<u32> {
+        self.socket(socket).map(|socket| socket.owner)
     }
 
-    pub(super) fn lanes(&self) -> usize {
-        self.lanes.len()
+    pub(super) fn sockets(&self) -> usize {
+        self.sockets.len()
     }
 
     pub(super) fn contexts(&self) -> usize {
@@ -292,21 +291,23 @@ impl Libzmq {
         is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
         let context = self.contexts.next_request()?;
-        let asked = self.contexts.authentication(context)?.credential().map(|(lane, _)| lane);
-        if let Some(lane) =
-            asked.filter(|lane| self.lanes.get(*lane).is_some_and(|it| it.subscribers_max.is_some()))
+        let asked = self.contexts.authentication(context)?.credential().map(|(socket, _)| socket);
+        if let Some(socket) =
+            asked.filter(|socket| self.sockets.get(*socket).is_some_and(|it| it.subscribers_max.is_some()))
         {
             // The count of subscribers must include the connection that asks.
-            self.hear_up_to(registry, lane.index(), MONITOR_EVENTS_MAX);
+            self.hear_up_to(registry, socket.index(), MONITOR_EVENTS_MAX);
         }
         let authentication = self.contexts.authentication(context)?;
         let credential = authentication.credential();
-        let let_in = credential.filter(|(lane, key)| {
-            let lane = self.lanes.get(*lane).filter(|lane| lane.socket.is_some());
-            lane.is_some_and(|lane| is_let_in(lane.owner, key))
+        let let_in = credential.filter(|(socket, key)| {
+            let socket = self.sockets.get(*socket).filter(|socket| socket.raw.is_some());
+            socket.is_some_and(|socket| is_let_in(socket.owner, key))
         });
-        let lane = let_in.and_then(|(lane, _)| self.lanes.get_mut(lane));
-        if lane.is_some_and(|lane| lane.subscribers_max.is_some_and(|most| !lane.handshakes.admit(most))) {
+        let socket = let_in.and_then(|(socket, _)| self.sockets.get_mut(socket));
+        if socket
+            .is_some_and(|socket| socket.subscribers_max.is_some_and(|most| !socket.handshakes.admit(most)))
+        {
             authentication.answer(Err(FULL_STATUS));
             return Some(Answered::Closed);
         }
@@ -335,74 +336,75 @@ impl Libzmq {
         authentication.map(ZapSocket::list).is_some()
     }
 
-    fn lane(&self, id: LaneId) -> Option<&Lane> {
-        self.lanes.get(id.0)
+    fn socket(&self, id: SocketId) -> Option<&Socket> {
+        self.sockets.get(id.0)
     }
 
     #[inline]
-    fn lane_mut(&mut self, id: LaneId) -> Option<&mut Lane> {
-        self.lanes.get_mut(id.0)
+    fn socket_mut(&mut self, id: SocketId) -> Option<&mut Socket> {
+        self.sockets.get_mut(id.0)
     }
 
-    /// Opens a lane and its monitor. Registers both with the poller before anything can happen to the lane.
+    /// Opens a socket and its monitor. Registers both with the poller before anything can happen to the socket.
     fn open(&mut self, registry: &Registry, plan: &Plan<'_>) -> Result<Key, IoError> {
         self.opened = self.opened.wrapping_add(1);
         // libzmq aborts the process if it starts a context and runs out of file descriptors. So check first.
         let context = if self.contexts.have_room() { 0 } else { DESCRIPTORS_PER_CONTEXT };
         let authentication = if plan.needs_zap() { DESCRIPTORS_PER_ZAP_SOCKET } else { 0 };
-        if !has_descriptors(registry, DESCRIPTORS_PER_LANE + context + authentication + DESCRIPTORS_SPARED) {
+        if !has_descriptors(registry, DESCRIPTORS_PER_SOCKET + context + authentication + DESCRIPTORS_SPARED)
+        {
             return Err(IoError::TooManySockets);
         }
-        let key = self.lanes.next_key();
-        let lane = Lane::open(plan, key, self.limits, self.contexts.with_room())?;
+        let key = self.sockets.next_key();
+        let socket = Socket::open(plan, key, self.limits, self.contexts.with_room())?;
         if plan.needs_zap() {
-            self.open_authentication(registry, lane.context)?;
+            self.open_authentication(registry, socket.context)?;
         }
         let index = key.index();
-        let watched = register(registry, index, &lane).and_then(|()| lane.watch(self.opened));
+        let watched = register(registry, index, &socket).and_then(|()| socket.watch(self.opened));
         if let Err(error) = watched {
-            forget_lane(registry, &lane);
+            forget_socket(registry, &socket);
             return Err(error);
         }
-        self.contexts.take(lane.context);
-        let key = self.lanes.insert(lane);
+        self.contexts.take(socket.context);
+        let key = self.sockets.insert(socket);
         // libzmq signals the reader of a new pipe only after that reader has found the pipe empty. So read
         // the monitor once now.
         self.hear_up_to(registry, key.index(), MONITOR_EVENTS_PER_STEP);
         Ok(key)
     }
 
-    /// Gives an opened lane to the caller. `begun` is the result of connecting or binding it. After an error,
-    /// closes the lane and reports none of its events.
+    /// Gives an opened socket to the caller. `begun` is the result of connecting or binding it. After an error,
+    /// closes the socket and reports none of its events.
     fn hand_out<T>(
         &mut self,
         registry: &Registry,
         key: Key,
         begun: Result<T, IoError>,
-    ) -> Result<(LaneId, T), IoError> {
+    ) -> Result<(SocketId, T), IoError> {
         match begun {
             Ok(begun) => {
-                self.lanes[key.index()].known = true;
+                self.sockets[key.index()].known = true;
                 self.list(key.index());
-                Ok((LaneId(key), begun))
+                Ok((SocketId(key), begun))
             }
             Err(error) => {
-                self.close(registry, LaneId(key), Linger::None);
+                self.close(registry, SocketId(key), Linger::None);
                 Err(error)
             }
         }
     }
 
-    /// Lists a lane to be checked for input, unless it belongs to the caller or is listed already.
+    /// Lists a socket to be checked for input, unless it belongs to the caller or is listed already.
     fn list(&mut self, index: u32) {
-        let Some(lane) = self.lanes.at_mut(index) else { return };
-        if lane.input == Input::Quiet {
-            lane.input = Input::Listed;
+        let Some(socket) = self.sockets.at_mut(index) else { return };
+        if socket.input == Input::Quiet {
+            socket.input = Input::Listed;
             self.listed.push_back(index);
         }
     }
 
-    /// Handles one wake-up from the poller. Ignores a wake-up of a lane that is gone. Returns whether it is a lane's own.
+    /// Handles one wake-up from the poller. Ignores a wake-up of a socket that is gone. Returns whether it is a socket's own.
     pub(super) fn woken(&mut self, token: Token) -> bool {
         let Token(token) = token;
         if self.list_authentication(token) {
@@ -417,9 +419,9 @@ impl Libzmq {
         !is_monitor
     }
 
-    /// Lists a lane whose monitor may have events.
+    /// Lists a socket whose monitor may have events.
     fn list_monitor(&mut self, index: u32) {
-        if self.lanes.at_mut(index).is_some_and(|lane| !mem::replace(&mut lane.is_unheard, true)) {
+        if self.sockets.at_mut(index).is_some_and(|socket| !mem::replace(&mut socket.is_unheard, true)) {
             self.unheard.push_back(index);
         }
     }
@@ -434,60 +436,62 @@ impl Libzmq {
         is_all
     }
 
-    /// Reads up to `events_max` events from a monitor. Frees the lane after its last event. Returns whether
+    /// Reads up to `events_max` events from a monitor. Frees the socket after its last event. Returns whether
     /// the monitor was read until empty.
     fn begin_passive(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
         for _ in 0..events_max {
-            let Some((key, lane)) = self.lanes.key_at(index).zip(self.lanes.at_mut(index)) else {
+            let Some((key, socket)) = self.sockets.key_at(index).zip(self.sockets.at_mut(index)) else {
                 return true;
             };
-            let Some(event) = monitor::read(&lane.reader, lane.dialled, zmq::DONTWAIT) else { return true };
-            let (id, before) = (LaneId(key), lane.handshakes.complete());
-            if lane.handshakes.reveals_failure(event) {
-                self.heard.push_back((id, LaneEvent::HandshakeFailed(Handshake::WrongType)));
+            let Some(event) = monitor::read(&socket.reader, socket.dialled, zmq::DONTWAIT) else {
+                return true;
+            };
+            let (id, before) = (SocketId(key), socket.handshakes.complete());
+            if socket.handshakes.reveals_failure(event) {
+                self.heard.push_back((id, SocketEvent::HandshakeFailed(Handshake::WrongType)));
             }
-            if lane.kind == zmq::PUB && lane.handshakes.complete() != before {
-                self.heard.push_back((id, LaneEvent::Subscribers(lane.handshakes.complete())));
+            if socket.kind == zmq::PUB && socket.handshakes.complete() != before {
+                self.heard.push_back((id, SocketEvent::Subscribers(socket.handshakes.complete())));
             }
             // A listening ROUTER learns of a connection from its first record, and needs nothing of this event.
-            if event == LaneEvent::Connected && !lane.dialled && lane.routed {
+            if event == SocketEvent::Connected && !socket.dialled && socket.routed {
                 continue;
             }
-            if lane.known {
+            if socket.known {
                 self.heard.push_back((id, event));
             }
-            if event == LaneEvent::Connected {
+            if event == SocketEvent::Connected {
                 // A send processes libzmq's pending commands only now and then. The peer's routing id comes
                 // with such a command, and the engine needs the id at once.
                 self.refresh(id);
             }
-            if event == LaneEvent::Stopped {
-                let Some(lane) = self.lanes.remove(key) else { return true };
-                self.contexts.give_back(lane.context);
-                forget_lane(registry, &lane);
+            if event == SocketEvent::Stopped {
+                let Some(socket) = self.sockets.remove(key) else { return true };
+                self.contexts.give_back(socket.context);
+                forget_socket(registry, &socket);
             }
         }
         false
     }
 }
 
-fn register(registry: &Registry, index: u32, lane: &Lane) -> Result<(), IoError> {
-    for (socket, is_monitor) in [(lane.socket.as_ref(), 0), (Some(&lane.reader), 1)] {
-        let Some(socket) = socket else { continue };
+fn register(registry: &Registry, index: u32, socket: &Socket) -> Result<(), IoError> {
+    for (raw, is_monitor) in [(socket.raw.as_ref(), 0), (Some(&socket.reader), 1)] {
+        let Some(raw) = raw else { continue };
         let token = Token((index as usize) << 1 | is_monitor);
-        registry.register(&mut SourceFd(&socket.get_fd()?), token, Interest::READABLE)?;
+        registry.register(&mut SourceFd(&raw.get_fd()?), token, Interest::READABLE)?;
     }
     Ok(())
 }
 
-fn forget_lane(registry: &Registry, lane: &Lane) {
-    lane.socket.iter().chain([&lane.reader]).for_each(|socket| forget(registry, socket));
+fn forget_socket(registry: &Registry, socket: &Socket) {
+    socket.raw.iter().chain([&socket.reader]).for_each(|raw| forget(registry, raw));
 }
 
 /// Removes a socket's file descriptor from the poller before the socket closes. If it was never
 /// registered, that is no error.
-fn forget(registry: &Registry, socket: &zmq::Socket) {
-    if let Ok(fd) = socket.get_fd() {
+fn forget(registry: &Registry, raw: &zmq::Socket) {
+    if let Ok(fd) = raw.get_fd() {
         let _ = registry.deregister(&mut SourceFd(&fd));
     }
 }

@@ -1,10 +1,10 @@
 //! Translates the events of a socket's monitor. This module knows ZeroMQ's event numbers, and must not know a
 //! connection.
 
-use zmq::SocketEvent;
+use zmq::SocketEvent as Monitored;
 
 use crate::io::calls::retry;
-use crate::io::lane::{Handshake, LaneEvent};
+use crate::io::socket::{Handshake, SocketEvent};
 
 /// The handshakes of a listener that have no result yet.
 ///
@@ -37,18 +37,18 @@ impl Handshakes {
     }
 
     /// Notes an event. Returns whether it ends a handshake whose failure libzmq has not reported.
-    pub(super) fn reveals_failure(&mut self, event: LaneEvent) -> bool {
+    pub(super) fn reveals_failure(&mut self, event: SocketEvent) -> bool {
         match event {
-            LaneEvent::Accepted { fd } => {
+            SocketEvent::Accepted { fd } => {
                 self.open.push(fd);
                 self.connections += 1;
             }
-            LaneEvent::Connected => {
+            SocketEvent::Connected => {
                 self.open.pop();
                 self.admitted = self.admitted.saturating_sub(1);
             }
-            LaneEvent::HandshakeFailed(_) => self.failed += 1,
-            LaneEvent::Departed { fd } => {
+            SocketEvent::HandshakeFailed(_) => self.failed += 1,
+            SocketEvent::Departed { fd } => {
                 self.connections = self.connections.saturating_sub(1);
                 let was_open =
                     self.open.iter().rposition(|open| *open == fd).map(|at| self.open.remove(at)).is_some();
@@ -67,14 +67,14 @@ impl Handshakes {
     }
 }
 
-const CLOSED: u16 = SocketEvent::CLOSED as u16;
-const ACCEPTED: u16 = SocketEvent::ACCEPTED as u16;
-const DISCONNECTED: u16 = SocketEvent::DISCONNECTED as u16;
-const STOPPED: u16 = SocketEvent::MONITOR_STOPPED as u16;
-const SUCCEEDED: u16 = SocketEvent::HANDSHAKE_SUCCEEDED as u16;
-const NO_DETAIL: u16 = SocketEvent::HANDSHAKE_FAILED_NO_DETAIL as u16;
-const PROTOCOL: u16 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as u16;
-const AUTH: u16 = SocketEvent::HANDSHAKE_FAILED_AUTH as u16;
+const CLOSED: u16 = Monitored::CLOSED as u16;
+const ACCEPTED: u16 = Monitored::ACCEPTED as u16;
+const DISCONNECTED: u16 = Monitored::DISCONNECTED as u16;
+const STOPPED: u16 = Monitored::MONITOR_STOPPED as u16;
+const SUCCEEDED: u16 = Monitored::HANDSHAKE_SUCCEEDED as u16;
+const NO_DETAIL: u16 = Monitored::HANDSHAKE_FAILED_NO_DETAIL as u16;
+const PROTOCOL: u16 = Monitored::HANDSHAKE_FAILED_PROTOCOL as u16;
+const AUTH: u16 = Monitored::HANDSHAKE_FAILED_AUTH as u16;
 /// `ZMQ_PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH`. The binding has no name for it.
 const MECHANISM_MISMATCH: i32 = 0x1100_0002;
 
@@ -87,12 +87,12 @@ const FULL: i32 = 500;
 pub(super) const MONITORED_EVENTS: i32 =
     (CLOSED | ACCEPTED | DISCONNECTED | STOPPED | SUCCEEDED | NO_DETAIL | PROTOCOL | AUTH) as i32;
 
-/// Reads the next event that matters to a lane. With the `flags` `DONTWAIT`, returns `None` once the monitor is empty.
-pub(super) fn read(reader: &zmq::Socket, dialled: bool, flags: i32) -> Option<LaneEvent> {
+/// Reads the next event that matters to a socket. With the `flags` `DONTWAIT`, returns `None` once the monitor is empty.
+pub(super) fn read(reader: &zmq::Socket, dialled: bool, flags: i32) -> Option<SocketEvent> {
     loop {
         let mut signal = [0; 6];
         retry(|| reader.recv_into(&mut signal, flags)).ok()?;
-        // The second frame names the endpoint. The lane's owner knows it already.
+        // The second frame names the endpoint. The socket's owner knows it already.
         while reader.get_rcvmore().unwrap_or(false) {
             retry(|| reader.recv_into(&mut [], zmq::DONTWAIT)).ok()?;
         }
@@ -105,20 +105,20 @@ pub(super) fn read(reader: &zmq::Socket, dialled: bool, flags: i32) -> Option<La
     }
 }
 
-fn translate(kind: u16, value: i32, dialled: bool) -> Option<LaneEvent> {
+fn translate(kind: u16, value: i32, dialled: bool) -> Option<SocketEvent> {
     match kind {
-        SUCCEEDED => Some(LaneEvent::Connected),
+        SUCCEEDED => Some(SocketEvent::Connected),
         // A listening socket reports this only for itself, when it closes.
-        CLOSED if dialled => Some(LaneEvent::Unreachable),
-        ACCEPTED => Some(LaneEvent::Accepted { fd: value }),
-        AUTH if value == FULL => Some(LaneEvent::HandshakeFailed(Handshake::Full)),
-        AUTH => Some(LaneEvent::HandshakeFailed(Handshake::KeyRefused)),
-        PROTOCOL if value == MECHANISM_MISMATCH => Some(LaneEvent::HandshakeFailed(Handshake::Mechanism)),
-        PROTOCOL => Some(LaneEvent::HandshakeFailed(Handshake::Broken)),
-        NO_DETAIL => Some(LaneEvent::HandshakeFailed(Handshake::CutOff)),
-        DISCONNECTED if dialled => Some(LaneEvent::Disconnected),
-        DISCONNECTED => Some(LaneEvent::Departed { fd: value }),
-        STOPPED => Some(LaneEvent::Stopped),
+        CLOSED if dialled => Some(SocketEvent::Unreachable),
+        ACCEPTED => Some(SocketEvent::Accepted { fd: value }),
+        AUTH if value == FULL => Some(SocketEvent::HandshakeFailed(Handshake::Full)),
+        AUTH => Some(SocketEvent::HandshakeFailed(Handshake::KeyRefused)),
+        PROTOCOL if value == MECHANISM_MISMATCH => Some(SocketEvent::HandshakeFailed(Handshake::Mechanism)),
+        PROTOCOL => Some(SocketEvent::HandshakeFailed(Handshake::Broken)),
+        NO_DETAIL => Some(SocketEvent::HandshakeFailed(Handshake::CutOff)),
+        DISCONNECTED if dialled => Some(SocketEvent::Disconnected),
+        DISCONNECTED => Some(SocketEvent::Departed { fd: value }),
+        STOPPED => Some(SocketEvent::Stopped),
         _ => None,
     }
 }

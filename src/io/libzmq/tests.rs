@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::*;
 use crate::clock::Clock;
 use crate::io::Io;
-use crate::io::transport::Lanes;
+use crate::io::transport::Sockets;
 
 const LIMITS: Limits = Limits { hwm: 1000 };
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -27,27 +27,27 @@ const PUBLISHER: Listen = Listen::Pub {
 
 impl Io {
     fn libzmq(&self) -> &Libzmq {
-        let Lanes::Libzmq(lanes) = &self.lanes else { panic!("these tests use libzmq") };
-        lanes
+        let Sockets::Libzmq(sockets) = &self.sockets else { panic!("these tests use libzmq") };
+        sockets
     }
 
-    fn lane(&self, id: LaneId) -> Option<&Lane> {
-        self.libzmq().lane(id)
+    fn socket(&self, id: SocketId) -> Option<&Socket> {
+        self.libzmq().socket(id)
     }
 
     fn woken(&mut self, token: Token) {
-        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
-        lanes.woken(token);
+        let Sockets::Libzmq(sockets) = &mut self.sockets else { panic!("these tests use libzmq") };
+        sockets.woken(token);
     }
 
     fn settle(&mut self) -> bool {
-        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
-        lanes.settle(&mut { usize::MAX })
+        let Sockets::Libzmq(sockets) = &mut self.sockets else { panic!("these tests use libzmq") };
+        sockets.settle(&mut { usize::MAX })
     }
 
-    fn next_readable(&mut self) -> Option<LaneId> {
-        let Lanes::Libzmq(lanes) = &mut self.lanes else { panic!("these tests use libzmq") };
-        lanes.next_readable(&mut { usize::MAX })
+    fn next_readable(&mut self) -> Option<SocketId> {
+        let Sockets::Libzmq(sockets) = &mut self.sockets else { panic!("these tests use libzmq") };
+        sockets.next_readable(&mut { usize::MAX })
     }
 
     /// Polls, and reads the monitors that have events.
@@ -77,12 +77,12 @@ fn wait<T>(io: &mut Io, what: &str, mut found: impl FnMut(&mut Io) -> Option<T>)
     panic!("timed out waiting for {what}");
 }
 
-/// Waits for the next event of `lane`. Ignores the events of other lanes.
-fn event_of(io: &mut Io, lane: LaneId) -> LaneEvent {
+/// Waits for the next event of `socket`. Ignores the events of other sockets.
+fn event_of(io: &mut Io, socket: SocketId) -> SocketEvent {
     wait(io, "an event", |io| {
         loop {
             match io.next_event() {
-                Some((of, event)) if of == lane => return Some(event),
+                Some((of, event)) if of == socket => return Some(event),
                 Some(_) => {}
                 None => return None,
             }
@@ -90,12 +90,12 @@ fn event_of(io: &mut Io, lane: LaneId) -> LaneEvent {
     })
 }
 
-/// Waits for a record on `lane`. Ignores the input of other lanes.
-fn record_of(io: &mut Io, lane: LaneId) -> Inbound {
+/// Waits for a record on `socket`. Ignores the input of other sockets.
+fn record_of(io: &mut Io, socket: SocketId) -> Inbound {
     let mut record = Inbound::default();
     wait(io, "a record", |io| {
         while io.next_readable().is_some() {}
-        (io.receive(lane, &mut record) == Reading::Record).then_some(())
+        (io.receive(socket, &mut record) == Reading::Record).then_some(())
     });
     record
 }
@@ -104,27 +104,27 @@ fn text<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
     text.parse().unwrap()
 }
 
-fn listen(io: &mut Io, identity: u8) -> (LaneId, Endpoint) {
-    let (lane, bound) =
+fn listen(io: &mut Io, identity: u8) -> (SocketId, Endpoint) {
+    let (socket, bound) =
         io.listen(Listen::Router { identity }, &text("tcp://127.0.0.1:0"), 1, 0, Mechanism::Null).unwrap();
-    (lane, Endpoint::try_from(&bound).unwrap())
+    (socket, Endpoint::try_from(&bound).unwrap())
 }
 
 /// Returns a ROUTER, a DEALER that is connected to it, and the DEALER's routing id, which the ROUTER learned
 /// from a hello.
-fn pair(io: &mut Io) -> (LaneId, LaneId, Vec<u8>) {
+fn pair(io: &mut Io) -> (SocketId, SocketId, Vec<u8>) {
     let (router, endpoint) = listen(io, b'A');
     let dealer = io.dial(Dial::Dealer, &endpoint, 2, 0, Mechanism::Null).unwrap();
-    assert_eq!(event_of(io, dealer), LaneEvent::Connected);
+    assert_eq!(event_of(io, dealer), SocketEvent::Connected);
     io.send(dealer, None, b"hello", &[]).unwrap();
     let peer = record_of(io, router).route().unwrap().to_vec();
     assert_eq!(io.receive(router, &mut Inbound::default()), Reading::Nothing);
     (router, dealer, peer)
 }
 
-fn endpoint_of(io: &Io, lane: LaneId) -> BindEndpoint {
-    let socket = io.lane(lane).unwrap().socket.as_ref().unwrap();
-    text(&socket.get_last_endpoint().unwrap().unwrap())
+fn endpoint_of(io: &Io, socket: SocketId) -> BindEndpoint {
+    let raw = io.socket(socket).unwrap().raw.as_ref().unwrap();
+    text(&raw.get_last_endpoint().unwrap().unwrap())
 }
 
 /// An `ipc://` path for one test. Dropping it deletes the file, because libzmq does not delete the file of a

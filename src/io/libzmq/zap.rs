@@ -1,16 +1,16 @@
-//! Authentication requests of ZeroMQ (ZAP, ZeroMQ RFC 27). Before a client may connect to a lane that listens
-//! under keys or a secret, libzmq sends a request here. The client waits for the answer. This module knows lanes and
+//! Authentication requests of ZeroMQ (ZAP, ZeroMQ RFC 27). Before a client may connect to a socket that listens
+//! under keys or a secret, libzmq sends a request here. The client waits for the answer. This module knows sockets and
 //! keys. It must not know who owns a key.
 //!
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
-//! its first lane listens under keys, and keeps it while any lane listens.
+//! its first socket listens under keys, and keeps it while any socket listens.
 
 use crate::collections::slots::Key;
 use crate::io::anchor::Anchor;
 use crate::io::calls::{catch_panic, send_whole};
 use crate::io::error::IoError;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::lane::Credential;
+use crate::io::socket::Credential;
 use crate::keys::{KEY_CHARS, PublicKey};
 
 /// The address that libzmq sends its requests to.
@@ -43,9 +43,9 @@ impl ZapSocket {
         Ok(Self { socket, is_listed: true, question: Inbound::default() })
     }
 
-    /// Returns the name of a lane in a request.
-    pub(super) fn domain(lane: Key) -> String {
-        lane.to_u64().to_string()
+    /// Returns the name of a socket in a request.
+    pub(super) fn domain(socket: Key) -> String {
+        socket.to_u64().to_string()
     }
 
     /// Marks the socket to be read, because the poller reported it.
@@ -65,7 +65,7 @@ impl ZapSocket {
         self.is_listed
     }
 
-    /// Returns the lane of the request, and what the client has shown. Returns `None` if the request has an unexpected
+    /// Returns the socket of the request, and what the client has shown. Returns `None` if the request has an unexpected
     /// form.
     pub(super) fn credential(&self) -> Option<(Key, Credential<'_>)> {
         let parts = self.question.look().parts;

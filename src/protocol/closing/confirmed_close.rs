@@ -21,7 +21,7 @@ use crate::state::peer::LostReason;
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::table::Table;
 use crate::wire::HostState;
-use crate::wire::PairLane;
+use crate::wire::Lane;
 
 /// Ends a connection in order, by `until` at the latest. If nothing is on its way, it ends now.
 ///
@@ -146,8 +146,7 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     // Only messages are confirmed one by one. That a reply was read shows in the credit that has come back for it.
     let is_taken = |lane: &Connection| {
-        let carries_replies =
-            if is_mesh { lane.pair_lane == PairLane::Completion } else { lane.is_accepted() };
+        let carries_replies = if is_mesh { lane.lane == Lane::Completion } else { lane.is_accepted() };
         !lane.queue.has_payload()
             && match (lane.queue.credit(), carries_replies) {
                 (Some(credit), true) => credit.in_flight() == 0 && lane.ledger.delivery().pending == 0,

@@ -3,7 +3,7 @@
 //!
 //! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
 //! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
-//! must wait until a complete look at the lane has found nothing.
+//! must wait until a complete look at the socket has found nothing.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
 use crate::state::schedule::DueReason;
 use crate::state::schedule::ITEMS_PER_STEP;
-use crate::wire::{HostState, PairLane, RejectReason};
+use crate::wire::{HostState, Lane, RejectReason};
 
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
 /// time that an orderly close gives to the last records.
@@ -83,13 +83,13 @@ pub(crate) fn step(core: &mut Core) {
 
 /// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another look.
 ///
-/// A connection is quiet when a complete look at its lane has found no record of this connection. Any later
+/// A connection is quiet when a complete look at its socket has found no record of this connection. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
 /// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`STANDING_LANE_QUIET`] must have passed since the
 /// half-close. Then the engine looks a last time, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this look, because a slow host can use up the whole wait without a poll.
 ///
-/// A connection ends at once if its own lane was read to its end. In two further cases it ends earlier. After [`STANDING_LANE_PATIENCE`], a connection whose transport
+/// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`STANDING_LANE_PATIENCE`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
 /// connection whose transport is lost does not wait if libzmq has neither a route to the peer nor unread
 /// input.
@@ -143,17 +143,17 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     !finish(core, index, reason)
 }
 
-/// Returns why a half-closed connection has ended, if its own lane shows that every record has been delivered.
+/// Returns why a half-closed connection has ended, if its own socket shows that every record has been delivered.
 fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
     let connection = core.table.get(index)?;
     let reason = connection.half_closed()?.reason;
-    let has_ended = core.io.has_ended(core.table.lane(connection.lane)?.id);
+    let has_ended = core.io.has_ended(core.table.socket(connection.socket)?.id);
     (has_ended && !core.rotation.has_held(connection.account) && !connection.has_latest()).then_some(reason)
 }
 
 /// Tells the host of the end now, once, if the rotation has left records of this connection for later.
 fn report_backlog(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get(index).filter(|it| it.pair_lane == PairLane::Application) else {
+    let Some(connection) = core.table.get(index).filter(|it| it.lane == Lane::Application) else {
         return;
     };
     let Some(&HalfClosed { reason, is_reported: false, .. }) = connection.half_closed() else { return };
@@ -194,7 +194,7 @@ fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool 
 /// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
 fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
-    let (partner, has_brought_replies) = (connection.partner, connection.pair_lane == PairLane::Completion);
+    let (partner, has_brought_replies) = (connection.partner, connection.lane == Lane::Completion);
     if let Some(half_closed) = connection.half_closed_mut() {
         half_closed.is_over = true;
     }
@@ -214,14 +214,14 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
 }
 
 /// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its
-/// lane. Only a send shows that a route is gone, so this sends a reject. A missing route alone proves
+/// socket. Only a send shows that a route is gone, so this sends a reject. A missing route alone proves
 /// nothing, because libzmq drops the route before the connection's last records are read.
 fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
-    let lane = core.table.lane(connection.lane).map(|entry| entry.id);
+    let socket = core.table.socket(connection.socket).map(|entry| entry.id);
     connection.is_accepted()
         && egress::send_reject(core, index, RejectReason::NotAdmitted) == Err(SendRefused::NoRoute)
-        && !lane.is_some_and(|lane| core.io.refresh(lane))
+        && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
 /// Returns when the last look at a connection may begin, or `None` if the connection is not quiet.

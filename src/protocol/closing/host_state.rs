@@ -5,7 +5,7 @@ use super::{confirmed_close, drain, half_close, teardown};
 use crate::clock::ClockTime;
 
 use crate::error::StateError;
-use crate::io::LaneId;
+use crate::io::SocketId;
 use crate::protocol::last_call;
 use crate::protocol::session::scan as sessions;
 use crate::state::ends::Stopping;
@@ -22,7 +22,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::state::host::{Handlers, Leaving};
-use crate::state::ids::{ConnectionIx, LaneIx, TopologyIx};
+use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::peer::LostReason;
 use crate::state::sessions::Sessions;
 use crate::state::topology::{Topology, TopologyEnd};
@@ -34,11 +34,11 @@ pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
     // Dropping closes only this process's copies of the descriptors.
     for (_, link) in std::mem::replace(&mut core.sessions, Sessions::new(&core.config)).links.iter() {
-        core.rotation.remove_lane(link.lane);
+        core.rotation.remove_socket(link.socket);
     }
-    let lanes: Vec<_> = core.table.lanes().map(|(_, entry)| entry.key).collect();
-    for lane in lanes {
-        core.rotation.remove_lane(lane);
+    let sockets: Vec<_> = core.table.sockets().map(|(_, entry)| entry.key).collect();
+    for socket in sockets {
+        core.rotation.remove_socket(socket);
     }
     let all: Vec<ConnectionIx> = core.table.iter().map(|(index, _)| index).collect();
     for index in all {
@@ -103,19 +103,21 @@ fn mark_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
     if let Some(body) = &mut topology.body {
         body.set_state(HostState::Stopped);
     }
-    if let TopologyEnd::Publisher { check, lane, .. } = topology.end {
+    if let TopologyEnd::Publisher { check, socket, .. } = topology.end {
         core.liveness.end(check);
         // It has no connection to wait for, and subscribers that dial again must not find it.
-        return close_listening(core, lane);
+        return close_listening(core, socket);
     }
-    for lane in topology.end.listening().into_iter().flatten().filter_map(|lane| core.table.lane(lane)) {
-        core.io.shut_port(lane.id);
+    for socket in
+        topology.end.listening().into_iter().flatten().filter_map(|socket| core.table.socket(socket))
+    {
+        core.io.shut_port(socket.id);
     }
     core.ends.stopping.push(Stopping {
         topology: index,
         reason,
         until,
-        lanes: topology.end.listening(),
+        sockets: topology.end.listening(),
         is_confirmed: false,
     });
     core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
@@ -156,8 +158,8 @@ pub(crate) fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
 fn find_step(core: &Core, now: ClockTime) -> Option<Step> {
     let (ends, host) = (&core.ends, &core.host);
     let is_confirmed = |it: &Stopping| ends.confirming.of(it.topology).next().is_none();
-    let is_over = |&(lane, until): &(LaneId, Option<ClockTime>)| {
-        until.is_some_and(|until| until <= now) || core.io.owner(lane).is_none()
+    let is_over = |&(socket, until): &(SocketId, Option<ClockTime>)| {
+        until.is_some_and(|until| until <= now) || core.io.owner(socket).is_none()
     };
     let is_stopping = host.undone.is_some() || !ends.stopping.is_empty();
     Some(match host.leaving {
@@ -214,9 +216,9 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
             core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
         }
         Step::CloseListeners(at) => {
-            let Stopping { topology, lanes, .. } = core.ends.stopping.remove(at);
+            let Stopping { topology, sockets, .. } = core.ends.stopping.remove(at);
             core.topologies.get_mut(topology).last_subscribing = None;
-            lanes.into_iter().flatten().for_each(|lane| close_listening(core, lane));
+            sockets.into_iter().flatten().for_each(|socket| close_listening(core, socket));
         }
         Step::CloseLinks => core.io.close_some(),
         Step::EndPublisher(at) => publishing::end(core, at),
@@ -247,18 +249,18 @@ fn finish(core: &mut Core) {
     }
 }
 
-/// Closes a lane that listens or publishes, and removes its accepted connections.
-fn close_listening(core: &mut Core, lane: LaneIx) {
-    let accepted: Vec<ConnectionIx> = core.table.accepted_on(lane).collect();
+/// Closes a socket that listens or publishes, and removes its accepted connections.
+fn close_listening(core: &mut Core, socket: SocketIx) {
+    let accepted: Vec<ConnectionIx> = core.table.accepted_on(socket).collect();
     for index in accepted {
         teardown::remove_accepted(core, index);
     }
-    let Some((id, key)) = core.table.close_lane(lane, None) else { return };
+    let Some((id, key)) = core.table.close_socket(socket, None) else { return };
     core.io.close(id, core.orderly_linger());
-    core.rotation.remove_lane(key);
+    core.rotation.remove_socket(key);
 }
 
-/// Unregisters one topology: notifies its peers, ends its requests and connections, closes its lanes, and
+/// Unregisters one topology: notifies its peers, ends its requests and connections, closes its sockets, and
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_stuck(core);

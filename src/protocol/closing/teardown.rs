@@ -1,4 +1,4 @@
-//! The last step of every end: notifies the host once, ends the connection's requests, and frees its lane and
+//! The last step of every end: notifies the host once, ends the connection's requests, and frees its socket and
 //! its place in the table.
 
 use super::confirmed_close;
@@ -19,7 +19,7 @@ use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::timers::HANDSHAKE_PATIENCE;
-use crate::wire::{HostState, PairLane, RejectReason};
+use crate::wire::{HostState, Lane, RejectReason};
 
 /// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,
 /// which is every 5 minutes.
@@ -75,7 +75,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     }
     subscribing::lost(core, index, how);
     let intent = core.table.get(index).and_then(Connection::intent);
-    // A dialled lane reports its physical close by an event. The held hello waits for that event.
+    // A dialled socket reports its physical close by an event. The held hello waits for that event.
     if let (Some(intent), Some(waiting_hello)) = (intent, waiting_hello) {
         replacement::wait_for_close(core, intent, waiting_hello);
     }
@@ -88,9 +88,9 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
 /// Closes the transport of an ended connection, as far as this side can.
 fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
     let Some(connection) = core.table.get(index) else { return };
-    let lane = connection.lane;
+    let socket = connection.socket;
     let account = connection.account;
-    let pair_lane = connection.pair_lane;
+    let lane = connection.lane;
     let (linger, is_confirmed) = (core.linger_of(connection), connection.is_confirmed());
     if let Side::Accepted { route: None } = connection.side {
         // The completion lane is freed next, and closes in the same way.
@@ -98,7 +98,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
         if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
             completion.ready_at = completion.ready_at.or(ready_at);
         }
-        return close_own_lane(core, index);
+        return close_own_socket(core, index);
     }
     core.table.unlink_pair(index);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -114,26 +114,26 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
         }
         Side::Accepted { .. } => routes::fence(core, index),
         Side::Dialled { intent } => {
-            if pair_lane == PairLane::Application && connection.has_left_in_order() {
+            if lane == Lane::Application && connection.has_left_in_order() {
                 core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
             }
             keep_counts(core, index);
             core.rotation.remove_peer(account);
             core.table.remove(index);
-            if let Some((id, _)) = core.table.close_lane(lane, Some(intent)) {
+            if let Some((id, _)) = core.table.close_socket(socket, Some(intent)) {
                 core.io.close_as(id, linger, is_confirmed);
             }
-            if pair_lane == PairLane::Application {
+            if lane == Lane::Application {
                 dialling::ended(core, intent, how);
             }
         }
     }
 }
 
-/// Frees an accepted connection that has a lane of its own, and closes that lane. The peer's reject gets time to leave.
-pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
+/// Frees an accepted connection that has a socket of its own, and closes that socket. The peer's reject gets time to leave.
+pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
-    let (lane, account, is_confirmed) = (connection.lane, connection.account, connection.is_confirmed());
+    let (socket, account, is_confirmed) = (connection.socket, connection.account, connection.is_confirmed());
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
     // Even after a verdict the socket gets some time: its last record is the reject that tells the peer why.
     let linger = match core.linger_of(connection) {
@@ -141,7 +141,7 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
         Linger::None => Linger::Orderly,
         linger => linger,
     };
-    let Some(id) = core.table.remove_own_lane(lane) else { return };
+    let Some(id) = core.table.remove_own_socket(socket) else { return };
     keep_counts(core, index);
     core.stats.counters.unadmitted += u64::from(core.rotation.remove_peer(account).unwrap_or(0));
     core.table.remove(index);
@@ -150,17 +150,17 @@ pub(super) fn close_own_lane(core: &mut Core, index: ConnectionIx) {
 
 /// Removes an accepted connection whose listener closes.
 pub(super) fn remove_accepted(core: &mut Core, index: ConnectionIx) {
-    close_own_lane(core, index);
+    close_own_socket(core, index);
     keep_counts(core, index);
     if let Some(connection) = core.table.remove(index) {
         core.rotation.remove_peer(connection.account);
     }
 }
 
-/// Returns when a turn must end a closed lane whose peer has not closed. That time is real, so it can lie before
+/// Returns when a turn must end a closed socket whose peer has not closed. That time is real, so it can lie before
 /// the time of a host's turn.
 #[inline]
-pub(crate) fn lane_closes_at(core: &Core) -> Option<ClockTime> {
+pub(crate) fn socket_closes_at(core: &Core) -> Option<ClockTime> {
     let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
     Some(if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) })
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Io, LaneId};
+use crate::io::{Io, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
 use crate::state::events::HostEvent;
-use crate::state::ids::{LaneIx, TopologyIx};
+use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
@@ -51,7 +51,7 @@ pub(crate) fn publish(
     let index = core.topologies.publisher(channel).ok_or(SendError::UnknownChannel)?;
     let Core { topologies, io, table, sending, .. } = core;
     let topology = topologies.get_mut(index);
-    let TopologyEnd::Publisher { lane, state, .. } = &mut topology.end else {
+    let TopologyEnd::Publisher { socket, state, .. } = &mut topology.end else {
         return Err(SendError::UnknownChannel);
     };
     let bytes = topic.len() + parts.iter().map(|part| part.len()).sum::<usize>();
@@ -59,9 +59,9 @@ pub(crate) fn publish(
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
-    let (mut socket, numbers) = Socket::of(io, table, *lane, state);
+    let (mut sender, numbers) = Sender::of(io, table, *socket, state);
     match numbers {
-        None => socket.send(topic, parts, 1)?,
+        None => sender.send(topic, parts, 1)?,
         Some(numbers) => {
             let size = numbers.batch.len();
             if size == 0
@@ -71,7 +71,7 @@ pub(crate) fn publish(
                 if topic == STATUS_TOPIC {
                     return Err(SendError::ReservedTopic);
                 }
-                socket.send_batch(numbers);
+                sender.send_batch(numbers);
                 if !numbers.begin(topic) {
                     return Err(SendError::TopicLimit);
                 }
@@ -84,7 +84,7 @@ pub(crate) fn publish(
             numbers.batched += 1;
         }
     }
-    socket.finish();
+    sender.finish();
     topology.totals.sent.count(bytes);
     Ok(())
 }
@@ -93,9 +93,9 @@ pub(crate) fn publish(
 #[inline]
 pub(crate) fn send_batches(core: &mut Core) {
     while let Some(index) = core.sending.batches.pop() {
-        if let Some((mut socket, Some(numbers))) = socket(core, index) {
-            socket.send_batch(numbers);
-            socket.finish();
+        if let Some((mut sender, Some(numbers))) = sender(core, index) {
+            sender.send_batch(numbers);
+            sender.finish();
         }
     }
 }
@@ -112,15 +112,15 @@ pub(crate) fn send_beacon(core: &mut Core, channel: &ChannelName) -> Result<(), 
 
 /// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
 pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
-    let Some((mut socket, numbers)) = socket(core, index) else { return };
-    socket.refresh_next();
+    let Some((mut sender, numbers)) = sender(core, index) else { return };
+    sender.refresh_next();
     if let Some(numbers) = numbers {
-        socket.send_counts(numbers);
+        sender.send_counts(numbers);
         // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
         numbers.batch.shrink_to(2 * BATCH_BYTES_MAX);
     }
-    let sent = socket.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0);
-    socket.finish();
+    let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0);
+    sender.finish();
     if let Err(error) = sent {
         core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));
     }
@@ -135,26 +135,26 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
 /// are told that it stops.
 pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.sending.changed.retain(|each| *each != index);
-    let Some((lane, state)) = core.topologies.publishing(index) else { return };
-    let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
+    let Some((socket, state)) = core.topologies.publishing(index) else { return };
+    let Some(id) = core.table.socket(socket).map(|entry| entry.id) else { return };
     state.subscribers = 0;
     core.ends.publishers.push((id, Some(until)));
-    let (mut socket, Some(numbers)) = Socket::of(&mut core.io, &core.table, lane, state) else { return };
-    socket.send_batch(numbers);
-    socket.io.flush_new(socket.io.shared.quota());
+    let (mut sender, Some(numbers)) = Sender::of(&mut core.io, &core.table, socket, state) else { return };
+    sender.send_batch(numbers);
+    sender.io.flush_new(sender.io.shared.quota());
     // The counts show a slow subscriber what it has missed, so its full queue must not drop them.
-    socket.io.allow_last(id);
-    socket.refresh_next();
-    socket.send_counts(numbers);
+    sender.io.allow_last(id);
+    sender.refresh_next();
+    sender.send_counts(numbers);
     numbers.source.emit_stopped(&mut numbers.batch);
-    socket.send_status(&mut numbers.batch);
+    sender.send_status(&mut numbers.batch);
 }
 
 /// Gives up the ending publisher at this place, or stops waiting for it.
 pub(crate) fn end(core: &mut Core, at: usize) {
-    let (lane, until) = &mut core.ends.publishers[at];
+    let (socket, until) = &mut core.ends.publishers[at];
     // libzmq ends a publisher by itself, and counts nothing that would be worth waiting for.
-    if until.take().is_some() && core.io.give_up(*lane) {
+    if until.take().is_some() && core.io.give_up(*socket) {
         return;
     }
     core.ends.publishers.remove(at);
@@ -166,10 +166,11 @@ pub(crate) fn ends_at(core: &Core) -> Option<ClockTime> {
     core.ends.publishers.iter().filter_map(|(_, until)| *until).min()
 }
 
-/// Keeps the count of a publisher whose lane has ended.
-pub(crate) fn keep_dropped(core: &mut Core, id: LaneId, dropped: u64) {
-    let is_there =
-        |lane: Option<LaneIx>| lane.and_then(|lane| core.table.lane(lane)).is_some_and(|it| it.id == id);
+/// Keeps the count of a publisher whose socket has ended.
+pub(crate) fn keep_dropped(core: &mut Core, id: SocketId, dropped: u64) {
+    let is_there = |socket: Option<SocketIx>| {
+        socket.and_then(|socket| core.table.socket(socket)).is_some_and(|it| it.id == id)
+    };
     let found = core.topologies.iter().find(|(_, topology)| is_there(topology.end.listening()[0]));
     if let Some((_, state)) =
         found.map(|(index, _)| index).and_then(|index| core.topologies.publishing(index))
@@ -179,8 +180,8 @@ pub(crate) fn keep_dropped(core: &mut Core, id: LaneId, dropped: u64) {
 }
 
 /// Notes that a publisher has this many subscribers now.
-pub(crate) fn note(core: &mut Core, lane: LaneIx, count: usize) {
-    let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(lane));
+pub(crate) fn note(core: &mut Core, socket: SocketIx, count: usize) {
+    let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(socket));
     let Some(index) = found.map(|(index, _)| index) else { return };
     let Some((_, state)) = core.topologies.publishing(index) else { return };
     let (now, before) = (core.watch.moment().now, std::mem::replace(&mut state.subscribers, count));
@@ -202,16 +203,16 @@ pub(crate) fn settle(core: &mut Core) {
     let now = core.watch.moment().now;
     let mut changed = std::mem::take(&mut core.sending.changed);
     changed.retain(|&index| {
-        let Some((lane, state)) = core.topologies.publishing(index) else { return false };
+        let Some((socket, state)) = core.topologies.publishing(index) else { return false };
         let Some((since, _)) = state.changed.take_if(|(_, next)| *next <= now) else { return true };
         let age = now.since(since);
         let goes_on = age < if state.numbers.is_some() { SETTLING.1 } else { SETTLING.0 };
         state.changed = goes_on.then(|| (since, now.plus(SETTLING.0.max(age / 2))));
-        let (mut socket, numbers) = Socket::of(&mut core.io, &core.table, lane, state);
-        socket.refresh_next();
+        let (mut sender, numbers) = Sender::of(&mut core.io, &core.table, socket, state);
+        sender.refresh_next();
         if let Some(numbers) = numbers {
-            socket.send_batch(numbers);
-            socket.send_some_counts(numbers, 0..0);
+            sender.send_batch(numbers);
+            sender.send_some_counts(numbers, 0..0);
         }
         while let Some(count) = next_report(&mut core.topologies, index, now) {
             if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
@@ -238,35 +239,35 @@ pub(crate) fn settles_at(Core { sending, topologies, .. }: &Core) -> Option<Cloc
     sending.changed.iter().filter_map(next).min()
 }
 
-fn socket(core: &mut Core, index: TopologyIx) -> Option<(Socket<'_>, Option<&mut Numbers>)> {
-    let (lane, state) = core.topologies.publishing(index)?;
-    Some(Socket::of(&mut core.io, &core.table, lane, state))
+fn sender(core: &mut Core, index: TopologyIx) -> Option<(Sender<'_>, Option<&mut Numbers>)> {
+    let (socket, state) = core.topologies.publishing(index)?;
+    Some(Sender::of(&mut core.io, &core.table, socket, state))
 }
 
 /// The socket of a publisher.
-struct Socket<'a> {
+struct Sender<'a> {
     io: &'a mut Io,
     table: &'a Table,
-    lane: LaneIx,
+    socket: SocketIx,
     frames: &'a mut u32,
     refresh_every: u32,
-    /// The lane, if so much has gathered there that it should leave now.
-    full: Option<LaneId>,
+    /// The socket, if so much has gathered there that it should leave now.
+    full: Option<SocketId>,
 }
 
-impl<'a> Socket<'a> {
+impl<'a> Sender<'a> {
     #[inline]
     fn of(
         io: &'a mut Io,
         table: &'a Table,
-        lane: LaneIx,
+        socket: SocketIx,
         state: &'a mut Publishing,
     ) -> (Self, Option<&'a mut Numbers>) {
         (
             Self {
                 io,
                 table,
-                lane,
+                socket,
                 frames: &mut state.frames,
                 refresh_every: state.refresh_every,
                 full: None,
@@ -282,14 +283,14 @@ impl<'a> Socket<'a> {
 
     fn send(&mut self, topic: &[u8], parts: &[&[u8]], records: u32) -> Result<(), SendError> {
         let lost = SendError::RouteNotConnected(NoRoute::Lost);
-        let lane = self.table.lane(self.lane).ok_or(lost)?.id;
+        let socket = self.table.socket(self.socket).ok_or(lost)?.id;
         *self.frames += 1;
         if *self.frames >= self.refresh_every {
             *self.frames = 0;
-            self.io.refresh(lane);
+            self.io.refresh(socket);
         }
-        if self.io.publish(lane, topic, parts, records).map_err(|_| lost)? {
-            self.full = Some(lane);
+        if self.io.publish(socket, topic, parts, records).map_err(|_| lost)? {
+            self.full = Some(socket);
         }
         Ok(())
     }
@@ -297,8 +298,8 @@ impl<'a> Socket<'a> {
     /// Empties the transport's batch if that is full.
     #[inline]
     fn finish(self) {
-        if let Some(lane) = self.full {
-            self.io.empty_batch(lane);
+        if let Some(socket) = self.full {
+            self.io.empty_batch(socket);
         }
     }
 

@@ -32,17 +32,17 @@ pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
     topology.bytes_max.saturating_mul(2).max(if has_batches { BATCH_BYTES_MAX as u32 } else { 0 })
 }
 
-/// Subscribes a fresh lane to the application's filters, and then to the beacon's topic. Because of this
+/// Subscribes a fresh socket to the application's filters, and then to the beacon's topic. Because of this
 /// order, a beacon proves that the publisher knows every filter. An application record proves only that the
 /// publisher knows one filter.
 pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let TopologyEnd::Subscriber(state) = &core.topologies.get(connection.topology).end else { return };
-    let Some(lane) = core.table.lane(connection.lane) else { return };
+    let Some(socket) = core.table.socket(connection.socket) else { return };
     for filter in state.filters.iter() {
-        core.io.filter(lane.id, filter, true);
+        core.io.filter(socket.id, filter, true);
     }
-    core.io.filter(lane.id, &RESERVED_TOPIC, true);
+    core.io.filter(socket.id, &RESERVED_TOPIC, true);
 }
 
 /// What a frame has for the host.
@@ -264,11 +264,11 @@ fn report_late(core: &mut Core, index: ConnectionIx, run: u64, &Received { head,
 
 /// Reports the records that are still in the socket of an ended connection.
 fn report_unread(core: &mut Core, index: ConnectionIx) {
-    let lane = core.table.get(index).and_then(|it| Some(core.table.lane(it.lane)?.id));
-    let (Some(run), Some(lane)) = (orphaned_run(&core.table, index), lane) else { return };
+    let socket = core.table.get(index).and_then(|it| Some(core.table.socket(it.socket)?.id));
+    let (Some(run), Some(socket)) = (orphaned_run(&core.table, index), socket) else { return };
     let mut records = core.receiving.records.take().unwrap_or_default();
     for _ in 0..UNREAD_FRAMES_MAX {
-        if !matches!(core.io.receive(lane, &mut records.inbound), Reading::Record) {
+        if !matches!(core.io.receive(socket, &mut records.inbound), Reading::Record) {
             break;
         }
         report_late(core, index, run, &records.inbound.look());

@@ -6,7 +6,7 @@ use crate::io::{Answered, Credential};
 use crate::logs::About;
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::ids::LaneIx;
+use crate::state::ids::SocketIx;
 use crate::state::topology::Topologies;
 use crate::wire::{Admission, RejectReason};
 
@@ -14,7 +14,7 @@ use crate::wire::{Admission, RejectReason};
 pub(crate) fn answer_request(core: &mut Core) {
     let Core { io, topologies, .. } = core;
     let answered = io.answer_authentication(|owner, credential| {
-        let topology = topologies.listening_on(LaneIx::of_number(owner));
+        let topology = topologies.listening_on(SocketIx::of_number(owner));
         topology.is_some_and(|topology| match credential {
             Credential::Key(key) => {
                 topology.keys.is_some() && topology.allowed.as_ref().is_none_or(|list| list.allows(key))

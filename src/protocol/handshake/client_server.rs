@@ -9,7 +9,7 @@ use crate::state::connection::Side;
 use crate::state::connection::ending::End;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Failure;
-use crate::wire::{Admission, HostState, PairLane, RejectReason, Sender, TopologyKind};
+use crate::wire::{Admission, HostState, Lane, RejectReason, Sender, TopologyKind};
 
 /// Checks the hello of a client. If the peer already has a connection, returns that connection. The hello
 /// must wait until that connection has ended.
@@ -20,7 +20,7 @@ pub(crate) fn judge_hello(
 ) -> Result<Option<ConnectionIx>, RejectReason> {
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
     let topology = core.topologies.get(connection.topology);
-    if !hello.fits(TopologyKind::ClientServer, PairLane::Application, Sender::Dialler) {
+    if !hello.fits(TopologyKind::ClientServer, Lane::Application, Sender::Dialler) {
         return Err(RejectReason::TopologyMismatch);
     }
     if hello.name().as_bytes() != topology.name.as_str().as_bytes() {
@@ -55,7 +55,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
     let Side::Dialled { intent } = connection.side else { return Err(RejectReason::TopologyMismatch) };
     let topology = core.topologies.get(connection.topology);
-    if !admit.fits(TopologyKind::ClientServer, PairLane::Application, Sender::Acceptor) {
+    if !admit.fits(TopologyKind::ClientServer, Lane::Application, Sender::Acceptor) {
         return Err(RejectReason::TopologyMismatch);
     }
     if admit.name().as_bytes() != topology.name.as_str().as_bytes() {

@@ -1,9 +1,9 @@
-//! Dialling: decides when to dial each intent, and opens the lanes. Each attempt starts with fresh lanes and
+//! Dialling: decides when to dial each intent, and opens the sockets. Each attempt starts with fresh sockets and
 //! reuses nothing. An intent needs no dial while another connection leads to the same peer.
 
 use super::replacement;
 use crate::endpoint::Endpoint;
-use crate::io::{Dial, IoError, LaneId};
+use crate::io::{Dial, IoError, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::lifecycle;
@@ -17,11 +17,11 @@ use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, IntentIx};
 use crate::state::peer::Failure;
 use crate::state::table::Table;
-use crate::state::table::{Attached, LaneEntry, Traffic};
+use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::tls;
-use crate::wire::{AdmissionBody, HostState, KeptAdmission, Pair, PairLane, RejectReason, limit};
+use crate::wire::{AdmissionBody, HostState, KeptAdmission, Lane, Pair, RejectReason, limit};
 
 /// How an attempt ends if the peer has another connection to this node already.
 const DUPLICATE: End = End::Failed(Failure::Refused(RejectReason::DuplicateConnection));
@@ -148,11 +148,11 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
     }
 }
 
-/// Handles the last event of a closed lane. Its connections are physically gone, so its endpoint may be
+/// Handles the last event of a closed socket. Its connections are physically gone, so its endpoint may be
 /// dialled again.
-pub(super) fn lane_stopped(core: &mut Core, id: LaneId) {
-    let Some(intent) = core.table.remove_lane(id) else { return };
-    if core.table.intent(intent).closed_lanes > 0 {
+pub(super) fn socket_stopped(core: &mut Core, id: SocketId) {
+    let Some(intent) = core.table.remove_socket(id) else { return };
+    if core.table.intent(intent).closed_sockets > 0 {
         return;
     }
     let waiting_hello = core.table.intent_mut(intent).waiting_hello.take();
@@ -213,7 +213,7 @@ pub(crate) fn covering(table: &Table, topologies: &Topologies, intent: IntentIx)
 /// How soon a dial looks again whether the scan is done with an earlier registration.
 const SCAN_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
 
-/// Handles an intent whose retry is due. Dials it, unless lanes of an earlier attempt are still closing. If
+/// Handles an intent whose retry is due. Dials it, unless sockets of an earlier attempt are still closing. If
 /// the current attempt lacks its completion lane, dials that lane.
 pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
     let moment = core.watch.moment();
@@ -235,7 +235,7 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
         return core.timers.retry(moment.now.plus(SCAN_WAIT), intent);
     }
     if core.is_closing_where(intent) && moment.watched < give_up {
-        // The last event of the closing lane makes the retry due at once. Until that event, check again soon.
+        // The last event of the closing socket makes the retry due at once. Until that event, check again soon.
         core.timers.retry(moment.watches(give_up), intent);
         core.ends.awaiting_close.insert(intent);
         return;
@@ -253,7 +253,7 @@ fn dial(core: &mut Core, intent: IntentIx) {
     // Draw an unpredictable number. If a peer could guess this number from an earlier number, it could claim
     // the completion lane.
     let pair = Pair::new(random()).unwrap_or(Pair::FIRST);
-    let Some(connection) = dial_lane(core, intent, &endpoint, PairLane::Application, pair) else {
+    let Some(connection) = dial_socket(core, intent, &endpoint, Lane::Application, pair) else {
         return ended(core, intent, End::Failed(Failure::NoSocket));
     };
     if let TopologyEnd::Subscriber(_) = core.topologies.get(topology).end {
@@ -277,8 +277,7 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
     if must_await_loss(core, index, intent) {
         return;
     }
-    let dialled =
-        endpoint.and_then(|endpoint| dial_lane(core, intent, &endpoint, PairLane::Completion, pair));
+    let dialled = endpoint.and_then(|endpoint| dial_socket(core, intent, &endpoint, Lane::Completion, pair));
     match dialled {
         Some(completion) => core.table.link_pair(index, completion),
         None => lifecycle::end(core, index, End::Failed(Failure::NoSocket)),
@@ -298,22 +297,22 @@ fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bo
     true
 }
 
-/// Opens a fresh lane for an intent. Returns `None` if the system refuses a socket, or if the endpoint's key
+/// Opens a fresh socket for an intent. Returns `None` if the system refuses a socket, or if the endpoint's key
 /// does not fit the keys of the topology.
-fn dial_lane(
+fn dial_socket(
     core: &mut Core,
     intent: IntentIx,
     endpoint: &Endpoint,
-    pair_lane: PairLane,
+    lane: Lane,
     pair: Pair,
 ) -> Option<ConnectionIx> {
     let topology = core.table.intent(intent).topology;
-    let lane = core.table.next_lane();
+    let socket = core.table.next_socket();
     let registered = core.topologies.get(topology);
-    let (kind, traffic) = match (&registered.end, pair_lane) {
+    let (kind, traffic) = match (&registered.end, lane) {
         (TopologyEnd::Subscriber(state), _) => (Dial::Sub(state.frames_max), Traffic::Published),
-        (TopologyEnd::Mesh(_), PairLane::Application) => (Dial::Router, Traffic::Application),
-        (TopologyEnd::Mesh(_), PairLane::Completion) => (Dial::Router, Traffic::Completion),
+        (TopologyEnd::Mesh(_), Lane::Application) => (Dial::Router, Traffic::Application),
+        (TopologyEnd::Mesh(_), Lane::Completion) => (Dial::Router, Traffic::Completion),
         _ => (Dial::Dealer, Traffic::Application),
     };
     let frame_bytes_max = match kind {
@@ -321,13 +320,13 @@ fn dial_lane(
         Dial::Dealer => registered.bytes_max,
         Dial::Router => limit::frame_bytes_max(registered.bytes_max),
     };
-    let bound_as = (kind == Dial::Router).then_some([pair_lane.bound_identity()]);
+    let bound_as = (kind == Dial::Router).then_some([lane.bound_identity()]);
     // The endpoint of the completion lane comes from the peer's admit record. The key always comes from the
     // intent.
     let key = core.table.intent(intent).endpoint.key().copied();
     let mechanism = registered.mechanism_to(key.as_ref())?;
-    let lane_id = match core.io.dial(kind, endpoint, lane.number(), frame_bytes_max, mechanism) {
-        Ok(lane_id) => lane_id,
+    let socket_id = match core.io.dial(kind, endpoint, socket.number(), frame_bytes_max, mechanism) {
+        Ok(socket_id) => socket_id,
         Err(IoError::TooManySockets) => {
             core.file_descriptors.note_missed();
             return None;
@@ -349,18 +348,18 @@ fn dial_lane(
     };
     // The expected name comes from the intent, too.
     if let Some(tls) = registered.tls() {
-        core.io.secure(lane_id, tls, tls::Side::dialling(&core.table.intent(intent).endpoint));
+        core.io.secure(socket_id, tls, tls::Side::dialling(&core.table.intent(intent).endpoint));
     }
     let id = core.table.next_id();
-    let (lane_key, account) = core.rotation.add_dedicated(lane.number(), id.index().number());
+    let (socket_key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
     if traffic != Traffic::Published {
-        core.rotation.expect_greeting(lane_key);
+        core.rotation.expect_greeting(socket_key);
     }
     let attached = Attached::Dialled { connection: id.index() };
-    core.add_lane(LaneEntry { id: lane_id, key: lane_key, attached, traffic }, Some(topology));
+    core.add_socket(SocketEntry { id: socket_id, key: socket_key, attached, traffic }, Some(topology));
     let side = Side::Dialled { intent };
-    let mut connection = Connection::new(id, topology, lane, side, Phase::Dialling, account);
-    (connection.pair_lane, connection.bound_as, connection.pair) = (pair_lane, bound_as, pair);
+    let mut connection = Connection::new(id, topology, socket, side, Phase::Dialling, account);
+    (connection.lane, connection.bound_as, connection.pair) = (lane, bound_as, pair);
     (connection.key, connection.dialled_at) = (key, Some(core.watch.moment().now));
     connection.is_ipc = endpoint.is_ipc();
     core.add_connection(connection);

@@ -25,7 +25,7 @@ use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::state::topology::Topology;
 use crate::wire::{
-    Admission, AdmissionBody, AdmissionChange, HostState, PairLane, RejectReason, Sender, TopologyKind,
+    Admission, AdmissionBody, AdmissionChange, HostState, Lane, RejectReason, Sender, TopologyKind,
     UpdateFault,
 };
 
@@ -38,7 +38,7 @@ pub(crate) fn judge_hello(
 ) -> Result<Option<ConnectionIx>, RejectReason> {
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
     let topology = core.topologies.get(connection.topology);
-    judge_node(core, connection, hello, PairLane::Application, Sender::Dialler)?;
+    judge_node(core, connection, hello, Lane::Application, Sender::Dialler)?;
     if !core.state_in(connection.topology).admits() {
         return Err(RejectReason::RuntimeNotServing);
     }
@@ -54,7 +54,7 @@ fn judge_node(
     core: &Core,
     connection: &Connection,
     admission: &Admission<'_>,
-    lane: PairLane,
+    lane: Lane,
     sender: Sender,
 ) -> Result<(), RejectReason> {
     let own = core.topologies.get(connection.topology);
@@ -165,7 +165,7 @@ fn judge_completion(
     hello: &Admission<'_>,
 ) -> Result<ConnectionIx, RejectReason> {
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
-    judge_node(core, connection, hello, PairLane::Completion, Sender::Dialler)?;
+    judge_node(core, connection, hello, Lane::Completion, Sender::Dialler)?;
     let rid = Rid::new(hello.rid()).map_err(|_| RejectReason::InvalidDescriptor)?;
     let application = core.table.by_rid(connection.topology, &rid).ok_or(RejectReason::NotAdmitted)?;
     let Some(first) = core.table.get(application) else { return Err(RejectReason::NotAdmitted) };
@@ -246,7 +246,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     let Some(connection) = core.table.get(index) else { return Err(RejectReason::NotAdmitted) };
     let Side::Dialled { intent } = connection.side else { return Err(RejectReason::TopologyMismatch) };
     let topology = connection.topology;
-    judge_node(core, connection, admit, PairLane::Application, Sender::Acceptor)?;
+    judge_node(core, connection, admit, Lane::Application, Sender::Acceptor)?;
     if needs_no_connection(core.topologies.get(topology), admit) {
         return Err(RejectReason::NotRequired);
     }
@@ -276,7 +276,7 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Admission<'_>) {
     let application = core.table.application_lane_of(index);
     let Some((first, second)) = core.table.get(application).zip(core.table.get(index)) else { return };
-    let judged = judge_node(core, first, admit, PairLane::Completion, Sender::Acceptor)
+    let judged = judge_node(core, first, admit, Lane::Completion, Sender::Acceptor)
         .and_then(|()| authentication::judge_certificate(core, second, admit.rid()))
         .and_then(|()| completes(first, admit));
     if let Err(reason) = judged {

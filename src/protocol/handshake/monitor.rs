@@ -1,11 +1,11 @@
-//! Monitor events of the lanes: passes each event to the connection that it concerns. For a dialled
+//! Monitor events of the sockets: passes each event to the connection that it concerns. For a dialled
 //! connection, only such an event shows the physical close (contract §5). The file descriptors in the events match
 //! events to connections. They never identify a peer.
 
 use std::time::Duration;
 
 use super::{authentication, dialling};
-use crate::io::{Handshake, LaneEvent};
+use crate::io::{Handshake, SocketEvent};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
 use crate::protocol::lifecycle;
@@ -13,7 +13,7 @@ use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
-use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
 use crate::tls::TlsFailure;
@@ -28,22 +28,22 @@ const CUT_OFF_AT_ONCE: Duration = Duration::from_secs(5);
 pub(crate) fn drain_events(core: &mut Core) {
     while let Some((id, event)) = core.io.next_event() {
         match event {
-            LaneEvent::Stopped => dialling::lane_stopped(core, id),
-            LaneEvent::Dropped(records) => publishing::keep_dropped(core, id, records),
+            SocketEvent::Stopped => dialling::socket_stopped(core, id),
+            SocketEvent::Dropped(records) => publishing::keep_dropped(core, id, records),
             event => {
-                let Some(lane) = core.io.owner(id).map(LaneIx::of_number) else { continue };
-                match core.table.lane(lane).map(|entry| &entry.attached) {
+                let Some(socket) = core.io.owner(id).map(SocketIx::of_number) else { continue };
+                match core.table.socket(socket).map(|entry| &entry.attached) {
                     Some(&(Attached::Dialled { connection } | Attached::Accepted { connection, .. }))
-                        if event == LaneEvent::Ending =>
+                        if event == SocketEvent::Ending =>
                     {
                         ending(core, connection);
                     }
                     Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
-                    // The end of its transport is the only other event of such a lane.
+                    // The end of its transport is the only other event of such a socket.
                     Some(&Attached::Accepted { connection, .. }) => {
                         lifecycle::transport_lost(core, connection);
                     }
-                    Some(Attached::Listener { .. } | Attached::Publisher) => listening(core, lane, event),
+                    Some(Attached::Listener { .. } | Attached::Publisher) => listening(core, socket, event),
                     Some(Attached::Closed { .. }) | None => {}
                 }
             }
@@ -62,17 +62,17 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
     }
 }
 
-fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
+fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
     // libzmq reports a wrong type only as a disconnect within the handshake.
-    if let LaneEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff) | LaneEvent::Disconnected =
-        event
+    if let SocketEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff)
+    | SocketEvent::Disconnected = event
     {
         if let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling) {
             plain::suspect(core, dialled.topology, Symptom::WrongType);
         }
     }
     match event {
-        LaneEvent::Connected => {
+        SocketEvent::Connected => {
             match core.table.get(connection).map(|it| authentication::judge_publisher(core, it)) {
                 Some(Err(reason)) => {
                     lifecycle::end_as(core, connection, LostReason::Untrusted, Failure::Unexpected(reason));
@@ -80,7 +80,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
                 _ => lifecycle::connected(core, connection),
             }
         }
-        LaneEvent::HandshakeFailed(how) => {
+        SocketEvent::HandshakeFailed(how) => {
             let Some(dialled) = core.table.get(connection) else { return };
             let now = core.watch.moment().now;
             let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
@@ -95,7 +95,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: LaneEvent) {
             };
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
-        LaneEvent::Unreachable | LaneEvent::Disconnected => {
+        SocketEvent::Unreachable | SocketEvent::Disconnected => {
             lifecycle::transport_lost(core, connection);
         }
         _ => {}
@@ -121,22 +121,22 @@ fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
     }
 }
 
-fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
+fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
     match event {
-        LaneEvent::Departed { fd } => {
-            if let Some(gone) = core.table.routes_at(lane).and_then(|routes| routes.departed(fd)) {
+        SocketEvent::Departed { fd } => {
+            if let Some(gone) = core.table.routes_at(socket).and_then(|routes| routes.departed(fd)) {
                 lifecycle::transport_lost(core, gone);
             }
         }
-        LaneEvent::Accepted { fd } => {
+        SocketEvent::Accepted { fd } => {
             core.file_descriptors.note_use();
-            if let Some(gone) = core.table.routes_at(lane).and_then(|routes| routes.accepted(fd)) {
+            if let Some(gone) = core.table.routes_at(socket).and_then(|routes| routes.accepted(fd)) {
                 lifecycle::transport_lost(core, gone);
             }
         }
-        LaneEvent::BadSubscriber => {
+        SocketEvent::BadSubscriber => {
             core.stats.counters.protocol_errors += 1;
-            if let Some(name) = core.topologies.listening_on(lane).map(|it| it.name.clone()) {
+            if let Some(name) = core.topologies.listening_on(socket).map(|it| it.name.clone()) {
                 core.log(
                     About::Connection,
                     Level::Warn,
@@ -147,32 +147,32 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
                 );
             }
         }
-        LaneEvent::Subscribers(count) => publishing::note(core, lane, count),
-        LaneEvent::Evicted => core.stats.counters.evictions += 1,
-        LaneEvent::HandshakeFailed(Handshake::Full) => {
+        SocketEvent::Subscribers(count) => publishing::note(core, socket, count),
+        SocketEvent::Evicted => core.stats.counters.evictions += 1,
+        SocketEvent::HandshakeFailed(Handshake::Full) => {
             core.stats.counters.refused += 1;
-            if let Some(topology) = core.topologies.listening_on_mut(lane) {
+            if let Some(topology) = core.topologies.listening_on_mut(socket) {
                 topology.totals.refused.count(RejectReason::ResourceLimit.name());
             }
         }
-        LaneEvent::UsedDescriptors => core.file_descriptors.note_use(),
-        LaneEvent::HandshakeFailed(Handshake::NotBegun) => core.stats.counters.failed_handshakes += 1,
-        LaneEvent::HandshakeFailed(
+        SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
+        SocketEvent::HandshakeFailed(Handshake::NotBegun) => core.stats.counters.failed_handshakes += 1,
+        SocketEvent::HandshakeFailed(
             how @ (Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken),
         ) => {
             if let (Handshake::WrongType | Handshake::CutOff, Some(topology)) =
-                (how, core.topologies.index_listening_on(lane))
+                (how, core.topologies.index_listening_on(socket))
             {
                 plain::suspect(core, topology, Symptom::WrongType);
             }
             core.stats.counters.failed_handshakes += 1;
             core.stats.counters.secrets_refused +=
-                u64::from(core.topologies.listening_on(lane).is_some_and(|it| it.secret.is_some()));
+                u64::from(core.topologies.listening_on(socket).is_some_and(|it| it.secret.is_some()));
         }
-        LaneEvent::HandshakeFailed(Handshake::Tls(failure)) => {
+        SocketEvent::HandshakeFailed(Handshake::Tls(failure)) => {
             core.stats.counters.failed_handshakes += 1;
             core.stats.counters.tls_failures += 1;
-            if let Some(topology) = core.topologies.listening_on_mut(lane) {
+            if let Some(topology) = core.topologies.listening_on_mut(socket) {
                 topology.totals.tls_refused.count(failure);
                 core.logs.detail(
                     core.watch.moment().now,
@@ -182,12 +182,12 @@ fn listening(core: &mut Core, lane: LaneIx, event: LaneEvent) {
             }
         }
         // The authentication in `authentication.rs` has already counted a refused key.
-        LaneEvent::HandshakeFailed(Handshake::KeyRefused)
-        | LaneEvent::Connected
-        | LaneEvent::Unreachable
-        | LaneEvent::Disconnected
-        | LaneEvent::Dropped(_)
-        | LaneEvent::Ending
-        | LaneEvent::Stopped => {}
+        SocketEvent::HandshakeFailed(Handshake::KeyRefused)
+        | SocketEvent::Connected
+        | SocketEvent::Unreachable
+        | SocketEvent::Disconnected
+        | SocketEvent::Dropped(_)
+        | SocketEvent::Ending
+        | SocketEvent::Stopped => {}
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn accept_hello(core: &mut Core, index: ConnectionIx, existing: Optio
     }
 }
 
-/// Admits a held hello. The connection or the lanes that it waited for have ended. If another connection now
+/// Admits a held hello. The connection or the sockets that it waited for have ended. If another connection now
 /// has the RID, the hello waits again.
 pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) {
     let held =
@@ -88,7 +88,7 @@ fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
     if core.topologies.get(topology).is_above(rid.as_bytes()) {
         end_dials(core, index);
     }
-    // Lanes of an earlier dial to the same peer may still be closing. The hello waits for them, but only for
+    // Sockets of an earlier dial to the same peer may still be closing. The hello waits for them, but only for
     // a limited time.
     let now = core.watch.moment().now;
     let is_closing = |intent: IntentIx, entry: &Intent| {
@@ -96,7 +96,7 @@ fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
             && entry.expected.rid.as_ref() == Some(&rid)
             && matches!(entry.phase, IntentPhase::Waiting { .. } | IntentPhase::Retired)
             && entry.may_hold_hello(now)
-            && core.table.intent(intent).closed_lanes > 0
+            && core.table.intent(intent).closed_sockets > 0
     };
     let closing = core.table.intents().find(|(intent, entry)| is_closing(*intent, entry));
     let Some((intent, _)) = closing else { return true };
@@ -141,12 +141,12 @@ pub(crate) fn probe_again(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Holds a hello until the lanes of an intent to the same peer are physically closed. If another hello was
+/// Holds a hello until the sockets of an intent to the same peer are physically closed. If another hello was
 /// already held, the engine refuses that one.
 pub(crate) fn wait_for_close(core: &mut Core, intent: IntentIx, held: ConnectionId) {
     let overtaken = core.table.intent_mut(intent).waiting_hello.replace(held);
     refuse_held(core, overtaken);
-    // The last event of those lanes may never come. So the wait has a limit.
+    // The last event of those sockets may never come. So the wait has a limit.
     core.timers.retry(core.watch.moment().now.plus(CLOSE_PATIENCE), intent);
 }
 

@@ -9,7 +9,7 @@ use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::routes::Route;
 use crate::state::connection::{Connection, Side};
-use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::peer::ConnectionId;
 use crate::wire::RejectReason;
 
@@ -20,44 +20,44 @@ const ROUTE_BYTES_MAX: usize = 255;
 /// Returns the connection of a record, and adds one for an unknown route. Returns `None` if the table is full, if the route is
 /// too long, or if another client has taken over the route of a lost connection.
 #[inline(never)]
-pub(crate) fn sender(core: &mut Core, lane: LaneIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
+pub(crate) fn sender(core: &mut Core, socket: SocketIx, inbound: &mut Inbound) -> Option<ConnectionIx> {
     let route = inbound.route().filter(|route| route.len() <= ROUTE_BYTES_MAX)?;
-    if let Some(known) = core.table.routes_at(lane)?.find(route) {
+    if let Some(known) = core.table.routes_at(socket)?.find(route) {
         return (!is_taken_over(core, known, inbound)).then_some(known);
     }
     core.schedule.note_change();
-    let index = add(core, lane, Route::from_slice(route), inbound)?;
-    note_fd(core, index, lane, inbound.fd());
+    let index = add(core, socket, Route::from_slice(route), inbound)?;
+    note_fd(core, index, socket, inbound.fd());
     Some(index)
 }
 
 /// Adds the connection whose first record this is. Returns `None` if the table is full.
-fn add(core: &mut Core, lane: LaneIx, route: Route, first: &mut Inbound) -> Option<ConnectionIx> {
-    let (topology, pair_lane) = newcomers::place_at(core, lane)?;
+fn add(core: &mut Core, socket: SocketIx, route: Route, first: &mut Inbound) -> Option<ConnectionIx> {
+    let (topology, lane) = newcomers::place_at(core, socket)?;
     let id = core.table.next_id();
-    let account = core.rotation.add_peer(core.table.lane(lane)?.key, id.index().number())?;
+    let account = core.rotation.add_peer(core.table.socket(socket)?.key, id.index().number())?;
     let side = Side::Accepted { route: Some(route) };
-    let mut connection = Connection::new(id, topology, lane, side, Phase::AwaitingHello, account);
+    let mut connection = Connection::new(id, topology, socket, side, Phase::AwaitingHello, account);
     let registered = core.topologies.get(topology);
-    connection.pair_lane = pair_lane;
+    connection.lane = lane;
     // Without keys, and on a path, the peer could put anything into these properties.
     connection.key = registered.keys.as_ref().and_then(|_| first.key());
-    connection.is_ipc = registered.end.bound(pair_lane).and_then(BindEndpoint::socket_addr).is_none();
+    connection.is_ipc = registered.end.bound(lane).and_then(BindEndpoint::socket_addr).is_none();
     connection.remote = if connection.is_ipc { None } else { first.address() };
     Some(core.add_connection(connection))
 }
 
 /// Stores the file descriptor by which the monitor will report the end of a new connection, even if its first record is
 /// invalid. If the monitor has reported that end already, the connection is lost at once.
-fn note_fd(core: &mut Core, index: ConnectionIx, lane: LaneIx, fd: Option<i32>) {
-    let Some(id) = core.table.lane(lane).map(|entry| entry.id) else { return };
+fn note_fd(core: &mut Core, index: ConnectionIx, socket: SocketIx, fd: Option<i32>) {
+    let Some(id) = core.table.socket(socket).map(|entry| entry.id) else { return };
     // An earlier connection may have had the same file descriptor, and its end must not be taken for that of the new one.
     let is_drained = core.io.drain_monitor(id);
     // If the new connection is gone too, libzmq must notice that before the engine answers.
     core.io.refresh(id);
     monitor::drain_events(core);
     // While events are unread, some may still concern that earlier connection. The file descriptor is useless then.
-    let known = fd.filter(|_| is_drained).zip(core.table.routes_at(lane));
+    let known = fd.filter(|_| is_drained).zip(core.table.routes_at(socket));
     if known.is_some_and(|(fd, routes)| routes.note_fd(index, fd)) {
         lifecycle::transport_lost(core, index);
     }
@@ -82,7 +82,7 @@ fn is_taken_over(core: &mut Core, index: ConnectionIx, inbound: &mut Inbound) ->
 /// next record would pass for the first of a new connection.
 pub(crate) fn fence(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    // The peer decides how long this lasts. Its admission may take 1 MiB, and its held records would fill a paused lane.
+    // The peer decides how long this lasts. Its admission may take 1 MiB, and its held records would fill a paused socket.
     connection.admission = None;
     core.stats.counters.unadmitted += u64::from(core.rotation.drop_held(connection.account).unwrap_or(0));
     lifecycle::fence(connection);

@@ -1,4 +1,4 @@
-//! What happens to a frame that was just read from a lane with service records: it is charged to its sender's
+//! What happens to a frame that was just read from a socket with service records: it is charged to its sender's
 //! credit, and then handled or held.
 //!
 //! Reading and handling are separate because probes and ACKs travel in the same stream as the records for the host. If the engine
@@ -20,7 +20,7 @@ use crate::protocol::transfer::{credit, egress, writable};
 use crate::rotation::{Load, Offer, Offered, Pass};
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::ids::{ConnectionIx, LaneIx};
+use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::table::Attached;
 
 use crate::state::topology::Topologies;
@@ -57,7 +57,7 @@ impl Handler for ControlOnly {
     }
 }
 
-/// Takes what a poll or a step of `io` has found: events, new connections, and lanes with input. Returns whether that was all.
+/// Takes what a poll or a step of `io` has found: events, new connections, and sockets with input. Returns whether that was all.
 #[inline(always)]
 pub(crate) fn take_input(core: &mut Core) -> bool {
     if core.io.has_news() {
@@ -72,7 +72,7 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
 /// Takes what the last poll has found, and notes whether the poll is complete.
 #[inline(always)]
 pub(crate) fn take_poll(core: &mut Core) {
-    // A poll can take several turns. Its last lanes have then waited since its beginning, which decides when they are overdue.
+    // A poll can take several turns. Its last sockets have then waited since its beginning, which decides when they are overdue.
     let since = core.schedule.polls_since.unwrap_or(core.watch.moment().now);
     core.rotation.begin_poll(since);
     let is_complete = take_input(core) && !core.io.has_unpolled();
@@ -88,14 +88,14 @@ pub(crate) fn poll_on(core: &mut Core) {
     take_poll(core);
 }
 
-/// Tells the rotation which lanes have input. Returns whether that were all.
+/// Tells the rotation which sockets have input. Returns whether that were all.
 #[inline(always)]
 fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
     io.take_readable(
         #[inline(always)]
         |owner| {
-            if let Some(lane) = table.lane(LaneIx::of_number(owner)) {
-                rotation.mark(lane.key);
+            if let Some(socket) = table.socket(SocketIx::of_number(owner)) {
+                rotation.mark(socket.key);
             }
         },
     )
@@ -137,10 +137,10 @@ fn flush_in_time(core: &mut Core) {
     }
 }
 
-/// Reads the lane that is being served, as long as the rotation allows.
-pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handler: &mut impl Handler) {
-    let Some(entry) = core.table.lane(index) else { return };
-    let (lane, only) = match entry.attached {
+/// Reads the socket that is being served, as long as the rotation allows.
+pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, handler: &mut impl Handler) {
+    let Some(entry) = core.table.socket(index) else { return };
+    let (socket, only) = match entry.attached {
         Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
             (entry.id, Some(connection))
         }
@@ -148,11 +148,11 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
     };
     if only.is_none() && core.rotation.may_read() {
         // Otherwise libzmq would go on serving the peers that it knows to have input, and a quiet one would wait.
-        core.io.refresh_once(lane);
+        core.io.refresh_once(socket);
     }
     let mut is_first = true;
     while core.rotation.may_read() {
-        match core.io.receive(lane, &mut records.inbound) {
+        match core.io.receive(socket, &mut records.inbound) {
             Reading::Record => {
                 let (from, is_last) = (
                     only.or_else(|| routes::sender(core, index, &mut records.inbound)),
@@ -176,17 +176,17 @@ pub(crate) fn read(core: &mut Core, index: LaneIx, records: &mut Records, handle
     }
 }
 
-/// Reads the lanes of peers with credit into the holds, from `now` until `end`.
+/// Reads the sockets of peers with credit into the holds, from `now` until `end`.
 pub(crate) fn read_ahead(core: &mut Core, now: RealTime, end: RealTime) {
     let pass = core.rotation.begin_ahead(now, end);
     while read_next_ahead(core, &pass) {}
 }
 
-/// Reads the next lane of that pass. Returns false if the pass is over.
+/// Reads the next socket of that pass. Returns false if the pass is over.
 pub(crate) fn read_next_ahead(core: &mut Core, pass: &Pass) -> bool {
     let Some(owner) = core.rotation.next_ahead(pass) else { return false };
     let mut records = core.receiving.records.take().unwrap_or_default();
-    read(core, LaneIx::of_number(owner), &mut records, &mut ControlOnly);
+    read(core, SocketIx::of_number(owner), &mut records, &mut ControlOnly);
     core.receiving.records = Some(records);
     flush(core);
     true
@@ -215,7 +215,7 @@ pub(crate) fn catch_up(core: &mut Core) {
     core.io.wake();
 }
 
-/// Tells the rotation that one step of the lane's service is done. Then sends the unfinished packs that have
+/// Tells the rotation that one step of the socket's service is done. Then sends the unfinished packs that have
 /// waited long enough for more records.
 #[inline(always)]
 pub(crate) fn step_done(core: &mut Core) {
@@ -242,21 +242,26 @@ pub(crate) fn load_of(rest: Rest) -> Load {
 #[inline(always)]
 fn offer<H: Handler>(
     core: &mut Core,
-    lane: LaneIx,
+    socket: SocketIx,
     from: Option<ConnectionIx>,
     records: &mut Records,
     handler: &mut H,
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
         core.rotation.note_unknown_sender();
-        return newcomers::reject_without_place(core, lane, records.inbound.route(), &records.inbound.look());
+        return newcomers::reject_without_place(
+            core,
+            socket,
+            records.inbound.route(),
+            &records.inbound.look(),
+        );
     };
     let pack = open_pack(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !connection.is_fenced();
     let mut walk = match pack {
         Some(walk) => walk,
         None if has_credit => Walk::of_one(records.inbound.look()),
-        None => return offer_plain(core, lane, index, records, handler),
+        None => return offer_plain(core, socket, index, records, handler),
     };
     let (account, left) = (connection.account, walk.rest());
     if walk.is_pack() {
@@ -290,7 +295,7 @@ fn offer<H: Handler>(
 #[inline(never)]
 fn offer_plain<H: Handler>(
     core: &mut Core,
-    lane: LaneIx,
+    socket: SocketIx,
     index: ConnectionIx,
     records: &mut Records,
     handler: &mut H,
@@ -300,7 +305,7 @@ fn offer_plain<H: Handler>(
         (connection.account, connection.may_bring_work(), connection.has_ended());
     connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
-    // While the host is paused, held records count against the bound of the whole lane. So the engine holds
+    // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
     let can_take = !((is_paused || !H::HAS_HOST) && may_bring_work && is_for_the_host(&received));
@@ -313,7 +318,7 @@ fn offer_plain<H: Handler>(
             records::count_unadmitted(core, received.head);
             core.rotation.drop_offered(offered);
         }
-        Offer::Gone => newcomers::reject_without_place(core, lane, records.inbound.route(), &received),
+        Offer::Gone => newcomers::reject_without_place(core, socket, records.inbound.route(), &received),
     }
 }
 

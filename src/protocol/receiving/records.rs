@@ -26,7 +26,7 @@ use crate::state::topology::Topologies;
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::pack;
 use crate::wire::{
-    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, MAGIC, Name, Outcome, PairLane,
+    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, Lane, MAGIC, Name, Outcome,
     Record, RejectReason, Sender, TopologyKind,
 };
 
@@ -217,7 +217,7 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
 #[inline(always)]
 fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
     let has_place = matches!(connection.side, Side::Loopback)
-        || match record.allowed(topology(topologies, connection), connection.pair_lane, sender(connection)) {
+        || match record.allowed(topology(topologies, connection), connection.lane, sender(connection)) {
             Allowed::Yes => true,
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
@@ -225,7 +225,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             Allowed::No => {
                 connection.calls.is_extended
                     && matches!(record, Record::ChannelSend { .. })
-                    && connection.pair_lane == PairLane::Application
+                    && connection.lane == Lane::Application
             }
         };
     // Refuse application records until the opening probe has arrived, even if the transport has already ended.
@@ -268,7 +268,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         Record::Closing => {
             connection.window.is_closing = true;
             credit::grant_soon(&mut core.sending, connection);
-            if connection.pair_lane == PairLane::Application {
+            if connection.lane == Lane::Application {
                 last_call::answer(core, index, last_call::CLOSING);
                 egress::emit_writable(core, index);
             }
@@ -432,10 +432,10 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
 fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Record::Hello(hello) = record else { return Err(Violation) };
     let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
-    let judged = match (topology(&core.topologies, connection), connection.pair_lane) {
+    let judged = match (topology(&core.topologies, connection), connection.lane) {
         (TopologyKind::ClientServer, _) => client_server::judge_hello(core, index, hello),
-        (TopologyKind::RouteMesh, PairLane::Application) => mesh::judge_hello(core, index, hello),
-        (TopologyKind::RouteMesh, PairLane::Completion) => {
+        (TopologyKind::RouteMesh, Lane::Application) => mesh::judge_hello(core, index, hello),
+        (TopologyKind::RouteMesh, Lane::Completion) => {
             mesh::completion_hello(core, index, hello);
             return Ok(Step::Done);
         }
@@ -454,10 +454,10 @@ fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
 fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
     match record {
-        Record::Admit(admit) => match (topology(&core.topologies, connection), connection.pair_lane) {
+        Record::Admit(admit) => match (topology(&core.topologies, connection), connection.lane) {
             (TopologyKind::ClientServer, _) => client_server::admitted(core, index, admit),
-            (TopologyKind::RouteMesh, PairLane::Application) => mesh::admitted(core, index, admit),
-            (TopologyKind::RouteMesh, PairLane::Completion) => mesh::completion_admit(core, index, admit),
+            (TopologyKind::RouteMesh, Lane::Application) => mesh::admitted(core, index, admit),
+            (TopologyKind::RouteMesh, Lane::Completion) => mesh::completion_admit(core, index, admit),
         },
         Record::Reject(reason) => {
             let failure = Failure::Refused(*reason);
@@ -492,7 +492,7 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
 /// Handles a change of the peer's state, weights or extensions. The admission must name the lane that brought
 /// it. A pair keeps the peer's state, weights and extensions on its application lane.
 fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) -> Taken<'a> {
-    if core.table.get(index).is_some_and(|connection| connection.pair_lane != admission.lane()) {
+    if core.table.get(index).is_some_and(|connection| connection.lane != admission.lane()) {
         return Err(Violation);
     }
     let index = core.table.application_lane_of(index);

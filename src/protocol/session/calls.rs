@@ -98,7 +98,7 @@ pub(crate) fn request(
     if origin.is_listener() {
         return Err(SendError::Unsupported);
     }
-    core.rotation.set_awaited(link.lane, true);
+    core.rotation.set_awaited(link.socket, true);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
     let sent = NonZeroU64::new(request.correlation())

@@ -166,7 +166,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
         link.note_last_write(moment.watched);
     }
     if link.is_holding {
-        core.rotation.mark(link.lane);
+        core.rotation.mark(link.socket);
     }
     core.sessions.set_limit(key, now.plus(LINGER));
 }
@@ -183,7 +183,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let link = &mut core.sessions.links[key.index()];
     link.is_rationed = true;
     if link.is_unread {
-        core.rotation.mark(link.lane);
+        core.rotation.mark(link.socket);
     }
     if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
         cut_off(core, key);
@@ -280,7 +280,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     }
     if is_counted && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty)) {
         // A handler may be reading the bytes that come before those in the socket.
-        let is_in_handler = core.rotation.serves(link.lane) && link.input_end != InputEnd::Read;
+        let is_in_handler = core.rotation.serves(link.socket) && link.input_end != InputEnd::Read;
         let step_bytes = if is_in_handler { 0 } else { core.io.shared.step_bytes as u64 };
         let (packets, has_more) = count_unread(link, step_bytes, core.io.pool());
         core.stats.counters.unhandled += packets;
@@ -296,7 +296,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
         // Only the kernel sees whether the bytes that it holds still move.
         link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
     }
-    core.rotation.remove_lane(link.lane);
+    core.rotation.remove_socket(link.socket);
     core.io.tcp().close(link.stream);
 }
 

@@ -31,7 +31,7 @@ pub(super) fn end_if_read(core: &mut Core, key: Key) {
         end(core, key);
     } else {
         // During a long poll, even an idle link is not known to be empty.
-        core.rotation.mark(link.lane);
+        core.rotation.mark(link.socket);
     }
 }
 

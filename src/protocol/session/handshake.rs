@@ -238,7 +238,7 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     match awaited {
         Awaited::Sign => admit(core, key),
         Awaited::Refusal => {
-            core.rotation.mark(link.lane);
+            core.rotation.mark(link.socket);
             if link.claim == Some(Claim::Leaving) {
                 opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
             } else {

@@ -79,7 +79,7 @@ pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
         }
         (port.input_memory, next.reserved) = (memory, next.wanted);
         port.waiting.remove(index);
-        core.rotation.mark(next.lane);
+        core.rotation.mark(next.socket);
     }
 }
 

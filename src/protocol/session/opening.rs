@@ -17,7 +17,7 @@ use crate::wire::session::http::{self, Status};
 pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAddr) -> Key {
     let (sessions, moment) = (&mut core.sessions, core.watch.moment());
     let owner = FIRST_OWNER + sessions.links.next_key().index();
-    let (lane, account) = core.rotation.add_dedicated(owner, owner);
+    let (socket, account) = core.rotation.add_dedicated(owner, owner);
     let limits = &sessions.origins[origin.index()].limits;
     sessions.links.insert(Link {
         session: None,
@@ -28,7 +28,7 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         stream,
         websocket: None,
         stage: Stage::Connecting,
-        lane,
+        socket,
         account,
         input: Backlog::default(),
         reserved: 0,

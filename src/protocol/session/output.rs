@@ -375,7 +375,7 @@ fn write_more(
 #[cold]
 fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
     link.input_end = link.input_end.max(InputEnd::Reported);
-    rotation.mark(link.lane);
+    rotation.mark(link.socket);
     link.stuck_since = None;
     link.output.clear(pool);
 }
@@ -409,7 +409,7 @@ fn note_flushed(core: &mut Core, key: Key) {
     let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
     link.overdraft = 0;
     if link.is_holding {
-        core.rotation.mark(link.lane);
+        core.rotation.mark(link.socket);
     }
     if link.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
         link.wants_room = false;

@@ -51,7 +51,7 @@ pub(crate) fn step(core: &mut Core, key: Key) {
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.
-            core.rotation.mark(link.lane);
+            core.rotation.mark(link.socket);
             if origin.is_listener() {
                 handshake::go_on(core, key, is_check);
             } else {

@@ -33,7 +33,7 @@ pub(crate) fn take_wakeups(core: &mut Core) {
         }
         // A handshake of TLS may wait for room, too.
         if is_readable || link.stream.is_shaking() {
-            core.rotation.mark(link.lane);
+            core.rotation.mark(link.socket);
         }
         if !link.output.is_empty() {
             output::flush_soon(&mut core.sessions, key);
@@ -94,7 +94,7 @@ pub(crate) fn beat(core: &mut Core) {
     let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
     // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
     if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
-        core.rotation.mark(link.lane);
+        core.rotation.mark(link.socket);
     }
     let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
     // In a rush, a login can wait long for its first share, or for memory.

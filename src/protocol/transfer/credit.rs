@@ -11,7 +11,7 @@ use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WINDOW_MIN};
-use crate::wire::{Admission, PairLane, RejectReason, limit, pack};
+use crate::wire::{Admission, Lane, RejectReason, limit, pack};
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
 pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
@@ -40,8 +40,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     core.rotation.set_credit(connection.account, terms.is_some());
     let Some(terms) = terms else { return };
     let Topology { end, policy, .. } = core.topologies.get(connection.topology);
-    let carries_replies =
-        connection.pair_lane == PairLane::Completion || matches!(end, TopologyEnd::Server { .. });
+    let carries_replies = connection.lane == Lane::Completion || matches!(end, TopologyEnd::Server { .. });
     connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
     if core.tuning.strict_budget {
         connection.queue.limit_frames(STEP_BYTES as u32);

@@ -3,7 +3,7 @@
 
 use crate::clock::Moment;
 use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
-use crate::io::{Io, LaneId, Quota, SendRefused};
+use crate::io::{Io, Quota, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::connection::phase::Phase;
@@ -14,7 +14,7 @@ use crate::state::ids::ConnectionIx;
 use crate::state::table::Table;
 use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
-use crate::wire::{Announce, HostState, Pair, PairLane, Record, RejectReason};
+use crate::wire::{Announce, HostState, Lane, Pair, Record, RejectReason};
 
 /// Accepts an application record that joins no open pack. The caller has checked that there is room.
 #[inline(never)]
@@ -55,10 +55,10 @@ fn pass(
         core.loopback.push(index, &core.sending.head, parts, !record.carries_new_work());
         return Ok(true);
     }
-    let lane = core.table.lane(connection.lane).ok_or(TransportLost)?.id;
+    let socket = core.table.socket(connection.socket).ok_or(TransportLost)?.id;
     let Connection { queue, side, bound_as, .. } = core.table.get_mut(index).ok_or(TransportLost)?;
     queue.pass(packed, || {
-        core.io.send(lane, side.address(bound_as.as_ref()), &core.sending.head, parts).map_err(refusal)
+        core.io.send(socket, side.address(bound_as.as_ref()), &core.sending.head, parts).map_err(refusal)
     })
 }
 
@@ -74,16 +74,17 @@ pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
 #[inline]
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
     let Core { table, io, sending, ends, .. } = core;
-    let Some((connection, lane)) = table.with_lane(index).filter(|(connection, _)| !connection.has_ended())
+    let Some((connection, socket)) =
+        table.with_socket(index).filter(|(connection, _)| !connection.has_ended())
     else {
         return Ok(Controls::default());
     };
     if !connection.queue.controls.is_empty() {
-        return flush_with_controls(core, index, lane);
+        return flush_with_controls(core, index, socket);
     }
     let (was_stuck, Connection { queue, side, bound_as, .. }) =
         (connection.queue.is_stuck(), &mut *connection);
-    let mut step = Step::new(io, lane, side.address(bound_as.as_ref()));
+    let mut step = Step::new(io, socket, side.address(bound_as.as_ref()));
     queue.flush_payload(
         io,
         #[inline(always)]
@@ -101,7 +102,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
 
 /// The payload of one flush.
 struct Step<'a> {
-    lane: LaneId,
+    socket: SocketId,
     to: Option<&'a [u8]>,
     quota: Quota,
     progress: Progress,
@@ -115,15 +116,15 @@ struct Progress {
 
 impl<'a> Step<'a> {
     #[inline]
-    fn new(io: &Io, lane: LaneId, to: Option<&'a [u8]>) -> Self {
-        Self { lane, to, quota: io.shared.quota(), progress: Progress::default() }
+    fn new(io: &Io, socket: SocketId, to: Option<&'a [u8]>) -> Self {
+        Self { socket, to, quota: io.shared.quota(), progress: Progress::default() }
     }
 
     #[inline(always)]
     fn send(&mut self, io: &mut Io, outgoing: Outgoing<'_>) -> Result<(), Refusal> {
         match outgoing {
             Outgoing::Payload(head, parts) if io.shared.allows(self.quota) => io
-                .send(self.lane, self.to, head, parts)
+                .send(self.socket, self.to, head, parts)
                 .map(|()| self.progress.has_moved = true)
                 .map_err(refusal),
             _ => {
@@ -150,7 +151,7 @@ impl Progress {
 fn flush_with_controls(
     core: &mut Core,
     index: ConnectionIx,
-    lane: LaneId,
+    socket: SocketId,
 ) -> Result<Controls, TransportLost> {
     core.schedule.note_change();
     let mut left = Controls::default();
@@ -159,13 +160,12 @@ fn flush_with_controls(
     let is_paused = is_paused(core, connection);
     let Core { table, io, sending, receiving, topologies, watch, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(left) };
-    let Connection { queue, side, bound_as, control, window, ledger, topology, pair_lane, pair, .. } =
-        connection;
+    let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;
     let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
     let mut writer = ControlWriter {
         topology: topologies.get_mut(*topology),
         greeting,
-        lane: (*pair_lane, *pair),
+        lane: (*lane, *pair),
         control,
         window,
         ledger,
@@ -175,20 +175,20 @@ fn flush_with_controls(
     };
     let (to, was_stuck, first_waiting) =
         (side.address(bound_as.as_ref()), queue.is_stuck(), queue.first_serial());
-    let (mut step, head) = (Step::new(io, lane, to), &mut sending.head);
+    let (mut step, head) = (Step::new(io, socket, to), &mut sending.head);
     queue.flush(deferred, io, |io, outgoing| match outgoing {
         Outgoing::Payload(..) => step.send(io, outgoing),
         Outgoing::Release(cost) => {
             head.clear();
             Record::Release(cost).emit(head);
-            io.send(lane, to, head, &[]).map_err(refusal)
+            io.send(socket, to, head, &[]).map_err(refusal)
         }
         Outgoing::Control(kind) => {
             if matches!(kind, Control::Probe | Control::Ack) {
-                io.hurry(lane);
+                io.hurry(socket);
             }
             writer.write(kind, head).ok_or(Refusal::Lost)?;
-            io.send(lane, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
+            io.send(socket, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
         }
     })?;
     // In a stuck queue a probe goes before the payload, and otherwise behind what can leave.
@@ -252,9 +252,7 @@ fn note_room(core: &mut Core, index: ConnectionIx) {
     sending.is_starved |= is_blocked;
     connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
     if (connection.wants_room || connection.is_backed_up) && connection.queue.is_writable() {
-        if connection.is_backed_up
-            && (connection.partner.is_none() || connection.pair_lane == PairLane::Completion)
-        {
+        if connection.is_backed_up && (connection.partner.is_none() || connection.lane == Lane::Completion) {
             let_requests_pass(core, index);
         }
         emit_writable(core, index);
@@ -321,14 +319,14 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
 /// Returns whether the host's pause applies to this lane.
 #[inline]
 pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
-    core.is_paused(connection.topology) && connection.pair_lane == PairLane::Application
+    core.is_paused(connection.topology) && connection.lane == Lane::Application
 }
 
 /// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
 /// closing allowance go. Drops the rest.
 pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
-    if let Some(lane) = core.table.get(index).and_then(|connection| core.table.lane(connection.lane)) {
-        core.io.allow_last(lane.id);
+    if let Some(socket) = core.table.get(index).and_then(|connection| core.table.socket(connection.socket)) {
+        core.io.allow_last(socket.id);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     let Connection { queue, ledger, .. } = connection;
@@ -373,11 +371,11 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
     if has_stopped && connection.confirmed_close().map_or_else(is_live, |close| !close.says_stopped) {
         return false;
     }
-    match (connection.pair_lane, is_mesh) {
-        (PairLane::Completion, _) => connection.has_opened(),
-        (PairLane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
+    match (connection.lane, is_mesh) {
+        (Lane::Completion, _) => connection.has_opened(),
+        (Lane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
         // Before its first probe, a dialler may only announce that it stops.
-        (PairLane::Application, false) => {
+        (Lane::Application, false) => {
             let is_open = connection.is_live() || connection.is_accepted();
             connection.stands() && (is_open || has_stopped)
         }
@@ -388,7 +386,7 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
 struct ControlWriter<'a> {
     topology: &'a mut Topology,
     greeting: Announce,
-    lane: (PairLane, Pair),
+    lane: (Lane, Pair),
     control: &'a PendingControl,
     window: &'a mut Window,
     ledger: &'a mut Ledger,
@@ -441,9 +439,9 @@ pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>
         let _ = flush(core, index);
     }
     write_head(&mut core.sending, record);
-    let connection = core.table.get(index).ok_or(SendRefused::NoLane)?;
-    let lane = core.table.lane(connection.lane).ok_or(SendRefused::NoLane)?;
-    core.io.send(lane.id, connection.address(), &core.sending.head, &[])
+    let connection = core.table.get(index).ok_or(SendRefused::NoSocket)?;
+    let socket = core.table.socket(connection.socket).ok_or(SendRefused::NoSocket)?;
+    core.io.send(socket.id, connection.address(), &core.sending.head, &[])
 }
 
 /// Sends a reject. Without a free slot the reject fails.
@@ -456,9 +454,9 @@ pub(crate) fn send_reject(
 }
 
 /// Sends a reject to a peer that has no place in the table.
-pub(crate) fn send_reject_on(core: &mut Core, lane: LaneId, route: Option<&[u8]>, reason: RejectReason) {
+pub(crate) fn send_reject_on(core: &mut Core, socket: SocketId, route: Option<&[u8]>, reason: RejectReason) {
     write_head(&mut core.sending, &Record::Reject(reason));
-    let _ = core.io.send(lane, route, &core.sending.head, &[]);
+    let _ = core.io.send(socket, route, &core.sending.head, &[]);
 }
 
 /// Writes the head of a record into `core.sending.head`, the buffer that every send uses. No other file touches that
@@ -473,6 +471,6 @@ fn write_head(sending: &mut Sending, record: &Record<'_>) {
 fn refusal(refused: SendRefused) -> Refusal {
     match refused {
         SendRefused::WouldBlock => Refusal::NoSlot,
-        SendRefused::NoRoute | SendRefused::NoLane => Refusal::Lost,
+        SendRefused::NoRoute | SendRefused::NoSocket => Refusal::Lost,
     }
 }

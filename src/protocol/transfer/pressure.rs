@@ -16,8 +16,8 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
         return;
     }
     core.log_detail(About::Host, format_args!("pressure: {pressure:?}"));
-    for (_, lane) in core.table.lanes().filter(|(_, lane)| lane.traffic == Traffic::Application) {
-        let topology = match &lane.attached {
+    for (_, socket) in core.table.sockets().filter(|(_, socket)| socket.traffic == Traffic::Application) {
+        let topology = match &socket.attached {
             Attached::Listener { topology, .. } => Some(*topology),
             Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
                 core.table.get(*connection).map(|it| it.topology)
@@ -25,9 +25,9 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
             Attached::Publisher | Attached::Closed { .. } => None,
         };
         if topology.is_some_and(|topology| core.is_paused(topology)) {
-            core.rotation.pause(lane.key, core.config.pause_limits());
+            core.rotation.pause(socket.key, core.config.pause_limits());
         } else {
-            core.rotation.resume(lane.key);
+            core.rotation.resume(socket.key);
         }
     }
     for (index, topology) in core.topologies.iter() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::world::{Deed, World};
 use super::{CAPS, shared};
-use crate::rotation::lane::LOOK_RECORDS_MAX;
+use crate::rotation::socket::LOOK_RECORDS_MAX;
 use crate::rotation::*;
 
 const PAUSE: HoldLimits = HoldLimits { records: 10, bytes: 1 << 20 };
@@ -13,16 +13,16 @@ fn now(micros: u64) -> RealTime {
     RealTime::START.plus(Duration::from_micros(micros))
 }
 
-/// Begins a rotation at 0 µs that reads a shared lane with two peers. A turn has 200 µs for receiving.
-fn reading() -> (Rotation<u32>, LaneKey, [AccountKey; 2]) {
+/// Begins a rotation at 0 µs that reads a shared socket with two peers. A turn has 200 µs for receiving.
+fn reading() -> (Rotation<u32>, SocketKey, [AccountKey; 2]) {
     let mut rotation = Rotation::new(Caps { turn_time: Duration::from_micros(200), ..CAPS });
-    let lane = rotation.add_shared(0);
-    let peers = [1, 2].map(|owner| rotation.add_peer(lane, owner).unwrap());
-    rotation.mark(lane);
+    let socket = rotation.add_shared(0);
+    let peers = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
+    rotation.mark(socket);
     let round = rotation.begin(now(0));
-    let served = rotation.next_lane(&round).unwrap();
+    let served = rotation.next_socket(&round).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
-    (rotation, lane, peers)
+    (rotation, socket, peers)
 }
 
 /// Offers a record of 7 bytes that the host cannot take.
@@ -33,38 +33,38 @@ fn must_wait(rotation: &mut Rotation<u32>, peer: AccountKey) -> Offered {
 
 /// Holds a pack of ten records, and handles the first in the next rotation. That rotation begins at 0 µs, and
 /// each record takes 40 µs.
-fn lent_pack() -> (Rotation<u32>, LaneKey, Loan) {
-    let (mut rotation, lane, [peer, _]) = reading();
-    rotation.pause(lane, PAUSE);
+fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
+    let (mut rotation, socket, [peer, _]) = reading();
+    rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
     rotation.hold_piece(offered, 0, Load { records: 10, bytes: 70 }).unwrap();
     rotation.done(|| now(0));
-    rotation.resume(lane);
+    rotation.resume(socket);
     let round = rotation.begin(now(0));
-    let served = rotation.next_lane(&round).unwrap();
+    let served = rotation.next_socket(&round).unwrap();
     let held = rotation.next_held(&served).unwrap();
     assert_eq!(held.bytes, 7);
     rotation.step(|| now(40));
-    (rotation, lane, held.loan)
+    (rotation, socket, held.loan)
 }
 
-/// The host pauses after the first lane of a rotation. So the second lane is served during the pause only.
+/// The host pauses after the first socket of a rotation. So the second socket is served during the pause only.
 #[test]
-fn after_a_pause_the_lane_that_was_served_only_during_the_pause_comes_first() {
+fn after_a_pause_the_socket_that_was_served_only_during_the_pause_comes_first() {
     let mut rotation = Rotation::<u32>::new(CAPS);
     let [first, second] = [1, 2].map(|owner| rotation.add_shared(owner));
     rotation.mark(first);
     rotation.mark(second);
     let round = rotation.begin(now(0));
-    assert_eq!(rotation.next_lane(&round).unwrap().lane, first);
+    assert_eq!(rotation.next_socket(&round).unwrap().socket, first);
     rotation.pause(first, PAUSE);
     rotation.pause(second, PAUSE);
-    assert_eq!(rotation.next_lane(&round).unwrap().lane, second);
+    assert_eq!(rotation.next_socket(&round).unwrap().socket, second);
     rotation.resume(first);
     rotation.resume(second);
     rotation.begin_with_longest_wait();
     let round = rotation.begin(now(0));
-    assert_eq!(rotation.next_lane(&round).unwrap().lane, second);
+    assert_eq!(rotation.next_socket(&round).unwrap().socket, second);
 }
 
 #[test]
@@ -81,15 +81,15 @@ fn a_peer_has_held_records_until_they_are_handled_or_dropped() {
 #[test]
 fn the_report_and_the_counters_count_handled_and_held_records() {
     let mut world = World::new(CAPS);
-    let (lane, waiting) = shared(&mut world, 1);
+    let (socket, waiting) = shared(&mut world, 1);
     let handled = world.dedicated();
     world.piece = 5;
-    world.act(Deed::Pause(lane, PAUSE));
+    world.act(Deed::Pause(socket, PAUSE));
     world.send(waiting, 10, 3, 100);
     world.send(handled, 4, 7, 100);
     world.turn();
-    let RotationReport { lanes, records, bytes, held, .. } = world.rotation.take_report();
-    assert_eq!((lanes, records, bytes, held), (2, 4, 28, 10));
+    let RotationReport { sockets, records, bytes, held, .. } = world.rotation.take_report();
+    assert_eq!((sockets, records, bytes, held), (2, 4, 28, 10));
     let expected = AccountCounters { served: 4, bytes: 28, ..AccountCounters::default() };
     assert_eq!(world.counters(handled), expected);
     assert_eq!(world.counters(waiting), AccountCounters { held: 10, ..AccountCounters::default() });
@@ -134,10 +134,10 @@ fn the_rotation_keeps_64_emptied_holds_and_no_large_one() {
 }
 
 #[test]
-fn a_pause_holds_back_the_peers_with_held_records_and_then_all_peers_of_a_full_lane() {
-    let (mut rotation, lane, [holding, other]) = reading();
+fn a_pause_holds_back_the_peers_with_held_records_and_then_all_peers_of_a_full_socket() {
+    let (mut rotation, socket, [holding, other]) = reading();
     let held_back = |rotation: &Rotation<u32>| [holding, other].map(|peer| rotation.is_held_back(peer));
-    rotation.pause(lane, PAUSE);
+    rotation.pause(socket, PAUSE);
     assert_eq!(held_back(&rotation), [false, false]);
     for number in 1..=PAUSE.records {
         let offered = must_wait(&mut rotation, holding);
@@ -145,12 +145,12 @@ fn a_pause_holds_back_the_peers_with_held_records_and_then_all_peers_of_a_full_l
         rotation.done(|| now(1));
         assert_eq!(held_back(&rotation), [true, number == PAUSE.records]);
     }
-    rotation.resume(lane);
+    rotation.resume(socket);
     assert_eq!(held_back(&rotation), [false, false]);
 }
 
 #[test]
-fn a_lane_without_input_needs_no_look() {
+fn a_socket_without_input_needs_no_look() {
     let mut world = World::new(CAPS);
     let dialled = world.dedicated();
     let (_, bound) = shared(&mut world, 1);
@@ -159,32 +159,32 @@ fn a_lane_without_input_needs_no_look() {
 }
 
 #[test]
-fn a_look_is_complete_if_the_last_held_record_of_an_empty_lane_used_up_the_turn() {
-    let (mut rotation, lane, [peer, _]) = reading();
-    rotation.pause(lane, PAUSE);
+fn a_look_is_complete_if_the_last_held_record_of_an_empty_socket_used_up_the_turn() {
+    let (mut rotation, socket, [peer, _]) = reading();
+    rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
     rotation.hold(offered, 1).unwrap();
     rotation.done(|| now(0));
     rotation.emptied();
     rotation.done(|| now(0));
-    rotation.resume(lane);
+    rotation.resume(socket);
     let round = rotation.begin(now(0));
-    let served = rotation.next_lane(&round).unwrap();
+    let served = rotation.next_socket(&round).unwrap();
     let held = rotation.next_held(&served).unwrap();
     rotation.finish(held.loan);
     rotation.done(|| now(200));
     assert!(rotation.next_held(&served).is_none() && !rotation.may_read());
-    assert_eq!(rotation.stopped(lane), Some(Stop::TurnTime));
+    assert_eq!(rotation.stopped(socket), Some(Stop::TurnTime));
     assert_eq!(rotation.look(peer, None), Some(Looked::Empty));
 }
 
 #[test]
-fn an_empty_lane_completes_a_look_for_all_later_rotations() {
-    let (mut rotation, lane, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the lane was not read yet") };
+fn an_empty_socket_completes_a_look_for_all_later_rotations() {
+    let (mut rotation, socket, [peer, _]) = reading();
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the socket was not read yet") };
     rotation.emptied();
     rotation.done(|| now(1));
-    rotation.mark(lane);
+    rotation.mark(socket);
     rotation.begin(now(2));
     assert_eq!(rotation.look(peer, Some(mark)), Some(Looked::Unread));
 }
@@ -192,7 +192,7 @@ fn an_empty_lane_completes_a_look_for_all_later_rotations() {
 #[test]
 fn records_of_unknown_senders_complete_a_look() {
     let (mut rotation, _, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the lane was not read yet") };
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the socket was not read yet") };
     let mut read = || {
         rotation.note_unknown_sender();
         rotation.done(|| now(1));
@@ -218,16 +218,16 @@ fn time_between_two_rotations_is_charged_to_no_peer() {
 #[test]
 fn records_that_go_into_a_hold_share_clock_readings() {
     let mut world = World::new(CAPS);
-    let (lane, peer) = shared(&mut world, 1);
-    world.act(Deed::Pause(lane, HoldLimits { records: 200, bytes: 1 << 20 }));
+    let (socket, peer) = shared(&mut world, 1);
+    world.act(Deed::Pause(socket, HoldLimits { records: 200, bytes: 1 << 20 }));
     world.send(peer, 64, 10, 100);
     world.turn();
     assert_eq!(world.holding(peer).records, 64);
-    assert_eq!(world.readings, 64 / u64::from(STRIDE_MAX), "the end of the only lane needs none");
+    assert_eq!(world.readings, 64 / u64::from(STRIDE_MAX), "the end of the only socket needs none");
 }
 
 #[test]
-fn the_fast_peers_of_one_lane_share_clock_readings() {
+fn the_fast_peers_of_one_socket_share_clock_readings() {
     let mut world = World::new(CAPS);
     let (_, first) = shared(&mut world, 4);
     for peer in first..first + 4 {
@@ -244,17 +244,17 @@ fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() 
         assert!(rotation.may_go_on(&loan, 7));
         rotation.step(|| now(micros));
     }
-    assert!(!rotation.may_go_on(&loan, 7), "the holds of a shared lane get half of the turn's 200 µs");
+    assert!(!rotation.may_go_on(&loan, 7), "the holds of a shared socket get half of the turn's 200 µs");
 
-    let (mut rotation, lane, loan) = lent_pack();
+    let (mut rotation, socket, loan) = lent_pack();
     assert!(rotation.may_go_on(&loan, 7));
     rotation.step(|| now(80));
-    rotation.pause(lane, PAUSE);
+    rotation.pause(socket, PAUSE);
     assert!(!rotation.may_go_on(&loan, 7), "the host is paused");
 }
 
 #[test]
-fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_lanes_service_has_ended() {
+fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_sockets_service_has_ended() {
     let (mut rotation, _, [peer, _]) = reading();
     assert_eq!(rotation.offer(peer, 7, true), Offer::Deliver);
     rotation.step(|| now(1));
@@ -270,27 +270,27 @@ fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_lanes_service_has_ended
 }
 
 #[test]
-fn a_record_that_is_dropped_or_has_too_many_frames_ends_the_lanes_service() {
-    let (mut rotation, lane, [peer, _]) = reading();
-    rotation.pause(lane, PAUSE);
+fn a_record_that_is_dropped_or_has_too_many_frames_ends_the_sockets_service() {
+    let (mut rotation, socket, [peer, _]) = reading();
+    rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
     rotation.drop_offered(offered);
-    assert_eq!((rotation.may_read(), rotation.stopped(lane)), (false, Some(Stop::HoldFull)));
+    assert_eq!((rotation.may_read(), rotation.stopped(socket)), (false, Some(Stop::HoldFull)));
 
-    let (mut rotation, lane, _) = reading();
+    let (mut rotation, socket, _) = reading();
     rotation.passed_over();
-    assert_eq!((rotation.may_read(), rotation.stopped(lane)), (false, Some(Stop::PassedOver)));
+    assert_eq!((rotation.may_read(), rotation.stopped(socket)), (false, Some(Stop::PassedOver)));
 }
 
 #[test]
 fn after_a_pause_the_backlog_of_a_slow_flooder_delays_no_other_peer() {
     let mut world = World::new(CAPS);
-    let (lane, flooder) = shared(&mut world, 2);
-    world.act(Deed::Pause(lane, HoldLimits { records: 1_000, bytes: 1 << 20 }));
+    let (socket, flooder) = shared(&mut world, 2);
+    world.act(Deed::Pause(socket, HoldLimits { records: 1_000, bytes: 1 << 20 }));
     world.send(flooder, 900, 10, 400_000);
     (0..15).for_each(|_| drop(world.turn()));
     assert_eq!(world.holding(flooder).records, 900);
-    world.act(Deed::Resume(lane));
+    world.act(Deed::Resume(socket));
     for _ in 0..100 {
         world.send(flooder, 5, 10, 400_000);
         world.send(flooder + 1, 1, 10, 100);
@@ -301,13 +301,13 @@ fn after_a_pause_the_backlog_of_a_slow_flooder_delays_no_other_peer() {
 }
 
 #[test]
-fn if_held_records_use_up_a_turn_the_next_turn_reads_the_lane() {
+fn if_held_records_use_up_a_turn_the_next_turn_reads_the_socket() {
     let mut world = World::new(CAPS);
-    let (lane, slow) = shared(&mut world, 2);
-    world.act(Deed::Pause(lane, PAUSE));
+    let (socket, slow) = shared(&mut world, 2);
+    world.act(Deed::Pause(socket, PAUSE));
     world.send(slow, 10, 10, 10 * CAPS.turn_time.as_nanos() as u64);
     world.turn();
-    world.act(Deed::Resume(lane));
+    world.act(Deed::Resume(socket));
     for _ in 0..4 {
         world.send(slow + 1, 1, 10, 100);
         let served =
@@ -317,16 +317,16 @@ fn if_held_records_use_up_a_turn_the_next_turn_reads_the_lane() {
 }
 
 #[test]
-fn no_peer_is_charged_for_the_held_records_of_the_previous_lane() {
+fn no_peer_is_charged_for_the_held_records_of_the_previous_socket() {
     let mut world = World::new(CAPS);
-    let (lane, turned_slow) = shared(&mut world, 1);
+    let (socket, turned_slow) = shared(&mut world, 1);
     let quick = world.dedicated();
     world.send(turned_slow, 63, 10, 100);
     world.turn();
-    world.act(Deed::Pause(lane, PAUSE));
+    world.act(Deed::Pause(socket, PAUSE));
     world.send(turned_slow, 3, 10, 300_000);
     world.turn();
-    world.act(Deed::Resume(lane));
+    world.act(Deed::Resume(socket));
     world.send(quick, 60, 10, 100);
     assert_eq!(super::total(&world.turn(), quick), 60);
     assert_eq!(world.counters(quick).capped_by_time, 0);
@@ -334,8 +334,8 @@ fn no_peer_is_charged_for_the_held_records_of_the_previous_lane() {
 
 #[test]
 fn a_peer_whose_held_records_were_dropped_leaves_room_for_others() {
-    let (mut rotation, lane, [gone, other]) = reading();
-    rotation.pause(lane, PAUSE);
+    let (mut rotation, socket, [gone, other]) = reading();
+    rotation.pause(socket, PAUSE);
     for number in 0..PAUSE.records {
         let offered = must_wait(&mut rotation, gone);
         rotation.hold(offered, number).unwrap();
@@ -345,7 +345,7 @@ fn a_peer_whose_held_records_were_dropped_leaves_room_for_others() {
     assert_eq!(rotation.drop_held(gone), Some(PAUSE.records));
     assert_eq!(rotation.drop_held(gone), Some(0));
     assert!(!rotation.is_held_back(other));
-    assert_eq!(rotation.lane_holding(lane), Some(Load::default()));
+    assert_eq!(rotation.socket_holding(socket), Some(Load::default()));
 }
 
 /// In every turn, the host pauses after one record, and ends the pause before the next turn. The first peer
@@ -365,14 +365,14 @@ fn pauses_in_each_turn(world: &mut World, peers: &[usize]) {
 }
 
 #[test]
-fn a_host_that_pauses_in_each_turn_gets_the_records_of_all_peers_of_a_lane() {
+fn a_host_that_pauses_in_each_turn_gets_the_records_of_all_peers_of_a_socket() {
     let mut world = World::new(CAPS);
     let (_, first) = shared(&mut world, 3);
     pauses_in_each_turn(&mut world, &[first, first + 1, first + 2]);
 }
 
 #[test]
-fn a_host_that_pauses_in_each_turn_gets_the_records_of_all_lanes() {
+fn a_host_that_pauses_in_each_turn_gets_the_records_of_all_sockets() {
     let mut world = World::new(CAPS);
     let peers = [(); 3].map(|()| world.dedicated());
     pauses_in_each_turn(&mut world, &peers);
@@ -383,15 +383,15 @@ fn a_host_that_pauses_in_each_turn_gets_the_records_of_all_lanes() {
 #[test]
 fn a_turn_that_leaves_out_the_holds_does_not_change_their_order() {
     let mut world = World::new(CAPS);
-    let (lane, backlog) = shared(&mut world, 3);
+    let (socket, backlog) = shared(&mut world, 3);
     let (quiet, flooder) = (backlog + 1, backlog + 2);
     let slow = CAPS.turn_time.as_nanos() as u64;
-    world.act(Deed::Pause(lane, HoldLimits { records: 1_000, bytes: 1 << 20 }));
+    world.act(Deed::Pause(socket, HoldLimits { records: 1_000, bytes: 1 << 20 }));
     for (peer, records) in [(backlog, 300), (quiet, 1), (flooder, 100)] {
         world.send(peer, records, 10, slow);
     }
     (0..10).for_each(|_| drop(world.turn()));
-    world.act(Deed::Resume(lane));
+    world.act(Deed::Resume(socket));
     for _ in 0..6 {
         world.send(flooder, 1, 10, slow);
         world.turn();
@@ -402,11 +402,11 @@ fn a_turn_that_leaves_out_the_holds_does_not_change_their_order() {
 #[test]
 fn a_look_at_a_quiet_peer_is_complete_although_slow_held_records_of_another_peer_are_left() {
     let mut world = World::new(CAPS);
-    let (lane, slow) = shared(&mut world, 2);
-    world.act(Deed::Pause(lane, PAUSE));
+    let (socket, slow) = shared(&mut world, 2);
+    world.act(Deed::Pause(socket, PAUSE));
     world.send(slow, 5, 10, CAPS.turn_time.as_nanos() as u64);
     world.turn();
-    world.act(Deed::Resume(lane));
+    world.act(Deed::Resume(socket));
     world.turn();
     assert_eq!(world.looked(slow + 1), Some(Looked::Empty));
 }
@@ -419,7 +419,7 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     let rotation = &mut world.rotation;
     let round = rotation.begin(now(0));
     rotation.charge_nobody(Load::default(), now(5_000));
-    let served = rotation.next_lane(&round).unwrap();
+    let served = rotation.next_socket(&round).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     assert_eq!(rotation.offer(world.peers[peer].key, 10, true), Offer::Deliver);
     rotation.done(|| now(5_001));
@@ -427,20 +427,20 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     assert_eq!(rotation.counters(world.peers[peer].key).unwrap().capped_by_time, 0);
 }
 
-/// The host ends the pause while it handles the second lane's record. The first lane was already served in
-/// this rotation, so the third lane must be next.
+/// The host ends the pause while it handles the second socket's record. The first socket was already served in
+/// this rotation, so the third socket must be next.
 #[test]
 fn a_pause_that_ends_within_a_rotation_does_not_end_the_rotation() {
     let mut world = World::new(CAPS);
     let [first, second, third] = [(); 3].map(|()| world.dedicated());
-    let lane = |peer: usize| world.peers[peer].lane;
-    let (first_lane, last_lane) = (lane(first), lane(third));
-    world.act(Deed::Pause(first_lane, PAUSE));
-    world.act(Deed::Pause(last_lane, PAUSE));
+    let socket = |peer: usize| world.peers[peer].socket;
+    let (first_socket, last_socket) = (socket(first), socket(third));
+    world.act(Deed::Pause(first_socket, PAUSE));
+    world.act(Deed::Pause(last_socket, PAUSE));
     world.send(first, 100, 10, 100);
     world.send(second, 1, 10, 100);
     world.send(third, 1, 10, 100);
     let turn = world.turn_with(&mut super::deed(0, Deed::ResumeHost));
-    assert_eq!(super::lanes(&turn).len(), 3);
+    assert_eq!(super::sockets(&turn).len(), 3);
     assert_eq!(super::total(&turn, third), 1);
 }

@@ -33,16 +33,16 @@ fn any_caps() -> impl Strategy<Value = Caps> {
 enum Op {
     Turn { wait: u32, deed: Option<Act> },
     Act(Act),
-    AddPeer { lane: usize },
+    AddPeer { socket: usize },
     AddDedicated,
 }
 
-/// A [`Deed`] whose targets are random numbers. [`deed`] turns them into existing lanes and peers.
+/// A [`Deed`] whose targets are random numbers. [`deed`] turns them into existing sockets and peers.
 #[derive(Debug, Clone, Copy)]
 enum Act {
     Send { peer: usize, count: u64, bytes: u64, cost: u64 },
     RemovePeer(usize),
-    RemoveLane(usize),
+    RemoveSocket(usize),
     Pause(usize, u32),
     Resume(usize),
 }
@@ -62,8 +62,8 @@ fn acts() -> impl Strategy<Value = Act> {
     prop_oneof![
         20 => sends(),
         2 => any::<usize>().prop_map(Act::RemovePeer),
-        1 => any::<usize>().prop_map(Act::RemoveLane),
-        1 => (any::<usize>(), 1u32..300).prop_map(|(lane, records)| Act::Pause(lane, records)),
+        1 => any::<usize>().prop_map(Act::RemoveSocket),
+        1 => (any::<usize>(), 1u32..300).prop_map(|(socket, records)| Act::Pause(socket, records)),
         2 => any::<usize>().prop_map(Act::Resume),
     ]
 }
@@ -72,31 +72,31 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         8 => (0u32..200, prop::option::weighted(0.3, acts())).prop_map(|(wait, deed)| Op::Turn { wait, deed }),
         10 => acts().prop_map(Op::Act),
-        1 => any::<usize>().prop_map(|lane| Op::AddPeer { lane }),
+        1 => any::<usize>().prop_map(|socket| Op::AddPeer { socket }),
         1 => Just(Op::AddDedicated),
     ];
     prop::collection::vec(op, 1..60)
 }
 
 fn deed(world: &World, act: Act) -> Deed {
-    let lane = |at: usize| at % world.lanes.len();
+    let socket = |at: usize| at % world.sockets.len();
     let peer = |at: usize| at % world.peers.len();
     match act {
         Act::Send { peer: at, count, bytes, cost } => Deed::Send { peer: peer(at), count, bytes, cost },
         Act::RemovePeer(at) => Deed::RemovePeer(peer(at)),
-        Act::RemoveLane(at) => Deed::RemoveLane(lane(at)),
-        Act::Pause(at, records) => Deed::Pause(lane(at), HoldLimits { records, bytes: 1 << 20 }),
-        Act::Resume(at) => Deed::Resume(lane(at)),
+        Act::RemoveSocket(at) => Deed::RemoveSocket(socket(at)),
+        Act::Pause(at, records) => Deed::Pause(socket(at), HoldLimits { records, bytes: 1 << 20 }),
+        Act::Resume(at) => Deed::Resume(socket(at)),
     }
 }
 
-/// Creates two shared lanes with three peers each, and three dedicated lanes.
+/// Creates two shared sockets with three peers each, and three dedicated sockets.
 fn world(caps: Caps) -> World {
     let mut world = World::new(caps);
     for _ in 0..2 {
-        let lane = world.shared();
+        let socket = world.shared();
         for _ in 0..3 {
-            world.peer(lane);
+            world.peer(socket);
         }
     }
     for _ in 0..3 {
@@ -117,8 +117,8 @@ fn check_caps(world: &World, turn: &[Served]) {
         if world.peers[peer].gone {
             continue;
         }
-        let sim = &world.lanes[world.peers[peer].lane];
-        let is_dedicated = world.rotation.lane(sim.key).is_some_and(LaneAccount::is_dedicated);
+        let sim = &world.sockets[world.peers[peer].socket];
+        let is_dedicated = world.rotation.socket(sim.key).is_some_and(SocketAccount::is_dedicated);
         let unmetered = records.len().saturating_sub(usize::from(STRIDE_MAX));
         if is_dedicated {
             let time: u64 = records[..unmetered].iter().map(|record| record.cost).sum();
@@ -131,40 +131,43 @@ fn check_caps(world: &World, turn: &[Served]) {
 fn check_holds(world: &World) {
     for peer in world.peers.iter().filter(|peer| !peer.gone) {
         let load = world.rotation.holding(peer.key).unwrap();
-        if !world.lanes[peer.lane].was_paused {
+        if !world.sockets[peer.socket].was_paused {
             assert!(load.records < u32::from(COUNT_CAP) + 2 * world.piece as u32);
             assert!(load.bytes < world.rotation.caps.bytes + 2 * world.piece * 6000);
         }
     }
-    for lane in world.lanes.iter().filter(|lane| !lane.gone) {
-        let load = world.rotation.lane_holding(lane.key).unwrap();
-        let peers =
-            world.peers.iter().filter(|peer| !peer.gone && world.lanes[peer.lane].key == lane.key).count();
+    for socket in world.sockets.iter().filter(|socket| !socket.gone) {
+        let load = world.rotation.socket_holding(socket.key).unwrap();
+        let peers = world
+            .peers
+            .iter()
+            .filter(|peer| !peer.gone && world.sockets[peer.socket].key == socket.key)
+            .count();
         assert!(load.records as usize <= (63 + 2 * world.piece as usize) * peers + 300);
     }
 }
 
-/// A model of the order of service. The lane at the front is served and moves to the back, once per turn.
+/// A model of the order of service. The socket at the front is served and moves to the back, once per turn.
 #[derive(Default)]
 struct Order {
     queue: VecDeque<usize>,
 }
 
 impl Order {
-    /// Removes lanes that are not ready any more, and appends the lane that became ready. An operation makes
-    /// at most one lane ready.
+    /// Removes sockets that are not ready any more, and appends the socket that became ready. An operation makes
+    /// at most one socket ready.
     fn update(&mut self, world: &World) {
-        self.queue.retain(|&lane| is_ready(world, lane));
-        for lane in 0..world.lanes.len() {
-            if is_ready(world, lane) && !self.queue.contains(&lane) {
-                self.queue.push_back(lane);
+        self.queue.retain(|&socket| is_ready(world, socket));
+        for socket in 0..world.sockets.len() {
+            if is_ready(world, socket) && !self.queue.contains(&socket) {
+                self.queue.push_back(socket);
             }
         }
     }
 }
 
-fn is_ready(world: &World, lane: usize) -> bool {
-    world.rotation.lane(world.lanes[lane].key).is_some_and(|lane| lane.link.is_in())
+fn is_ready(world: &World, socket: usize) -> bool {
+    world.rotation.socket(world.sockets[socket].key).is_some_and(|socket| socket.link.is_in())
 }
 
 /// Runs the operations and checks the rotation after each. A piece has at most `piece` records.
@@ -178,10 +181,14 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
                 let deed = deed(&world, act);
                 world.act(deed);
             }
-            Op::AddPeer { lane } => {
-                let lane = lane % world.lanes.len();
-                if world.rotation.lane(world.lanes[lane].key).is_some_and(|lane| lane.kind == Kind::Shared) {
-                    world.peer(lane);
+            Op::AddPeer { socket } => {
+                let socket = socket % world.sockets.len();
+                if world
+                    .rotation
+                    .socket(world.sockets[socket].key)
+                    .is_some_and(|socket| socket.kind == Kind::Shared)
+                {
+                    world.peer(socket);
                 }
             }
             Op::AddDedicated => {
@@ -193,11 +200,11 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
                 let began = world.clock;
                 let expected = order.queue.clone();
                 let turn = world.turn_with(&mut deeds);
-                let lanes: Vec<_> = turn.iter().map(|served| served.lane).collect();
+                let sockets: Vec<_> = turn.iter().map(|served| served.socket).collect();
                 if is_calm {
-                    assert_eq!(lanes, expected.iter().copied().take(lanes.len()).collect::<Vec<_>>());
+                    assert_eq!(sockets, expected.iter().copied().take(sockets.len()).collect::<Vec<_>>());
                 }
-                order.queue.rotate_left(lanes.len().min(expected.len()));
+                order.queue.rotate_left(sockets.len().min(expected.len()));
                 if !is_calm {
                     // A callback changed the order, so the model adopts the new one.
                     order.queue = world.ready_order();
@@ -207,7 +214,7 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
                 let overrun = u64::from(STRIDE_MAX) * (COST_MAX + RECEIVE);
                 assert!(world.clock - began <= caps.turn_time.as_nanos() as u64 + overrun);
                 if world.rotation.end() != RotationEnd::TurnTime && is_calm {
-                    assert_eq!(lanes.len(), expected.len(), "a whole round serves every ready lane");
+                    assert_eq!(sockets.len(), expected.len(), "a whole round serves every ready socket");
                 }
             }
         }
@@ -224,9 +231,9 @@ impl World {
         let Some(head) = self.rotation.ready.work.head() else { return order };
         let mut at = head;
         loop {
-            let lane = &self.rotation.lanes[at];
-            order.push_back(lane.owner as usize);
-            at = lane.link.ends().1;
+            let socket = &self.rotation.sockets[at];
+            order.push_back(socket.owner as usize);
+            at = socket.link.ends().1;
             if at == head {
                 return order;
             }
@@ -234,8 +241,8 @@ impl World {
     }
 
     fn drain(&mut self) {
-        for lane in 0..self.lanes.len() {
-            self.act(Deed::Resume(lane));
+        for socket in 0..self.sockets.len() {
+            self.act(Deed::Resume(socket));
         }
         let mut turns = 0;
         while self.rotation.work_left() {
@@ -245,21 +252,21 @@ impl World {
             let after: u64 = self.peers.iter().map(|peer| peer.handled).sum();
             assert!(after > handled || !self.rotation.work_left() || !turn.is_empty());
             turns += 1;
-            assert!(turns < 20_000, "the lanes never become empty");
+            assert!(turns < 20_000, "the sockets never become empty");
         }
     }
 }
 
-/// The host pauses a lane while a record of a held pack is handled. The rest of the pack returns to the hold,
-/// and the hold is then below the limit of the pause. So the engine must continue to read the lane.
+/// The host pauses a socket while a record of a held pack is handled. The rest of the pack returns to the hold,
+/// and the hold is then below the limit of the pause. So the engine must continue to read the socket.
 #[test]
-fn a_lane_paused_within_a_pack_is_read_further_while_its_hold_has_room() {
+fn a_socket_paused_within_a_pack_is_read_further_while_its_hold_has_room() {
     let caps =
         Caps { bytes: 16 << 20, time: Duration::from_micros(50), turn_time: Duration::from_micros(100) };
     let send = |count| Op::Act(Act::Send { peer: 1, count, bytes: 1, cost: 20 });
     let pause = Op::Turn { wait: 15, deed: Some(Act::Pause(0, 49)) };
     let ops = vec![send(1), Op::AddDedicated, send(128), Op::Turn { wait: 0, deed: None }, pause];
-    // Each step checks that the ready set holds exactly the lanes with work.
+    // Each step checks that the ready set holds exactly the sockets with work.
     run(caps, 26, ops).drain();
 }
 
@@ -280,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn no_lane_waits_longer_than_the_sum_of_the_other_lanes_caps(
+    fn no_socket_waits_longer_than_the_sum_of_the_other_sockets_caps(
         loads in prop::collection::vec((1u64..300, 1u64..64, 20u64..40_000), 2..12),
         shared in any::<bool>(),
     ) {
@@ -290,32 +297,32 @@ proptest! {
             world.send(peer, count, bytes, cost);
         }
         if shared {
-            let lane = world.shared();
+            let socket = world.shared();
             for &(count, bytes, cost) in &loads {
-                let peer = world.peer(lane);
+                let peer = world.peer(socket);
                 world.send(peer, count, bytes, cost);
             }
         }
-        // For each lane: how often each other lane was served since this lane was last served, and for how
+        // For each socket: how often each other socket was served since this socket was last served, and for how
         // long.
-        let lanes = world.lanes.len();
-        let mut waits = vec![vec![(0u32, 0u64); lanes]; lanes];
+        let sockets = world.sockets.len();
+        let mut waits = vec![vec![(0u32, 0u64); sockets]; sockets];
         while world.rotation.work_left() {
             for served in world.turn() {
-                for (lane, wait) in waits.iter_mut().enumerate() {
-                    let other = &mut wait[served.lane];
-                    if lane != served.lane {
+                for (socket, wait) in waits.iter_mut().enumerate() {
+                    let other = &mut wait[served.socket];
+                    if socket != served.socket {
                         *other = (other.0 + 1, other.1 + served.ended - served.began);
                     }
                 }
-                let longest = |lane: usize| {
-                    let cap = if lane < loads.len() { caps().time } else { caps().turn_time };
+                let longest = |socket: usize| {
+                    let cap = if socket < loads.len() { caps().time } else { caps().turn_time };
                     cap.as_nanos() as u64 + u64::from(STRIDE_MAX) * (40_000 + RECEIVE)
                 };
-                for (other, (times, time)) in std::mem::take(&mut waits[served.lane]).into_iter().enumerate() {
+                for (other, (times, time)) in std::mem::take(&mut waits[served.socket]).into_iter().enumerate() {
                     prop_assert!(times <= 1 && time <= longest(other));
                 }
-                waits[served.lane] = vec![(0, 0); lanes];
+                waits[served.socket] = vec![(0, 0); sockets];
             }
         }
     }
@@ -327,13 +334,13 @@ proptest! {
         quiet in 1usize..4,
         cost in prop_oneof![Just(100u64), 100u64..20_000],
     ) {
-        // The turn's time must not end the lane's service. Otherwise the quiet peers have no guarantee within
+        // The turn's time must not end the socket's service. Otherwise the quiet peers have no guarantee within
         // one turn.
         let caps = Caps { bytes: 1 << 20, time: Duration::from_micros(100), turn_time: Duration::from_secs(1) };
         let mut world = World::new(caps);
-        let lane = world.shared();
-        let flooders: Vec<_> = (0..flooders).map(|_| world.peer(lane)).collect();
-        let quiet: Vec<_> = (0..quiet).map(|_| world.peer(lane)).collect();
+        let socket = world.shared();
+        let flooders: Vec<_> = (0..flooders).map(|_| world.peer(socket)).collect();
+        let quiet: Vec<_> = (0..quiet).map(|_| world.peer(socket)).collect();
         for (burst, who) in bursts {
             for &flooder in &flooders {
                 let unread = world.unread(flooder) as u64;
@@ -351,7 +358,7 @@ proptest! {
             let least = full.map(|&peer| turn[0].count(peer)).min().unwrap_or(usize::MAX);
             // A quiet peer may get one record less if a hold already had 65 records, and one less if libzmq
             // left its order.
-            let less = usize::from(crossed) + usize::from(world.left_order(lane));
+            let less = usize::from(crossed) + usize::from(world.left_order(socket));
             for ((&peer, &waiting), &slow) in quiet.iter().zip(&waiting).zip(&slow) {
                 let due = waiting.min(if cost == 100 { 64 } else { least }.saturating_sub(less));
                 let spent_its_time = world.counters(peer).capped_by_time > slow;
@@ -372,9 +379,9 @@ proptest! {
         failed_handshakes in any::<bool>(),
     ) {
         let mut world = World::new(caps());
-        let lane = world.shared();
-        let flooders: Vec<_> = (0..flooders).map(|_| world.peer(lane)).collect();
-        let quiet = world.peer(lane);
+        let socket = world.shared();
+        let flooders: Vec<_> = (0..flooders).map(|_| world.peer(socket)).collect();
+        let quiet = world.peer(socket);
         if failed_handshakes {
             let unknown = flooders[0];
             world.act(Deed::RemovePeer(unknown));
@@ -396,7 +403,7 @@ proptest! {
             }
             world.turn();
             if *peeks {
-                world.lanes[lane].socket.refresh();
+                world.sockets[socket].queue.refresh();
             }
             let is_read = world.unread(quiet) == 0;
             match world.look(quiet, look) {

@@ -101,9 +101,9 @@ impl FairQueue {
 }
 
 #[derive(Debug)]
-pub(super) struct SimLane {
-    pub(super) key: LaneKey,
-    pub(super) socket: FairQueue,
+pub(super) struct SimSocket {
+    pub(super) key: SocketKey,
+    pub(super) queue: FairQueue,
     pub(super) paused: bool,
     pub(super) was_paused: bool,
     pub(super) gone: bool,
@@ -112,7 +112,7 @@ pub(super) struct SimLane {
 #[derive(Debug)]
 pub(super) struct SimPeer {
     pub(super) key: AccountKey,
-    pub(super) lane: usize,
+    pub(super) socket: usize,
     pub(super) sent: u64,
     /// The number of the next record to be handled. All earlier ones were handled.
     pub(super) handled: u64,
@@ -126,10 +126,10 @@ pub(super) struct Handled {
     pub(super) from_hold: bool,
 }
 
-/// The records handled during one lane's service, and its times.
+/// The records handled during one socket's service, and its times.
 #[derive(Debug)]
 pub(super) struct Served {
-    pub(super) lane: usize,
+    pub(super) socket: usize,
     pub(super) handled: Vec<Handled>,
     pub(super) began: u64,
     pub(super) ended: u64,
@@ -149,7 +149,7 @@ impl Served {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Deed {
     RemovePeer(usize),
-    RemoveLane(usize),
+    RemoveSocket(usize),
     Send {
         peer: usize,
         count: u64,
@@ -158,7 +158,7 @@ pub(super) enum Deed {
     },
     Pause(usize, HoldLimits),
     Resume(usize),
-    /// The host pauses, which pauses all lanes.
+    /// The host pauses, which pauses all sockets.
     PauseHost(HoldLimits),
     ResumeHost,
 }
@@ -166,7 +166,7 @@ pub(super) enum Deed {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) rotation: Rotation<Record>,
-    pub(super) lanes: Vec<SimLane>,
+    pub(super) sockets: Vec<SimSocket>,
     pub(super) peers: Vec<SimPeer>,
     pub(super) clock: u64,
     pub(super) readings: u64,
@@ -177,45 +177,45 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(caps: Caps) -> Self {
         let rotation = Rotation::new(caps);
-        Self { rotation, lanes: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, piece: 1 }
+        Self { rotation, sockets: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, piece: 1 }
     }
 
     pub(super) fn dedicated(&mut self) -> usize {
-        let (lane, peer) = (self.lanes.len(), self.peers.len());
-        let (lane_key, key) = self.rotation.add_dedicated(lane as u32, peer as u32);
-        self.lanes.push(SimLane {
-            key: lane_key,
-            socket: FairQueue::default(),
+        let (socket, peer) = (self.sockets.len(), self.peers.len());
+        let (socket_key, key) = self.rotation.add_dedicated(socket as u32, peer as u32);
+        self.sockets.push(SimSocket {
+            key: socket_key,
+            queue: FairQueue::default(),
             paused: false,
             was_paused: false,
             gone: false,
         });
-        self.peers.push(SimPeer { key, lane, sent: 0, handled: 0, gone: false });
+        self.peers.push(SimPeer { key, socket, sent: 0, handled: 0, gone: false });
         peer
     }
 
     pub(super) fn shared(&mut self) -> usize {
-        let lane = self.lanes.len();
-        let key = self.rotation.add_shared(lane as u32);
-        self.lanes.push(SimLane {
+        let socket = self.sockets.len();
+        let key = self.rotation.add_shared(socket as u32);
+        self.sockets.push(SimSocket {
             key,
-            socket: FairQueue::default(),
+            queue: FairQueue::default(),
             paused: false,
             was_paused: false,
             gone: false,
         });
-        lane
+        socket
     }
 
-    pub(super) fn peer(&mut self, lane: usize) -> usize {
+    pub(super) fn peer(&mut self, socket: usize) -> usize {
         let peer = self.peers.len();
-        let key = self.rotation.add_peer(self.lanes[lane].key, peer as u32).unwrap();
-        self.peers.push(SimPeer { key, lane, sent: 0, handled: 0, gone: false });
+        let key = self.rotation.add_peer(self.sockets[socket].key, peer as u32).unwrap();
+        self.peers.push(SimPeer { key, socket, sent: 0, handled: 0, gone: false });
         peer
     }
 
     pub(super) fn send(&mut self, peer: usize, count: u64, bytes: u64, cost: u64) {
-        let SimPeer { lane, gone, .. } = self.peers[peer];
+        let SimPeer { socket, gone, .. } = self.peers[peer];
         if gone || count == 0 {
             return;
         }
@@ -224,9 +224,9 @@ impl World {
             let (number, further) = (self.peers[peer].sent, self.piece.min(left) - 1);
             left -= further + 1;
             self.peers[peer].sent += further + 1;
-            self.lanes[lane].socket.push(Record { peer, number, bytes, cost, further });
+            self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further });
         }
-        self.rotation.mark(self.lanes[lane].key);
+        self.rotation.mark(self.sockets[socket].key);
     }
 
     /// Like [`send`](Self::send), but works for a removed peer, too. The rotation does not know the sender of
@@ -235,20 +235,20 @@ impl World {
         if !self.peers[peer].gone {
             return self.send(peer, count, bytes, cost);
         }
-        let lane = self.peers[peer].lane;
+        let socket = self.peers[peer].socket;
         (0..count).for_each(|number| {
-            self.lanes[lane].socket.push(Record { peer, number, bytes, cost, further: 0 });
+            self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further: 0 });
         });
-        self.rotation.mark(self.lanes[lane].key);
+        self.rotation.mark(self.sockets[socket].key);
     }
 
     pub(super) fn unread(&self, peer: usize) -> usize {
-        self.lanes[self.peers[peer].lane].socket.len_of(peer)
+        self.sockets[self.peers[peer].socket].queue.len_of(peer)
     }
 
-    /// Returns whether the lane's socket served a peer out of turn since the last call.
-    pub(super) fn left_order(&mut self, lane: usize) -> bool {
-        std::mem::take(&mut self.lanes[lane].socket.left_order)
+    /// Returns whether the socket's socket served a peer out of turn since the last call.
+    pub(super) fn left_order(&mut self, socket: usize) -> bool {
+        std::mem::take(&mut self.sockets[socket].queue.left_order)
     }
 
     pub(super) fn holding(&self, peer: usize) -> Load {
@@ -260,7 +260,7 @@ impl World {
         self.look(peer, None).err()
     }
 
-    /// Continues a look at a peer's lane. Returns its mark while it is incomplete, and its result as an
+    /// Continues a look at a peer's socket. Returns its mark while it is incomplete, and its result as an
     /// error.
     pub(super) fn look(&self, peer: usize, begun: Option<LookMark>) -> Result<LookMark, Looked> {
         match self.rotation.look(self.peers[peer].key, begun).unwrap() {
@@ -269,8 +269,8 @@ impl World {
         }
     }
 
-    pub(super) fn stopped(&self, lane: usize) -> Option<Stop> {
-        self.rotation.stopped(self.lanes[lane].key)
+    pub(super) fn stopped(&self, socket: usize) -> Option<Stop> {
+        self.rotation.stopped(self.sockets[socket].key)
     }
 
     pub(super) fn counters(&self, peer: usize) -> AccountCounters {
@@ -280,47 +280,49 @@ impl World {
     pub(super) fn act(&mut self, deed: Deed) {
         match deed {
             Deed::RemovePeer(peer) => self.remove_peer(peer),
-            Deed::RemoveLane(lane) => self.remove_lane(lane),
+            Deed::RemoveSocket(socket) => self.remove_socket(socket),
             Deed::Send { peer, count, bytes, cost } => self.send(peer, count, bytes, cost),
-            Deed::Pause(lane, limits) => {
-                self.lanes[lane].paused = true;
-                self.lanes[lane].was_paused = true;
-                self.rotation.pause(self.lanes[lane].key, limits);
+            Deed::Pause(socket, limits) => {
+                self.sockets[socket].paused = true;
+                self.sockets[socket].was_paused = true;
+                self.rotation.pause(self.sockets[socket].key, limits);
             }
-            Deed::Resume(lane) => {
-                self.lanes[lane].paused = false;
-                self.rotation.resume(self.lanes[lane].key);
+            Deed::Resume(socket) => {
+                self.sockets[socket].paused = false;
+                self.rotation.resume(self.sockets[socket].key);
             }
             Deed::PauseHost(limits) => {
-                (0..self.lanes.len()).for_each(|lane| self.act(Deed::Pause(lane, limits)));
+                (0..self.sockets.len()).for_each(|socket| self.act(Deed::Pause(socket, limits)));
             }
             Deed::ResumeHost => {
-                (0..self.lanes.len()).for_each(|lane| self.act(Deed::Resume(lane)));
+                (0..self.sockets.len()).for_each(|socket| self.act(Deed::Resume(socket)));
                 self.rotation.begin_with_longest_wait();
             }
         }
     }
 
     fn remove_peer(&mut self, peer: usize) {
-        let SimPeer { key, lane, gone, .. } = self.peers[peer];
+        let SimPeer { key, socket, gone, .. } = self.peers[peer];
         let held = self.rotation.holding(key).map(|load| load.records);
         assert_eq!(held.is_none(), gone);
-        if self.rotation.lanes.get(self.lanes[lane].key.0).is_some_and(LaneAccount::is_dedicated) && !gone {
-            self.lanes[lane].gone = true;
+        if self.rotation.sockets.get(self.sockets[socket].key.0).is_some_and(SocketAccount::is_dedicated)
+            && !gone
+        {
+            self.sockets[socket].gone = true;
         }
         assert_eq!(self.rotation.remove_peer(key), held);
         assert_eq!(self.rotation.remove_peer(key), None);
         self.peers[peer].gone = true;
-        self.lanes[lane].socket.forget(peer);
+        self.sockets[socket].queue.forget(peer);
     }
 
-    fn remove_lane(&mut self, lane: usize) {
-        let key = self.lanes[lane].key;
-        let held = self.rotation.lane_holding(key).map(|load| load.records);
-        assert_eq!(held.is_none(), self.lanes[lane].gone);
-        assert_eq!(self.rotation.remove_lane(key), held);
-        self.lanes[lane].gone = true;
-        for peer in self.peers.iter_mut().filter(|peer| peer.lane == lane) {
+    fn remove_socket(&mut self, socket: usize) {
+        let key = self.sockets[socket].key;
+        let held = self.rotation.socket_holding(key).map(|load| load.records);
+        assert_eq!(held.is_none(), self.sockets[socket].gone);
+        assert_eq!(self.rotation.remove_socket(key), held);
+        self.sockets[socket].gone = true;
+        for peer in self.peers.iter_mut().filter(|peer| peer.socket == socket) {
             assert_eq!(self.rotation.counters(peer.key), None);
             peer.gone = true;
         }
@@ -374,20 +376,20 @@ impl World {
         let mut turn = Vec::new();
         self.rotation.take_report();
         let round = self.rotation.begin(Self::now(self.clock));
-        while let Some(service) = self.rotation.next_lane(&round) {
-            let lane = service.owner as usize;
-            assert_eq!(service.lane, self.lanes[lane].key);
-            let mut served = Served { lane, handled: Vec::new(), began: self.clock, ended: 0 };
+        while let Some(service) = self.rotation.next_socket(&round) {
+            let socket = service.owner as usize;
+            assert_eq!(service.socket, self.sockets[socket].key);
+            let mut served = Served { socket, handled: Vec::new(), began: self.clock, ended: 0 };
             while let Some(held) = self.rotation.next_held(&service) {
                 assert_eq!(held.owner as usize, held.record.peer);
                 self.serve_held(held.loan, held.record, &mut served, deeds);
                 self.done();
                 self.rotation.check();
             }
-            self.lanes[lane].socket.refresh();
+            self.sockets[socket].queue.refresh();
             while self.rotation.may_read() {
                 self.clock += RECEIVE;
-                match self.lanes[lane].socket.pop() {
+                match self.sockets[socket].queue.pop() {
                     None => self.rotation.emptied(),
                     Some(record) => self.receive(record, &mut served, deeds),
                 }
@@ -429,8 +431,8 @@ impl World {
     }
 
     fn receive(&mut self, record: Record, served: &mut Served, deeds: &mut VecDeque<(u32, Deed)>) {
-        let SimPeer { key, lane, .. } = self.peers[record.peer];
-        let mut offered = self.rotation.offer(key, record.bytes, !self.lanes[lane].paused);
+        let SimPeer { key, socket, .. } = self.peers[record.peer];
+        let mut offered = self.rotation.offer(key, record.bytes, !self.sockets[socket].paused);
         let mut record = record;
         loop {
             match offered {
@@ -446,7 +448,7 @@ impl World {
             let Some(rest) = record.rest() else { return };
             self.step();
             record = rest;
-            offered = self.rotation.offer_more(key, record.bytes, !self.lanes[lane].paused);
+            offered = self.rotation.offer_more(key, record.bytes, !self.sockets[socket].paused);
         }
     }
 }
@@ -455,13 +457,13 @@ impl<R> Rotation<R> {
     /// Checks that all redundant fields agree.
     pub(super) fn check(&self) {
         let mut ready = 0;
-        for (key, lane) in self.lanes.iter() {
+        for (key, socket) in self.sockets.iter() {
             let index = key.index();
-            assert_eq!(lane.link.is_in(), lane.wants_service(), "lane {index}");
-            ready += usize::from(lane.link.is_in());
+            assert_eq!(socket.link.is_in(), socket.wants_service(), "socket {index}");
+            ready += usize::from(socket.link.is_in());
             let mut load = Load::default();
             let (mut full, mut held) = (0, 0);
-            for (_, peer) in self.peers.iter().filter(|(_, peer)| peer.lane == index) {
+            for (_, peer) in self.peers.iter().filter(|(_, peer)| peer.socket == index) {
                 assert_eq!(peer.link.is_in(), peer.hold.is_some());
                 assert_eq!(peer.hold.is_some(), peer.load().records > 0);
                 load.records += peer.load().records;
@@ -469,13 +471,13 @@ impl<R> Rotation<R> {
                 full += u32::from(self.hold_limits.reached(peer.load()));
                 held += usize::from(peer.link.is_in());
             }
-            assert_eq!((lane.load, lane.full), (load, full));
-            assert_eq!(walk(&lane.held, |at| self.peers[at].link), held);
+            assert_eq!((socket.load, socket.full), (load, full));
+            assert_eq!(walk(&socket.held, |at| self.peers[at].link), held);
         }
         let rings = [&self.ready.work, &self.ready.answers];
-        assert_eq!(rings.map(|ring| walk(ring, |at| self.lanes[at].link)).iter().sum::<usize>(), ready);
+        assert_eq!(rings.map(|ring| walk(ring, |at| self.sockets[at].link)).iter().sum::<usize>(), ready);
         for (_, peer) in self.peers.iter() {
-            assert!(self.lanes.at(peer.lane).is_some());
+            assert!(self.sockets.at(peer.socket).is_some());
         }
     }
 }

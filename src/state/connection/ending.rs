@@ -55,10 +55,10 @@ pub(crate) struct HalfClosed {
     /// ends then. `None` while nothing is held back. Handling a record of this connection also clears this,
     /// unless a new run of the peer waits for the connection to end.
     pub(crate) held_back_until: Option<WatchTime>,
-    /// When the engine finished the first complete look at the lane after the connection's last record. Any
+    /// When the engine finished the first complete look at the socket after the connection's last record. Any
     /// new record of the connection clears this.
     pub(crate) quiet_since: Option<RealTime>,
-    /// The look at its lane that has begun and is not complete.
+    /// The look at its socket that has begun and is not complete.
     pub(crate) look: Option<LookMark>,
     /// Whether this lane is done and the other lane of its pair is not.
     pub(crate) is_over: bool,

@@ -2,7 +2,7 @@
 //! records never leave the engine.
 //!
 //! The caps and the pause apply to these records, too. The number of waiting messages and requests is
-//! limited, as in a lane's queue. Replies are bounded by the number of open requests. The node's connection
+//! limited, as in a socket's queue. Replies are bounded by the number of open requests. The node's connection
 //! to itself has no deadline.
 
 use std::collections::VecDeque;

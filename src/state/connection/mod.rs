@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use self::phase::Phase;
 use self::routes::Route;
 use self::sending::Listed;
-use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::peer::{ConnectionId, Peer, PublisherInfo};
 use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
@@ -30,7 +30,7 @@ use crate::requests::deadlines::Deadlines;
 use crate::rotation::AccountKey;
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
-use crate::wire::{HostState, KeptAdmission, Pair, PairLane, ProbeId, Record, pack};
+use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
 
 /// The longest message head that a connection remembers, in bytes.
 const USUAL_HEAD_MAX: usize = 32;
@@ -127,11 +127,11 @@ pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     /// The registered end that the connection belongs to.
     pub(crate) topology: TopologyIx,
-    /// The lane that carries its records.
-    pub(crate) lane: LaneIx,
+    /// The socket that carries its records.
+    pub(crate) socket: SocketIx,
     /// Whether its lane is the application lane or the completion lane of a pair. ClientServer has only
     /// application lanes.
-    pub(crate) pair_lane: PairLane,
+    pub(crate) lane: Lane,
     /// The connection on the other lane of its pair.
     pub(crate) partner: Option<ConnectionIx>,
     /// The identity of the bound ROUTER that we dialled. Our ROUTER addresses records by it.
@@ -173,7 +173,7 @@ pub(crate) struct Connection {
     pub(crate) latest: Option<Box<latest::Latest>>,
     /// The address that an accepted connection comes from.
     pub(crate) remote: Option<IpAddr>,
-    /// Whether its lane is an `ipc://` link.
+    /// Whether its socket is an `ipc://` link.
     pub(crate) is_ipc: bool,
     /// The last change of its topology that it has followed.
     pub(crate) notice: u64,
@@ -204,7 +204,7 @@ impl Connection {
     pub(crate) fn new(
         id: ConnectionId,
         topology: TopologyIx,
-        lane: LaneIx,
+        socket: SocketIx,
         side: Side,
         phase: Phase,
         account: AccountKey,
@@ -212,8 +212,8 @@ impl Connection {
         Self {
             id,
             topology,
-            lane,
-            pair_lane: PairLane::Application,
+            socket,
+            lane: Lane::Application,
             partner: None,
             bound_as: None,
             side,
@@ -358,7 +358,7 @@ impl Connection {
     /// Returns whether the engine must go on looking for unused credit. Otherwise the next grant starts that again. No
     /// probe causes a grant on a completion lane, so its last records may be handled without one.
     pub(crate) fn may_have_unused_credit(&self) -> bool {
-        self.window.is_reclaimable() || self.pair_lane == PairLane::Completion && self.window.is_grown()
+        self.window.is_reclaimable() || self.lane == Lane::Completion && self.window.is_grown()
     }
 
     /// Returns whether the newest record of a topic waits for the host.

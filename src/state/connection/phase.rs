@@ -4,7 +4,7 @@
 use super::ending::{Closing, ConfirmedClose, End, Ending, HalfClosed, Remains};
 use super::{Connection, Side};
 use crate::state::peer::{Failure, LostReason};
-use crate::wire::PairLane;
+use crate::wire::Lane;
 
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,7 +181,7 @@ impl Connection {
     /// only the application lane counts.
     #[inline]
     pub(crate) fn is_live(&self) -> bool {
-        matches!(self.phase, Phase::Ready) || self.is_confirming() && self.pair_lane == PairLane::Application
+        matches!(self.phase, Phase::Ready) || self.is_confirming() && self.lane == Lane::Application
     }
 
     /// Returns whether records of this connection can still reach the host.

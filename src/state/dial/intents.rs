@@ -27,12 +27,12 @@ pub(crate) struct Intent {
     pub(crate) phase: IntentPhase,
     /// The connection that was dialled for it, until the sweep removes it. Only the table changes this and the next.
     pub(crate) connection: Option<ConnectionIx>,
-    /// How many of its lanes have a connection, and how many are closed and wait for their last event.
-    pub(crate) open_lanes: u32,
-    pub(crate) closed_lanes: u32,
+    /// How many of its sockets have a connection, and how many are closed and wait for their last event.
+    pub(crate) open_sockets: u32,
+    pub(crate) closed_sockets: u32,
     /// Whether the intent came from a descriptor and not from the host's own list of endpoints.
     pub(crate) is_described: bool,
-    /// An accepted connection of the same peer. The hello of that connection waits until this intent's lanes
+    /// An accepted connection of the same peer. The hello of that connection waits until this intent's sockets
     /// are physically closed.
     pub(crate) waiting_hello: Option<ConnectionId>,
     /// How the last attempt or the last connection ended.
@@ -70,7 +70,7 @@ impl Intent {
         self.outage = Outage::default();
     }
 
-    /// Returns whether a held hello may still wait for the physical close of the intent's last lanes.
+    /// Returns whether a held hello may still wait for the physical close of the intent's last sockets.
     pub(crate) fn may_hold_hello(&self, now: ClockTime) -> bool {
         now < self.last_end_at.plus(CLOSE_PATIENCE)
     }
@@ -109,7 +109,7 @@ pub(crate) const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 /// The state of an intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IntentPhase {
-    /// The next attempt is due at `retry`. It also waits until the lanes of the last attempt are physically
+    /// The next attempt is due at `retry`. It also waits until the sockets of the last attempt are physically
     /// closed, but not beyond `give_up`.
     Waiting { retry: ClockTime, give_up: WatchTime },
     /// The intent has a connection, ready or on its way.

@@ -11,7 +11,7 @@ use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
-use crate::rotation::{AccountKey, LaneKey};
+use crate::rotation::{AccountKey, SocketKey};
 use crate::state::session_view::Session;
 use crate::wire::session::websocket::WebSocket;
 
@@ -71,7 +71,7 @@ pub(crate) struct Link {
     pub(crate) websocket: Option<Box<WebSocket>>,
     /// Only [`Sessions::set_stage`](super::Sessions::set_stage) changes it.
     pub(crate) stage: Stage,
-    pub(crate) lane: LaneKey,
+    pub(crate) socket: SocketKey,
     pub(crate) account: AccountKey,
     pub(crate) input: Backlog,
     /// Its part of the listener's `input_memory`, and the part that it waits for.

@@ -25,7 +25,7 @@ use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
 use crate::wire::HostState;
 
-/// The rotation knows a session by its index plus this number, and a ZeroMQ lane by a lower one.
+/// The rotation knows a session by its index plus this number, and a ZeroMQ socket by a lower one.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
 /// The most bytes of one read.
 pub(crate) const READ_BYTES: usize = 16 << 10;

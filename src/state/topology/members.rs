@@ -1,5 +1,5 @@
 //! The known nodes of one mesh, from descriptors and from the nodes' own admissions. This module knows what
-//! each node serves, its connection, and which node a call goes to. It knows no record and no lane.
+//! each node serves, its connection, and which node a call goes to. It knows no record and no socket.
 
 use std::collections::HashMap;
 

@@ -21,7 +21,7 @@ use self::registry::Registry;
 use self::routing::{Balancing, Selector};
 use self::subscribing::Subscribing;
 use super::events::Pressure;
-use super::ids::{ConnectionIx, IntentIx, LaneIx, TopologyIx};
+use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::stats::totals::Totals;
 use crate::clock::ClockTime;
 use crate::collections::worklist::ScanEnd;
@@ -33,7 +33,7 @@ use crate::liveness::CheckKey;
 use crate::name::{ChannelName, MeshName, Registration, TopologyName};
 use crate::secret::Secret;
 use crate::tls::Tls;
-use crate::wire::{AdmissionBody, Name, PairLane, Revision};
+use crate::wire::{AdmissionBody, Lane, Name, Revision};
 
 /// A registered topology: a server, a client, a publisher, a subscriber, or a mesh node.
 #[derive(Debug)]
@@ -156,7 +156,7 @@ impl Topology {
         Self { allowed, ..self }
     }
 
-    /// Returns the encryption of listening lanes under these keys.
+    /// Returns the encryption of listening sockets under these keys.
     pub(crate) fn mechanism_of_listener(keys: Option<&KeyPair>, has_secret: bool) -> Mechanism<'_> {
         keys.map_or(
             if has_secret { Mechanism::PlainListener } else { Mechanism::Null },
@@ -247,16 +247,16 @@ impl Topology {
 #[derive(Debug)]
 pub(crate) enum TopologyEnd {
     /// Listens for clients.
-    Server { lane: LaneIx, bound: BindEndpoint },
+    Server { socket: SocketIx, bound: BindEndpoint },
     /// Dials servers, and picks one of them for each call. The members of the selector are intents.
     Client { selector: Selector<IntentIx> },
     /// Publishes records.
-    Publisher { lane: LaneIx, bound: BindEndpoint, check: CheckKey, state: Box<Publishing> },
-    /// Receives from each publisher on a separate lane. The filters say which records the host wants.
+    Publisher { socket: SocketIx, bound: BindEndpoint, check: CheckKey, state: Box<Publishing> },
+    /// Receives from each publisher on a separate socket. The filters say which records the host wants.
     Subscriber(Subscribing),
     /// Dials other nodes of its mesh, and accepts connections from them.
     Mesh(Box<Mesh>),
-    /// Unregistered. Its place is free when none of its connections and lanes is left.
+    /// Unregistered. Its place is free when none of its connections and sockets is left.
     Unregistered,
 }
 
@@ -274,21 +274,21 @@ impl TopologyEnd {
     }
 
     /// Returns the endpoint at which a server or a mesh node accepts this lane.
-    pub(crate) fn bound(&self, lane: PairLane) -> Option<&BindEndpoint> {
+    pub(crate) fn bound(&self, lane: Lane) -> Option<&BindEndpoint> {
         match (self, lane) {
             (Self::Server { bound, .. }, _) => Some(bound),
-            (Self::Mesh(mesh), PairLane::Application) => Some(&mesh.listening.as_ref()?.bound.application),
-            (Self::Mesh(mesh), PairLane::Completion) => Some(&mesh.listening.as_ref()?.bound.completion),
+            (Self::Mesh(mesh), Lane::Application) => Some(&mesh.listening.as_ref()?.bound.application),
+            (Self::Mesh(mesh), Lane::Completion) => Some(&mesh.listening.as_ref()?.bound.completion),
             _ => None,
         }
     }
 
-    /// Returns the lanes on which this end listens or publishes.
-    pub(crate) fn listening(&self) -> [Option<LaneIx>; 2] {
+    /// Returns the sockets on which this end listens or publishes.
+    pub(crate) fn listening(&self) -> [Option<SocketIx>; 2] {
         match self {
-            Self::Server { lane, .. } | Self::Publisher { lane, .. } => [Some(*lane), None],
+            Self::Server { socket, .. } | Self::Publisher { socket, .. } => [Some(*socket), None],
             Self::Client { .. } | Self::Subscriber(_) | Self::Unregistered => [None, None],
-            Self::Mesh(mesh) => mesh.listening.as_ref().map_or([None, None], |at| at.lanes.map(Some)),
+            Self::Mesh(mesh) => mesh.listening.as_ref().map_or([None, None], |at| at.sockets.map(Some)),
         }
     }
 }
@@ -306,10 +306,10 @@ pub(crate) struct Mesh {
     pub(crate) configuration: u64,
 }
 
-/// The lanes and addresses on which a mesh node listens: the application lane, then the completion lane.
+/// The sockets and addresses on which a mesh node listens: the application socket, then the completion socket.
 #[derive(Debug)]
 pub(crate) struct Listening {
-    pub(crate) lanes: [LaneIx; 2],
+    pub(crate) sockets: [SocketIx; 2],
     pub(crate) bound: Lanes<BindEndpoint>,
 }
 
@@ -460,19 +460,19 @@ impl Topologies {
         self.subscribers.get(name).copied()
     }
 
-    /// Returns the topology that listens or publishes on a lane.
-    pub(crate) fn listening_on(&self, lane: LaneIx) -> Option<&Topology> {
-        self.index_listening_on(lane).map(|index| self.get(index))
+    /// Returns the topology that listens or publishes on a socket.
+    pub(crate) fn listening_on(&self, socket: SocketIx) -> Option<&Topology> {
+        self.index_listening_on(socket).map(|index| self.get(index))
     }
 
-    pub(crate) fn index_listening_on(&self, lane: LaneIx) -> Option<TopologyIx> {
+    pub(crate) fn index_listening_on(&self, socket: SocketIx) -> Option<TopologyIx> {
         self.iter()
-            .find(|(_, topology)| topology.end.listening().contains(&Some(lane)))
+            .find(|(_, topology)| topology.end.listening().contains(&Some(socket)))
             .map(|(index, _)| index)
     }
 
-    pub(crate) fn listening_on_mut(&mut self, lane: LaneIx) -> Option<&mut Topology> {
-        self.index_listening_on(lane).map(|index| self.get_mut(index))
+    pub(crate) fn listening_on_mut(&mut self, socket: SocketIx) -> Option<&mut Topology> {
+        self.index_listening_on(socket).map(|index| self.get_mut(index))
     }
 
     /// Returns a topology. A topology keeps its index while anything is left of it.
@@ -524,9 +524,9 @@ impl Topologies {
     }
 
     #[inline]
-    pub(crate) fn publishing(&mut self, index: TopologyIx) -> Option<(LaneIx, &mut Publishing)> {
+    pub(crate) fn publishing(&mut self, index: TopologyIx) -> Option<(SocketIx, &mut Publishing)> {
         match &mut self.get_mut(index).end {
-            TopologyEnd::Publisher { lane, state, .. } => Some((*lane, state)),
+            TopologyEnd::Publisher { socket, state, .. } => Some((*socket, state)),
             _ => None,
         }
     }

@@ -17,7 +17,7 @@ pub(crate) struct Publishing {
     /// When the subscribers last changed, and when the publisher next acts on that.
     pub(crate) changed: Option<(ClockTime, ClockTime)>,
     pub(crate) numbers: Option<Numbers>,
-    /// How many records it has dropped, once its lane has ended and cannot tell any more.
+    /// How many records it has dropped, once its socket has ended and cannot tell any more.
     pub(crate) dropped: Option<u64>,
 }
 

@@ -50,9 +50,9 @@ fn spliced(head: &[u8], from: usize, to: usize, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_full_hello_has_the_expected_bytes() {
-    assert_eq!(emitted(&mesh_body(), Announce::Hello, PairLane::Application), HELLO);
+    assert_eq!(emitted(&mesh_body(), Announce::Hello, Lane::Application), HELLO);
     assert_eq!(
-        emitted(&mesh_body(), Announce::Admit, PairLane::Completion),
+        emitted(&mesh_body(), Announce::Admit, Lane::Completion),
         with(&with(HELLO, 3, &[2]), 6, &[2])
     );
 }
@@ -62,7 +62,7 @@ fn a_full_hello_parses_into_all_its_fields() {
     let hello = admission(HELLO);
     assert_eq!(hello.body(), &HELLO[5..]);
     assert_eq!(Admission::parse(hello.body()), Ok(hello));
-    assert_eq!((hello.topology(), hello.lane()), (TopologyKind::RouteMesh, PairLane::Application));
+    assert_eq!((hello.topology(), hello.lane()), (TopologyKind::RouteMesh, Lane::Application));
     assert_eq!((hello.role(), hello.state()), (ObjectRole::Client, HostState::Serving));
     assert_eq!((hello.name().as_bytes(), hello.rid()), (&b"m"[..], &[0xFF, 0][..]));
     assert_eq!((hello.generation().get(), hello.revision().get(), hello.pair()), (7, 1, PAIR));
@@ -105,9 +105,9 @@ fn a_kept_admission_has_the_body_and_both_endpoints() {
 
 #[test]
 fn a_client_server_admission_always_names_the_application_lane() {
-    let head = emitted(&client_server_body(client), Announce::Hello, PairLane::Completion);
+    let head = emitted(&client_server_body(client), Announce::Hello, Lane::Completion);
     let hello = admission(&head);
-    assert_eq!((hello.topology(), hello.lane()), (TopologyKind::ClientServer, PairLane::Application));
+    assert_eq!((hello.topology(), hello.lane()), (TopologyKind::ClientServer, Lane::Application));
     assert_eq!((hello.role(), hello.max_message()), (ObjectRole::Client, 4096));
     assert_eq!((hello.endpoint(), hello.completion()), (None, None));
     assert_eq!(hello.channels().count() + hello.extensions().count(), 0);
@@ -115,7 +115,7 @@ fn a_client_server_admission_always_names_the_application_lane() {
 
 #[test]
 fn an_invalid_number_in_an_admission_is_reported_at_its_position() {
-    let client = emitted(&client_server_body(client), Announce::Hello, PairLane::Application);
+    let client = emitted(&client_server_body(client), Announce::Hello, Lane::Application);
     let mesh = HELLO.to_vec();
     for (head, at, bytes, what, value) in [
         (&mesh, 5, &[0][..], "topology", 0),
@@ -173,7 +173,7 @@ fn an_endpoint_is_empty_or_can_be_dialled() {
 
 #[test]
 fn a_client_server_admission_has_no_completion_endpoint() {
-    let head = emitted(&client_server_body(server), Announce::Admit, PairLane::Application);
+    let head = emitted(&client_server_body(server), Announce::Admit, Lane::Application);
     // The last 12 bytes are the empty completion endpoint, the limit on records, zero channels and zero
     // extensions.
     let at = head.len() - 12;
@@ -220,7 +220,7 @@ fn no_head_is_longer_than_1_mib() {
         AdmissionBody::new(identity.clone(), HostState::Serving, Vec::new(), extensions)
     };
     let largest = with_bytes(spare).unwrap();
-    let head = emitted(&largest, Announce::Hello, PairLane::Application);
+    let head = emitted(&largest, Announce::Hello, Lane::Application);
     assert_eq!(head.len(), HEAD_BYTES_MAX);
     assert_eq!(admission(&head).extensions().count(), 1);
 
@@ -265,7 +265,7 @@ fn an_update_may_change_state_weights_and_extensions_only() {
     let mut body = mesh_body();
     body.set_state(HostState::Draining);
     body.set_weight(&channel("a", 0).0, Weight::new(9).unwrap());
-    let head = emitted(&body, Announce::Update, PairLane::Completion);
+    let head = emitted(&body, Announce::Update, Lane::Completion);
     assert_eq!(admission(&head).updates(&hello), Ok(AdmissionChange::Newer));
 
     // All of these heads have a higher revision, so only the identity can be wrong.
@@ -287,10 +287,10 @@ fn an_update_may_change_state_weights_and_extensions_only() {
         assert_eq!(admission(&head).updates(&hello), Err(UpdateFault::Identity { what }));
     }
     let mut other = client_server_body(server);
-    let server_head = emitted(&other, Announce::Hello, PairLane::Application);
+    let server_head = emitted(&other, Announce::Hello, Lane::Application);
     assert_eq!(admission(&server_head).updates(&hello), Err(UpdateFault::Identity { what: "topology" }));
     other.set_state(HostState::Stopped);
-    let mut stopped = emitted(&other, Announce::Update, PairLane::Application);
+    let mut stopped = emitted(&other, Announce::Update, Lane::Application);
     assert_eq!(admission(&stopped).updates(&admission(&server_head)), Ok(AdmissionChange::Newer));
     let limit_at = stopped.len() - 10;
     stopped[limit_at] = 1;
@@ -311,7 +311,7 @@ fn an_admission_with_new_content_needs_a_higher_revision() {
     ];
     for (revision, state, order, change) in cases {
         // The other lane of the pair carries the same revision. That is no conflict.
-        for lane in PairLane::ALL {
+        for lane in Lane::ALL {
             let head = with(&with(HELLO, GENERATION_AT + 15, &[revision]), 8, &[state.number()]);
             let head = with(&head, 6, &[lane.number()]);
             assert_eq!(admission(&head).revision_order(&old), order);
@@ -330,17 +330,17 @@ fn an_admission_with_new_content_needs_a_higher_revision() {
 fn an_admission_must_fit_its_topology_lane_and_sender() {
     let mesh = admission(HELLO);
     for sender in [Sender::Dialler, Sender::Acceptor] {
-        assert!(mesh.fits(TopologyKind::RouteMesh, PairLane::Application, sender));
-        assert!(!mesh.fits(TopologyKind::RouteMesh, PairLane::Completion, sender));
-        assert!(!mesh.fits(TopologyKind::ClientServer, PairLane::Application, sender));
+        assert!(mesh.fits(TopologyKind::RouteMesh, Lane::Application, sender));
+        assert!(!mesh.fits(TopologyKind::RouteMesh, Lane::Completion, sender));
+        assert!(!mesh.fits(TopologyKind::ClientServer, Lane::Application, sender));
     }
     for (body, right, wrong) in [
         (client_server_body(client), Sender::Dialler, Sender::Acceptor),
         (client_server_body(server), Sender::Acceptor, Sender::Dialler),
     ] {
-        let head = emitted(&body, Announce::Hello, PairLane::Application);
-        assert!(admission(&head).fits(TopologyKind::ClientServer, PairLane::Application, right));
-        assert!(!admission(&head).fits(TopologyKind::ClientServer, PairLane::Application, wrong));
+        let head = emitted(&body, Announce::Hello, Lane::Application);
+        assert!(admission(&head).fits(TopologyKind::ClientServer, Lane::Application, right));
+        assert!(!admission(&head).fits(TopologyKind::ClientServer, Lane::Application, wrong));
     }
 }
 

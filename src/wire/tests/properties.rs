@@ -129,7 +129,7 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
             Some((head, parts))
         },
     );
-    let long = (any_body(), any_announce(), select(PairLane::ALL))
+    let long = (any_body(), any_announce(), select(Lane::ALL))
         .prop_map(|(body, announce, lane)| (emitted(&body, announce, lane), 0));
     prop_oneof![short, long]
 }
@@ -160,7 +160,7 @@ proptest! {
 
     #[test]
     fn a_parsed_admission_has_the_fields_of_its_body(
-        body in any_body(), announce in any_announce(), lane in select(PairLane::ALL),
+        body in any_body(), announce in any_announce(), lane in select(Lane::ALL),
     ) {
         let head = emitted(&body, announce, lane);
         let (kind, admission) = match Record::parse(&head, 0).unwrap() {
@@ -174,7 +174,7 @@ proptest! {
         prop_assert_eq!(admission.topology(), service.topology());
         prop_assert_eq!(admission.role(), service.role());
         prop_assert_eq!(admission.name(), service.name());
-        prop_assert_eq!(admission.lane() == lane, service.topology() == TopologyKind::RouteMesh || lane == PairLane::Application);
+        prop_assert_eq!(admission.lane() == lane, service.topology() == TopologyKind::RouteMesh || lane == Lane::Application);
         prop_assert_eq!(admission.state(), body.state());
         prop_assert_eq!(admission.rid(), rid.as_bytes());
         prop_assert_eq!(admission.generation(), *generation);

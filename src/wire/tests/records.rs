@@ -5,9 +5,9 @@ use super::*;
 /// Returns one head of each command, with the smallest and the largest number of payload parts.
 fn heads() -> Vec<(Command, Vec<u8>, usize, usize)> {
     let mut heads = vec![
-        (Command::Hello, emitted(&mesh_body(), Announce::Hello, PairLane::Application), 0, 0),
-        (Command::Admit, emitted(&mesh_body(), Announce::Admit, PairLane::Application), 0, 0),
-        (Command::Update, emitted(&mesh_body(), Announce::Update, PairLane::Completion), 0, 0),
+        (Command::Hello, emitted(&mesh_body(), Announce::Hello, Lane::Application), 0, 0),
+        (Command::Admit, emitted(&mesh_body(), Announce::Admit, Lane::Application), 0, 0),
+        (Command::Update, emitted(&mesh_body(), Announce::Update, Lane::Completion), 0, 0),
     ];
     for (command, body, least, most) in [
         (Command::Reject, &b"\0\0\0\x0D"[..], 0, 0),
@@ -71,7 +71,7 @@ fn each_host_state_has_its_name_and_its_rights() {
 
 #[test]
 fn each_lane_of_a_mesh_node_has_its_own_identity() {
-    assert_eq!([PairLane::Application, PairLane::Completion].map(PairLane::bound_identity), *b"AC");
+    assert_eq!([Lane::Application, Lane::Completion].map(Lane::bound_identity), *b"AC");
 }
 
 #[test]
@@ -180,10 +180,10 @@ fn each_command_is_allowed_only_as_the_table_of_the_wire_format_says() {
         let (_, mesh_application, mesh_completion, client_server) =
             TABLE.into_iter().find(|row| row.0 == command).unwrap();
         for (topology, lane, senders) in [
-            (TopologyKind::RouteMesh, PairLane::Application, mesh_application),
-            (TopologyKind::RouteMesh, PairLane::Completion, mesh_completion),
-            (TopologyKind::ClientServer, PairLane::Application, client_server),
-            (TopologyKind::ClientServer, PairLane::Completion, ""),
+            (TopologyKind::RouteMesh, Lane::Application, mesh_application),
+            (TopologyKind::RouteMesh, Lane::Completion, mesh_completion),
+            (TopologyKind::ClientServer, Lane::Application, client_server),
+            (TopologyKind::ClientServer, Lane::Completion, ""),
         ] {
             for (sender, letter) in [(Sender::Dialler, 'd'), (Sender::Acceptor, 'a')] {
                 let expected = if senders.contains(letter) { Allowed::Yes } else { Allowed::No };
@@ -199,15 +199,12 @@ fn an_update_on_a_mesh_application_lane_must_be_an_orderly_close() {
     for &state in HostState::ALL {
         let mut body = mesh_body();
         body.set_state(state);
-        let head = emitted(&body, Announce::Update, PairLane::Application);
+        let head = emitted(&body, Announce::Update, Lane::Application);
         let update = Record::parse(&head, 0).unwrap();
         let expected = if state == HostState::Stopped { Allowed::BeforeCompletion } else { Allowed::No };
         for sender in [Sender::Dialler, Sender::Acceptor] {
-            assert_eq!(update.allowed(TopologyKind::RouteMesh, PairLane::Application, sender), expected);
-            assert_eq!(
-                update.allowed(TopologyKind::ClientServer, PairLane::Application, sender),
-                Allowed::Yes
-            );
+            assert_eq!(update.allowed(TopologyKind::RouteMesh, Lane::Application, sender), expected);
+            assert_eq!(update.allowed(TopologyKind::ClientServer, Lane::Application, sender), Allowed::Yes);
         }
     }
 }

@@ -12,11 +12,11 @@ fn reading_a_backlog_in_batches_of_64_loses_no_record() {
     let mut record = Inbound::default();
     let (mut expected, mut ours, mut turns) = (0u32, false, 0);
     while expected < 10_000 {
-        // While the lane belongs to the test, the test reads on without waiting. Otherwise the file
+        // While the socket belongs to the test, the test reads on without waiting. Otherwise the file
         // descriptor must signal.
         io.look(if ours { Some(Duration::ZERO) } else { Some(PATIENCE) }).unwrap();
-        while let Some(lane) = io.next_readable() {
-            ours |= lane == router;
+        while let Some(socket) = io.next_readable() {
+            ours |= socket == router;
         }
         for _ in 0..64 {
             ours = ours && io.receive(router, &mut record) == Reading::Record;
@@ -56,11 +56,11 @@ fn no_interleaving_of_sends_and_reads_strands_a_record() {
                 }
             }
         }
-        // From here on, read only the lanes that `next_readable` reports.
+        // From here on, read only the sockets that `next_readable` reports.
         while to_router + to_dealer > 0 {
-            let lane = wait(io, "a record that was sent", Io::next_readable);
-            let left = if lane == router { &mut to_router } else { &mut to_dealer };
-            while io.receive(lane, &mut record) == Reading::Record {
+            let socket = wait(io, "a record that was sent", Io::next_readable);
+            let left = if socket == router { &mut to_router } else { &mut to_dealer };
+            while io.receive(socket, &mut record) == Reading::Record {
                 *left -= 1;
             }
             if draw(2) == 0 && io.send(dealer, None, b"more", &[]).is_ok() {

@@ -1,4 +1,4 @@
-//! Tests of monitor events, and of how a lane ends.
+//! Tests of monitor events, and of how a socket ends.
 
 use std::iter;
 use std::net::{TcpListener, TcpStream};
@@ -10,10 +10,10 @@ fn a_dial_to_a_closed_port_fails() {
     let io = &mut io();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for endpoint in [format!("tcp://{free}"), Path::new("nobody").endpoint()] {
-        let lane = io.dial(Dial::Dealer, &text(&endpoint), 0, 0, Mechanism::Null).unwrap();
-        assert_eq!(event_of(io, lane), LaneEvent::Unreachable);
-        io.close(lane, Linger::None);
-        assert_eq!(event_of(io, lane), LaneEvent::Stopped);
+        let socket = io.dial(Dial::Dealer, &text(&endpoint), 0, 0, Mechanism::Null).unwrap();
+        assert_eq!(event_of(io, socket), SocketEvent::Unreachable);
+        io.close(socket, Linger::None);
+        assert_eq!(event_of(io, socket), SocketEvent::Stopped);
     }
 }
 
@@ -27,15 +27,15 @@ fn a_failed_zeromq_handshake_does_not_affect_other_clients() {
     stranger
         .write_all(b"GET / HTTP/1.1\r\n\r\nand so on, at some length, until the greeting would be over\r\n")
         .unwrap();
-    let LaneEvent::Accepted { fd } = event_of(io, router) else { panic!() };
+    let SocketEvent::Accepted { fd } = event_of(io, router) else { panic!() };
     drop(stranger);
     let mut last = event_of(io, router);
-    if let LaneEvent::HandshakeFailed(_) = last {
+    if let SocketEvent::HandshakeFailed(_) = last {
         last = event_of(io, router);
     }
-    assert_eq!(last, LaneEvent::Departed { fd });
+    assert_eq!(last, SocketEvent::Departed { fd });
     let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
-    assert_eq!(event_of(io, dealer), LaneEvent::Connected);
+    assert_eq!(event_of(io, dealer), SocketEvent::Connected);
 }
 
 /// In this test, the end that closes has no unread input. With unread input, the kernel may reset the
@@ -67,58 +67,58 @@ fn records_stay_readable_after_their_sender_has_disconnected() {
     assert_eq!(unread(io, dealer), 99);
 }
 
-/// Waits until a lane reports a disconnect. Ignores the lane's earlier events: on a busy machine, `Accepted`
+/// Waits until a socket reports a disconnect. Ignores the socket's earlier events: on a busy machine, `Accepted`
 /// may not have been read yet.
-fn await_disconnect(io: &mut Io, lane: LaneId) {
-    while !matches!(event_of(io, lane), LaneEvent::Disconnected | LaneEvent::Departed { .. }) {}
+fn await_disconnect(io: &mut Io, socket: SocketId) {
+    while !matches!(event_of(io, socket), SocketEvent::Disconnected | SocketEvent::Departed { .. }) {}
 }
 
-/// Reads a lane until it is empty. Returns the number of records.
-fn unread(io: &mut Io, lane: LaneId) -> usize {
+/// Reads a socket until it is empty. Returns the number of records.
+fn unread(io: &mut Io, socket: SocketId) -> usize {
     let mut record = Inbound::default();
-    iter::repeat_with(|| io.receive(lane, &mut record)).take_while(|&read| read == Reading::Record).count()
+    iter::repeat_with(|| io.receive(socket, &mut record)).take_while(|&read| read == Reading::Record).count()
 }
 
 #[test]
-fn a_closed_lane_stops_once_and_its_endpoint_can_be_dialled_again() {
+fn a_closed_socket_stops_once_and_its_endpoint_can_be_dialled_again() {
     let io = &mut io();
     let (router, dealer, _) = pair(io);
     let endpoint = Endpoint::try_from(&endpoint_of(io, router)).unwrap();
     let mut told = Vec::new();
     for _ in 0..3 {
-        let lane = io.dial(Dial::Dealer, &endpoint, 7, 0, Mechanism::Null).unwrap();
-        assert_eq!(event_of(io, lane), LaneEvent::Connected);
-        io.close(lane, Linger::None);
-        io.close(lane, Linger::Orderly);
-        assert_eq!(io.send(lane, None, b"late", &[]), Err(SendRefused::NoLane));
-        assert_eq!(io.owner(lane), Some(7), "the owner stays known until the lane has stopped");
-        assert_eq!(event_of(io, lane), LaneEvent::Stopped);
-        assert_eq!(io.owner(lane), None);
-        assert!(!told.contains(&lane), "the id of a closed lane was reused");
-        told.push(lane);
+        let socket = io.dial(Dial::Dealer, &endpoint, 7, 0, Mechanism::Null).unwrap();
+        assert_eq!(event_of(io, socket), SocketEvent::Connected);
+        io.close(socket, Linger::None);
+        io.close(socket, Linger::Orderly);
+        assert_eq!(io.send(socket, None, b"late", &[]), Err(SendRefused::NoSocket));
+        assert_eq!(io.owner(socket), Some(7), "the owner stays known until the socket has stopped");
+        assert_eq!(event_of(io, socket), SocketEvent::Stopped);
+        assert_eq!(io.owner(socket), None);
+        assert!(!told.contains(&socket), "the id of a closed socket was reused");
+        told.push(socket);
     }
     io.look(Some(Duration::ZERO)).unwrap();
-    while let Some((lane, _)) = io.next_event() {
-        assert!(!told.contains(&lane), "an event came after Stopped");
+    while let Some((socket, _)) = io.next_event() {
+        assert!(!told.contains(&socket), "an event came after Stopped");
     }
     io.send(dealer, None, b"still here", &[]).unwrap();
     assert_eq!(record_of(io, router).look().head, b"still here");
-    assert_eq!(io.lanes(), 2);
+    assert_eq!(io.sockets(), 2);
 }
 
 #[test]
-fn calls_with_the_id_of_a_closed_lane_change_nothing() {
+fn calls_with_the_id_of_a_closed_socket_change_nothing() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
     let stale = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
-    assert_eq!(event_of(io, stale), LaneEvent::Connected);
+    assert_eq!(event_of(io, stale), SocketEvent::Connected);
     io.close(stale, Linger::None);
-    assert_eq!(event_of(io, stale), LaneEvent::Stopped);
+    assert_eq!(event_of(io, stale), SocketEvent::Stopped);
     let fresh = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!((fresh.0.index(), fresh == stale), (stale.0.index(), false));
 
     let mut record = Inbound::default();
-    assert_eq!(io.send(stale, None, b"", &[]), Err(SendRefused::NoLane));
+    assert_eq!(io.send(stale, None, b"", &[]), Err(SendRefused::NoSocket));
     assert_eq!(io.receive(stale, &mut record), Reading::Nothing);
     assert!(!io.filter(stale, b"", true));
     assert_eq!(io.owner(stale), None);
@@ -126,7 +126,7 @@ fn calls_with_the_id_of_a_closed_lane_change_nothing() {
     io.drain_monitor(stale);
     io.close(stale, Linger::Orderly);
     io.woken(Token(usize::MAX >> 1));
-    assert_eq!(event_of(io, fresh), LaneEvent::Connected);
+    assert_eq!(event_of(io, fresh), SocketEvent::Connected);
     io.send(fresh, None, b"untouched", &[]).unwrap();
     assert_eq!(record_of(io, router).look().head, b"untouched");
 }
@@ -143,9 +143,9 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
         io.send(dealer, None, b"hello", &[b"part"]).unwrap();
         let mut hello = record_of(io, router);
         let fd = hello.fd().unwrap();
-        assert_eq!(event_of(io, router), LaneEvent::Accepted { fd });
+        assert_eq!(event_of(io, router), SocketEvent::Accepted { fd });
         io.close(dealer, Linger::None);
-        assert_eq!(event_of(io, router), LaneEvent::Departed { fd });
+        assert_eq!(event_of(io, router), SocketEvent::Departed { fd });
     }
 }
 
@@ -155,15 +155,15 @@ fn drain_monitor_reads_events_without_a_poll() {
     let (router, endpoint) = listen(io, b'A');
     let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
     io.send(dealer, None, b"hello", &[]).unwrap();
-    let socket = io.lane(router).unwrap().socket.as_ref().unwrap();
-    assert_eq!(socket.poll(zmq::POLLIN, 10_000), Ok(1));
+    let raw = io.socket(router).unwrap().raw.as_ref().unwrap();
+    assert_eq!(raw.poll(zmq::POLLIN, 10_000), Ok(1));
     assert_eq!(io.next_event(), None, "no poll has read the monitor yet");
     io.drain_monitor(router);
-    assert!(matches!(io.next_event(), Some((lane, LaneEvent::Accepted { .. })) if lane == router));
+    assert!(matches!(io.next_event(), Some((socket, SocketEvent::Accepted { .. })) if socket == router));
 }
 
 #[test]
-fn an_unread_monitor_does_not_block_its_lane() {
+fn an_unread_monitor_does_not_block_its_socket() {
     let io = &mut io();
     let (router, dealer, _) = pair(io);
     let address = endpoint_of(io, router).as_str().strip_prefix("tcp://").unwrap().to_owned();
@@ -171,13 +171,13 @@ fn an_unread_monitor_does_not_block_its_lane() {
         drop(TcpStream::connect(&address).unwrap());
     }
     io.send(dealer, None, b"through", &[]).unwrap();
-    let socket = io.lane(router).unwrap().socket.as_ref().unwrap();
-    assert_eq!(socket.poll(zmq::POLLIN, 10_000), Ok(1));
+    let raw = io.socket(router).unwrap().raw.as_ref().unwrap();
+    assert_eq!(raw.poll(zmq::POLLIN, 10_000), Ok(1));
     assert_eq!(record_of(io, router).look().head, b"through");
     let mut gone = 0;
     wait(io, "3,000 ends", |io| {
         while let Some((_, event)) = io.next_event() {
-            gone += u32::from(matches!(event, LaneEvent::Departed { .. }));
+            gone += u32::from(matches!(event, SocketEvent::Departed { .. }));
         }
         (gone == 3_000).then_some(())
     });
@@ -188,7 +188,7 @@ fn dropping_io_amid_traffic_does_not_hang() {
     let mut one = io();
     let mut other = io();
     let (router, endpoint) = listen(&mut one, b'A');
-    let dealers: Vec<LaneId> =
+    let dealers: Vec<SocketId> =
         (0..50).map(|_| other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
     let big = vec![0; 100_000];
     for &dealer in &dealers {
@@ -209,7 +209,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
     for _ in 0..20 {
         let mut other = io();
         let dealer = other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
-        assert_eq!(event_of(&mut other, dealer), LaneEvent::Connected);
+        assert_eq!(event_of(&mut other, dealer), SocketEvent::Connected);
         other.send(dealer, None, b"stopped", &[]).unwrap();
         other.close(dealer, Linger::Orderly);
         drop(other);
@@ -221,7 +221,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
 fn one_step_reads_a_bounded_number_of_monitor_events() {
     const STRANGERS: usize = 1_200;
     let mut io = io();
-    let (lane, bound) = io
+    let (socket, bound) = io
         .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null)
         .unwrap();
     let at = bound.as_str().strip_prefix("tcp://").unwrap().to_owned();
@@ -237,15 +237,15 @@ fn one_step_reads_a_bounded_number_of_monitor_events() {
         let mut heard = 0;
         while let Some((_, event)) = io.next_event() {
             heard += 1;
-            accepted += usize::from(matches!(event, LaneEvent::Accepted { .. }));
-            gone += usize::from(matches!(event, LaneEvent::Departed { .. }));
+            accepted += usize::from(matches!(event, SocketEvent::Accepted { .. }));
+            gone += usize::from(matches!(event, SocketEvent::Departed { .. }));
         }
         most = most.max(heard);
         looks += usize::from(heard > 0);
-        assert!(io.libzmq().unheard.len() <= 1, "a lane is on the list more than once");
+        assert!(io.libzmq().unheard.len() <= 1, "a socket is on the list more than once");
     }
     assert_eq!((accepted, gone), (STRANGERS, STRANGERS));
     assert!(most <= 2 * MONITOR_EVENTS_PER_STEP, "one step read {most} events");
     assert!(looks > 1);
-    assert!(io.drain_monitor(lane), "the monitor still has events");
+    assert!(io.drain_monitor(socket), "the monitor still has events");
 }

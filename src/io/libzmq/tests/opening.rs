@@ -1,4 +1,4 @@
-//! Tests of opening lanes: which endpoints work, and which errors the others cause.
+//! Tests of opening sockets: which endpoints work, and which errors the others cause.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -6,23 +6,23 @@ use std::os::unix::fs::MetadataExt;
 use super::*;
 
 #[test]
-fn four_hundred_lanes_share_two_contexts() {
+fn four_hundred_sockets_share_two_contexts() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
-    let mut connecting: HashSet<LaneId> =
+    let mut connecting: HashSet<SocketId> =
         (0..400).map(|_| io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
-    let lanes: Vec<LaneId> = connecting.iter().copied().collect();
+    let sockets: Vec<SocketId> = connecting.iter().copied().collect();
     assert_eq!(io.contexts(), 2);
     wait(io, "400 connections", |io| {
-        while let Some((lane, event)) = io.next_event() {
-            if event == LaneEvent::Connected {
-                connecting.remove(&lane);
+        while let Some((socket, event)) = io.next_event() {
+            if event == SocketEvent::Connected {
+                connecting.remove(&socket);
             }
         }
         connecting.is_empty().then_some(())
     });
-    for &lane in &lanes {
-        io.send(lane, None, b"hello", &[]).unwrap();
+    for &socket in &sockets {
+        io.send(socket, None, b"hello", &[]).unwrap();
     }
     let mut peers = HashSet::new();
     let mut record = Inbound::default();
@@ -33,15 +33,15 @@ fn four_hundred_lanes_share_two_contexts() {
         }
         (peers.len() == 400).then_some(())
     });
-    for &lane in &lanes {
-        io.close(lane, Linger::None);
+    for &socket in &sockets {
+        io.close(socket, Linger::None);
     }
-    wait(io, "all dialled lanes to stop", |io| {
+    wait(io, "all dialled sockets to stop", |io| {
         while io.next_event().is_some() {}
-        (io.lanes() == 1).then_some(())
+        (io.sockets() == 1).then_some(())
     });
     let again = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
-    assert_eq!(event_of(io, again), LaneEvent::Connected);
+    assert_eq!(event_of(io, again), SocketEvent::Connected);
     assert_eq!(io.contexts(), 2);
 }
 
@@ -54,7 +54,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Mechanism::Null).unwrap();
         let dealer =
             io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
-        assert_eq!(event_of(io, dealer), LaneEvent::Connected, "{open}");
+        assert_eq!(event_of(io, dealer), SocketEvent::Connected, "{open}");
         io.send(dealer, None, b"hello", &[]).unwrap();
         assert_eq!(record_of(io, router).look().head, b"hello");
         if open == "ipc://*" {
@@ -70,7 +70,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
 }
 
 #[test]
-fn a_failed_listen_returns_a_typed_error_and_leaves_no_lane() {
+fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
     let io = &mut io();
     let kind = Listen::Router { identity: b'A' };
     let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null).unwrap();
@@ -89,12 +89,12 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_lane() {
     }
     assert_eq!(std::fs::read(&file.0).unwrap(), b"precious");
 
-    wait(io, "the failed lanes to be removed", |io| (io.lanes() == 2).then_some(()));
-    while let Some((lane, _)) = io.next_event() {
-        assert!(lane == tcp || lane == ipc, "an event came from a lane that failed to open");
+    wait(io, "the failed sockets to be removed", |io| (io.sockets() == 2).then_some(()));
+    while let Some((socket, _)) = io.next_event() {
+        assert!(socket == tcp || socket == ipc, "an event came from a socket that failed to open");
     }
     let dealer = io.dial(Dial::Dealer, &text(&used.endpoint()), 0, 0, Mechanism::Null).unwrap();
-    assert_eq!(event_of(io, dealer), LaneEvent::Connected, "the check of the path harmed the listener");
+    assert_eq!(event_of(io, dealer), SocketEvent::Connected, "the check of the path harmed the listener");
 }
 
 #[test]

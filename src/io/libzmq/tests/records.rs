@@ -53,7 +53,7 @@ fn forget_rest_frees_the_memory_that_a_longer_record_left() {
     assert_eq!(record.rest(), 0);
     io.send(dealer, None, b"short", &[]).unwrap();
     // A receive that finds nothing would clear the record. So wait for input first.
-    assert_eq!(io.lane(router).unwrap().socket.as_ref().unwrap().poll(zmq::POLLIN, 10_000), Ok(1));
+    assert_eq!(io.socket(router).unwrap().raw.as_ref().unwrap().poll(zmq::POLLIN, 10_000), Ok(1));
     assert_eq!(io.receive(router, &mut record), Reading::Record);
     assert_eq!((record.look().head, record.look().bytes, record.rest()), (&b"short"[..], 5, 5 + 4096));
     record.forget_rest(8192);
@@ -83,7 +83,7 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
     let (bound, endpoint) = listen(io, b'C');
     let dialled = io.dial(Dial::Router, &endpoint, 0, 0, Mechanism::Null).unwrap();
     assert_eq!(io.send(dialled, Some(b"A"), b"another", &[]), Err(SendRefused::NoRoute));
-    assert_eq!(event_of(io, dialled), LaneEvent::Connected);
+    assert_eq!(event_of(io, dialled), SocketEvent::Connected);
     io.send(dialled, Some(b"C"), b"hello", &[]).unwrap();
     let hello = record_of(io, bound);
     io.send(bound, hello.route(), b"admit", &[]).unwrap();
@@ -128,15 +128,15 @@ fn excess_frames_are_discarded_in_several_receives_before_the_next_record() {
     let io = &mut io();
     for dialled in [false, true] {
         let (router, dealer, peer) = pair(io);
-        let (from, to, lane) =
+        let (from, to, socket) =
             if dialled { (router, Some(&peer[..]), dealer) } else { (dealer, None, router) };
         io.send(from, to, b"long", &vec![&b""[..]; 5_000]).unwrap();
         io.send(from, to, b"next", &[b"part"]).unwrap();
-        let mut record = record_of(io, lane);
+        let mut record = record_of(io, socket);
         assert!(record.look().is_truncated);
-        let readings: Vec<Reading> = iter::repeat_with(|| io.receive(lane, &mut record)).take(4).collect();
+        let readings: Vec<Reading> = iter::repeat_with(|| io.receive(socket, &mut record)).take(4).collect();
         assert_eq!(readings, [Reading::PassedOver; 4], "(5,000 - 255) / 1,024");
-        let next = record_of(io, lane);
+        let next = record_of(io, socket);
         assert_eq!((next.look().head, next.look().parts.get(0)), (&b"next"[..], Some(&b"part"[..])));
         assert_eq!(next.route(), (!dialled).then_some(&peer[..]));
     }
@@ -156,8 +156,8 @@ fn a_frame_above_the_limit_ends_only_its_own_connection() {
     io.send(bad, None, &[0; 1001], &[]).unwrap();
     io.send(good, None, &[0; 1000], &[]).unwrap();
     assert_eq!(record_of(io, router).look().bytes, 1000);
-    assert_eq!(event_of(io, bad), LaneEvent::Connected);
-    assert_eq!(event_of(io, bad), LaneEvent::Disconnected);
+    assert_eq!(event_of(io, bad), SocketEvent::Connected);
+    assert_eq!(event_of(io, bad), SocketEvent::Disconnected);
 }
 
 #[test]

@@ -24,8 +24,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "forgotten-edge",
         file: "io/libzmq/mod.rs",
-        text: "        self.list(lane.0.index());\n        sent\n",
-        by: "if !PLANTED { self.list(lane.0.index()); } sent\n",
+        text: "        self.list(socket.0.index());\n        sent\n",
+        by: "if !PLANTED { self.list(socket.0.index()); } sent\n",
     },
     // An ACK with a wrong id answers the outstanding probe.
     Plant {
@@ -34,12 +34,12 @@ pub const PLANTS: &[Plant] = &[
         text: "if !awaited || check.id() != id {",
         by: "if !awaited || !PLANTED && check.id() != id {",
     },
-    // The cursor stays at the served lane, so each rotation begins at the same lane.
+    // The cursor stays at the served socket, so each rotation begins at the same socket.
     Plant {
         name: "cursor-reset",
         file: "rotation/serve.rs",
-        text: "self.ready.begin(lane);",
-        by: "if !PLANTED { self.ready.begin(lane); }",
+        text: "self.ready.begin(socket);",
+        by: "if !PLANTED { self.ready.begin(socket); }",
     },
     // A reply does not end its request.
     Plant {
@@ -99,7 +99,7 @@ pub const PLANTS: &[Plant] = &[
     // Probes and ACKs wait behind the records for a slow handler.
     Plant {
         name: "no-read-ahead",
-        file: "rotation/lane.rs",
+        file: "rotation/socket.rs",
         text: "self.readable && (self.credited > 0 ||",
         by: "!PLANTED && self.readable && (self.credited > 0 ||",
     },

@@ -1,4 +1,4 @@
-//! A lane's account: whether it has work, what it holds, and why its last service ended. A hold is the queue
+//! A socket's account: whether it has work, what it holds, and why its last service ended. A hold is the queue
 //! of one peer's records that were read but must wait.
 
 use std::num::NonZeroU32;
@@ -8,38 +8,38 @@ use super::ring::{Link, Linked, NONE, Ring};
 use super::{HoldLimits, Load};
 use crate::clock::ClockTime;
 
-/// Why the engine stopped serving a lane in a rotation. Each turn makes one rotation: one pass over the lanes
+/// Why the engine stopped serving a socket in a rotation. Each turn makes one rotation: one pass over the sockets
 /// that have work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// Nothing was left to read.
     Empty,
-    /// A peer has had its share, and no other peer behind the lane has input. On a paused lane, the engine
+    /// A peer has had its share, and no other peer behind the socket has input. On a paused socket, the engine
     /// stops even if others have input.
     Capped(Cap),
-    /// A hold became full. The engine then read once more from every other peer behind the lane that had
+    /// A hold became full. The engine then read once more from every other peer behind the socket that had
     /// input. Or the engine dropped a record that it could not hold.
     HoldFull,
-    /// A hold was still full after the holds were served, so the lane was not read.
+    /// A hold was still full after the holds were served, so the socket was not read.
     StillFull,
     /// The engine is discarding a record with too many parts. The socket delivers no other record before the
     /// end of the discarded record.
     PassedOver,
-    /// The host is paused, and the lane holds as much as its pause allows.
+    /// The host is paused, and the socket holds as much as its pause allows.
     PauseFull,
     /// The turn's time for receiving was used up.
     TurnTime,
 }
 
-/// The state of a look at a lane.
+/// The state of a look at a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Looked {
     /// The engine may not have read yet from every peer that had input when the look began. Pass this mark to
     /// the next call.
     Begun(LookMark),
-    /// The lane had nothing to read, or was read until empty.
+    /// The socket had nothing to read, or was read until empty.
     Empty,
-    /// Every peer behind the lane had its chance. More records may be unread or held.
+    /// Every peer behind the socket had its chance. More records may be unread or held.
     Unread,
 }
 
@@ -47,16 +47,16 @@ pub(crate) enum Looked {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Input {
     pub(crate) held: u32,
-    /// Whether its lane may have more, and the last rotation that has served that lane.
+    /// Whether its socket may have more, and the last rotation that has served that socket.
     pub(crate) is_readable: bool,
     pub(crate) served: u64,
 }
 
-/// Identifies a look that has begun: the lane's read count at that time, modulo 2^31. The count is shifted
+/// Identifies a look that has begun: the socket's read count at that time, modulo 2^31. The count is shifted
 /// left by one, and the lowest bit is always set.
 pub(crate) type LookMark = NonZeroU32;
 
-/// A look at a shared lane is complete after this many records at the latest. Few sockets have more
+/// A look at a shared socket is complete after this many records at the latest. Few sockets have more
 /// connections than that. The bound matters only in two cases: tens of thousands of connections have input at
 /// the same time, or every record comes from connections that found no place in the connection table.
 pub(super) const LOOK_RECORDS_MAX: u64 = 1 << 17;
@@ -69,12 +69,12 @@ pub(super) enum Kind {
     Shared,
 }
 
-/// How much the holds behind a lane may grow.
+/// How much the holds behind a socket may grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Holding {
-    /// The lane is read while no hold is full.
+    /// The socket is read while no hold is full.
     Shares,
-    /// The host is paused. The lane is read until all holds together reach these limits.
+    /// The host is paused. The socket is read until all holds together reach these limits.
     Pause(HoldLimits),
     /// The host was paused, and a hold is still full. These are the limits of the pause. They still limit all
     /// holds together.
@@ -83,15 +83,15 @@ pub(super) enum Holding {
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(super) struct LaneAccount {
+pub(super) struct SocketAccount {
     pub(super) owner: u32,
     pub(super) kind: Kind,
     /// The socket may have unread input.
     pub(super) readable: bool,
-    /// Links the lanes that have work, in the ring of answers if this one `is_awaited`.
+    /// Links the sockets that have work, in the ring of answers if this one `is_awaited`.
     pub(super) link: Link,
     pub(super) is_awaited: bool,
-    /// Links the lanes that are read ahead, since when this one has waited for that, and the last pass that took it.
+    /// Links the sockets that are read ahead, since when this one has waited for that, and the last pass that took it.
     pub(super) unread: Link,
     pub(super) unread_since: ClockTime,
     pub(super) ahead: u64,
@@ -107,7 +107,7 @@ pub(super) struct LaneAccount {
     #[cfg(test)]
     pub(super) stop: Option<Stop>,
     pub(super) holding: Holding,
-    /// In its last service, the holds used up the turn's time, so the shared lane was not read. The next
+    /// In its last service, the holds used up the turn's time, so the shared socket was not read. The next
     /// service then leaves out the holds.
     pub(super) was_too_late: bool,
     /// The peers that have a hold. The head is served next.
@@ -120,13 +120,13 @@ pub(super) struct LaneAccount {
     pub(super) full: u32,
     /// The peer whose record was read last.
     pub(super) last_read: u32,
-    /// Records read from the lane. Finding the socket empty counts as one more.
+    /// Records read from the socket. Finding the socket empty counts as one more.
     reads: u64,
     /// Every look that began before this read count is complete.
     complete: u64,
 }
 
-impl LaneAccount {
+impl SocketAccount {
     pub(super) fn new(owner: u32, kind: Kind) -> Self {
         Self {
             owner,
@@ -167,7 +167,7 @@ impl LaneAccount {
     ///   service. That connection is then served once before its turn, so two of its records can be read with
     ///   no other connection in between.
     ///
-    /// Because of the first exception, the first record that is read from the lane after the look began does
+    /// Because of the first exception, the first record that is read from the socket after the look began does
     /// not count, whichever peer sent it. Because of the second, two further records of one peer are not
     /// enough: the look is complete after three.
     #[inline]
@@ -194,7 +194,7 @@ impl LaneAccount {
         self.full = self.full + u32::from(limits.reached(after)) - u32::from(limits.reached(before));
     }
 
-    /// Returns whether a rotation has work for this lane.
+    /// Returns whether a rotation has work for this socket.
     #[inline]
     pub(super) fn wants_service(&self) -> bool {
         if self.is_paused() {
@@ -210,11 +210,11 @@ impl LaneAccount {
         self.readable && (self.credited > 0 || self.is_opening) && !self.is_pause_full()
     }
 
-    /// Returns why the lane must not be read now, if there is a reason.
+    /// Returns why the socket must not be read now, if there is a reason.
     ///
-    /// A lane is not read while a hold is full. But during a pause, holds grow far above the limits of a
-    /// share. If the lane stayed unread after the pause until the holds have shrunk, the other peers behind
-    /// the lane would get no ACK for seconds. So after a pause, each rotation reads the lane until it gets a
+    /// A socket is not read while a hold is full. But during a pause, holds grow far above the limits of a
+    /// share. If the socket stayed unread after the pause until the holds have shrunk, the other peers behind
+    /// the socket would get no ACK for seconds. So after a pause, each rotation reads the socket until it gets a
     /// record from a peer whose hold is full.
     #[inline]
     pub(super) fn must_not_read(&self) -> Option<Stop> {
@@ -264,13 +264,13 @@ impl LaneAccount {
     }
 }
 
-impl Linked for LaneAccount {
+impl Linked for SocketAccount {
     fn link(&mut self) -> &mut Link {
         &mut self.link
     }
 }
 
-impl Linked<1> for LaneAccount {
+impl Linked<1> for SocketAccount {
     fn link(&mut self) -> &mut Link {
         &mut self.unread
     }

@@ -1,4 +1,4 @@
-//! The terms in which the engine speaks of lanes, on either transport: their kinds, their events and their ends.
+//! The terms in which the engine speaks of sockets, on either transport: their kinds, their events and their ends.
 //! This module must not know a socket.
 
 use std::net::IpAddr;
@@ -24,55 +24,55 @@ pub(super) const KEEP_ALIVE: (Duration, Duration, i32) = (Duration::from_secs(15
 pub(crate) const KEEP_ALIVE_PATIENCE: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
 
-/// Identifies a lane, open or closed. The id of a closed lane never means another lane.
+/// Identifies a socket, open or closed. The id of a closed socket never means another socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct LaneId(pub(super) Key);
+pub(crate) struct SocketId(pub(super) Key);
 
-/// High-water marks: how many records each connection of a lane may queue in each direction. A pack counts as
+/// High-water marks: how many records each connection of a socket may queue in each direction. A pack counts as
 /// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// For every lane but those of fanout.
+    /// For every socket but those of fanout.
     pub(crate) hwm: u16,
 }
 
 /// The kind of socket that dials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dial {
-    /// A client's lane to one server.
+    /// A client's socket to one server.
     Dealer,
-    /// A mesh node's lane to one bound ROUTER. After `Connected`, the lane addresses that ROUTER by its
+    /// A mesh node's socket to one bound ROUTER. After `Connected`, the socket addresses that ROUTER by its
     /// identity.
     Router,
-    /// A subscriber's lane to one publisher, which queues this many frames.
+    /// A subscriber's socket to one publisher, which queues this many frames.
     Sub(u32),
 }
 
-/// The security mechanism of a lane.
+/// The security mechanism of a socket.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Mechanism<'k> {
-    /// The lane admits everybody.
+    /// The socket admits everybody.
     Null,
-    /// The lane listens, and accepts only connections whose secret authentication admits.
+    /// The socket listens, and accepts only connections whose secret authentication admits.
     PlainListener,
-    /// The lane dials, and presents this secret.
+    /// The socket dials, and presents this secret.
     PlainDialler(&'k Secret),
-    /// The lane listens under this key pair. It accepts only encrypted connections that authentication
+    /// The socket listens under this key pair. It accepts only encrypted connections that authentication
     /// admits.
     CurveListener(&'k KeyPair),
-    /// The lane dials under this key pair. It accepts only a listener that owns the given public key.
+    /// The socket dials under this key pair. It accepts only a listener that owns the given public key.
     CurveDialler(&'k KeyPair, &'k PublicKey),
 }
 
 /// The kind of socket that listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Listen {
-    /// A lane that many peers share.
+    /// A socket that many peers share.
     Router {
         /// The identity by which a dialling ROUTER addresses this one: one byte, not zero (WIRE.md).
         identity: u8,
     },
-    /// A publisher's lane.
+    /// A publisher's socket.
     Pub {
         /// How many frames it queues to each subscriber.
         frames: u32,
@@ -87,7 +87,7 @@ pub(crate) enum Listen {
     },
 }
 
-/// The fate of records that were sent but have not left when a lane is closed.
+/// The fate of records that were sent but have not left when a socket is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Linger {
     /// They are dropped.
@@ -112,34 +112,34 @@ impl Linger {
     }
 }
 
-/// An event of a lane.
+/// An event of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LaneEvent {
-    /// The connection of a dialled lane is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
+pub(crate) enum SocketEvent {
+    /// The connection of a dialled socket is up, and ZeroMQ's own handshake is complete. A ROUTER can now be
     /// addressed.
     Connected,
-    /// A listening lane of libzmq accepted a connection. ZeroMQ's own handshake is still to come.
+    /// A listening socket of libzmq accepted a connection. ZeroMQ's own handshake is still to come.
     Accepted {
         /// The connection's file descriptor. The kernel may reuse the number as soon as the connection is
         /// closed.
         fd: i32,
     },
-    /// The attempt to connect failed: nothing answers at the endpoint. The dialled lane is useless now.
+    /// The attempt to connect failed: nothing answers at the endpoint. The dialled socket is useless now.
     Unreachable,
-    /// The other side did not complete ZeroMQ's own handshake. A dialled lane is useless now. A listening
-    /// lane continues. `Disconnected` or `Departed` follows.
+    /// The other side did not complete ZeroMQ's own handshake. A dialled socket is useless now. A listening
+    /// socket continues. `Disconnected` or `Departed` follows.
     HandshakeFailed(Handshake),
-    /// The one connection of a lane is gone. Records that arrived before may still be readable, or become readable only now.
+    /// The one connection of a socket is gone. Records that arrived before may still be readable, or become readable only now.
     Disconnected,
-    /// The same for a connection that a listening lane of libzmq has [accepted](Self::Accepted).
+    /// The same for a connection that a listening socket of libzmq has [accepted](Self::Accepted).
     Departed {
         /// The file descriptor that the connection had.
         fd: i32,
     },
-    /// The closed lane's connections are physically gone, and its id is no longer valid. Its endpoint can be
+    /// The closed socket's connections are physically gone, and its id is no longer valid. Its endpoint can be
     /// dialled again.
     Stopped,
-    /// A listener with a lane for each connection has taken file descriptors, or has found none.
+    /// A listener with a socket for each connection has taken file descriptors, or has found none.
     UsedDescriptors,
     /// A publisher now has this many subscribers. If it can know that, their filters have arrived.
     Subscribers(usize),
@@ -156,7 +156,7 @@ pub(crate) enum LaneEvent {
 /// The way in which ZeroMQ's own handshake failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handshake {
-    /// Authentication refused the key: on a dialled lane the other side refused our key, on a listening lane
+    /// Authentication refused the key: on a dialled socket the other side refused our key, on a listening socket
     /// we refused theirs.
     KeyRefused,
     /// The publisher has as many subscribers as it takes.
@@ -176,12 +176,12 @@ pub(crate) enum Handshake {
     Tls(TlsFailure),
 }
 
-/// A connection that a listener has accepted, with a lane of its own. Its first record has arrived, or the beginning
+/// A connection that a listener has accepted, with a socket of its own. Its first record has arrived, or the beginning
 /// of a large one.
 #[derive(Debug)]
-#[must_use = "its lane stays open until it is adopted or closed"]
+#[must_use = "its socket stays open until it is adopted or closed"]
 pub(crate) struct Arrival {
-    pub(crate) lane: LaneId,
+    pub(crate) socket: SocketId,
     /// The owner of the listener.
     pub(crate) listener: u32,
     pub(crate) remote: Option<IpAddr>,
@@ -203,7 +203,7 @@ pub(crate) enum Credential<'a> {
     /// The client has proved that it has the secret key for this one.
     Key(PublicKey),
     Secret(&'a [u8]),
-    /// The lane is open to all. libzmq asks only because another lane of its context needs this socket.
+    /// The socket is open to all. libzmq asks only because another socket of its context needs this socket.
     Nothing,
 }
 
@@ -219,7 +219,7 @@ pub(crate) enum Answered {
     Refused(PublicKey),
     /// The client has shown a wrong secret.
     WrongSecret,
-    /// The lane was open to all but has closed, or it is full.
+    /// The socket was open to all but has closed, or it is full.
     Closed,
     /// The client was refused, because libzmq's request had an unexpected form.
     Malformed,

@@ -1,5 +1,5 @@
-//! A lane: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
-//! know the poller or other lanes.
+//! A socket: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
+//! know the poller or other sockets.
 //!
 //! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
 
@@ -13,7 +13,7 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::calls::{catch_panic, retry};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
-use crate::io::lane::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism};
+use crate::io::socket::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism};
 use crate::rng::random;
 
 /// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
@@ -32,14 +32,14 @@ const CURVE_BYTES: i64 = 33;
 /// is longer by a time drawn from this range.
 const SPREAD_MS: Range<u64> = 30..100;
 
-/// The options to open a lane with.
+/// The options to open a socket with.
 pub(super) struct Plan<'k> {
-    pub(super) socket: zmq::SocketType,
+    pub(super) socket_type: zmq::SocketType,
     pub(super) dialled: bool,
     pub(super) identity: Option<u8>,
     pub(super) ipv6: bool,
     pub(super) frame_bytes_max: u32,
-    /// The high-water marks for sending and receiving, if the lane has its own.
+    /// The high-water marks for sending and receiving, if the socket has its own.
     marks: Option<(u32, u32)>,
     subscribers_max: Option<u32>,
     pub(super) owner: u32,
@@ -54,7 +54,7 @@ impl<'k> Plan<'k> {
         frame_bytes_max: u32,
         mechanism: Mechanism<'k>,
     ) -> Self {
-        let socket = match kind {
+        let socket_type = match kind {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
             Dial::Sub(_) => zmq::SUB,
@@ -63,7 +63,7 @@ impl<'k> Plan<'k> {
         // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
         let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
         Self {
-            socket,
+            socket_type,
             dialled: true,
             marks,
             subscribers_max: None,
@@ -82,7 +82,7 @@ impl<'k> Plan<'k> {
         frame_bytes_max: u32,
         mechanism: Mechanism<'k>,
     ) -> Self {
-        let (socket, identity) = match kind {
+        let (socket_type, identity) = match kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
             Listen::Pub { .. } => (zmq::PUB, None),
         };
@@ -94,7 +94,7 @@ impl<'k> Plan<'k> {
             Listen::Router { .. } => (None, None),
         };
         Self {
-            socket,
+            socket_type,
             dialled: false,
             marks,
             subscribers_max,
@@ -106,106 +106,106 @@ impl<'k> Plan<'k> {
         }
     }
 
-    /// Returns whether clients of this lane must pass authentication.
+    /// Returns whether clients of this socket must pass authentication.
     pub(super) fn needs_zap(&self) -> bool {
         matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
             || self.subscribers_max.is_some()
     }
 
-    fn configure(&self, socket: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
-        socket.set_linger(0)?;
+    fn configure(&self, raw: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
+        raw.set_linger(0)?;
         let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
-        socket.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
-        socket.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
+        raw.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
+        raw.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
         let added = if matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
             CURVE_BYTES
         } else {
             0
         };
         let unlimited = self.frame_bytes_max == 0;
-        socket.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
+        raw.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
         // The engine reconnects by itself. If libzmq reconnected, it would send queued records to whichever
         // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
         // records that are still unread.
-        socket.set_reconnect_ivl(i32::MAX)?;
-        socket.set_connect_timeout(PATIENCE.as_millis() as i32)?;
-        socket.set_handshake_ivl(PATIENCE.as_millis() as i32)?;
-        socket.set_backlog(BACKLOG)?;
+        raw.set_reconnect_ivl(i32::MAX)?;
+        raw.set_connect_timeout(PATIENCE.as_millis() as i32)?;
+        raw.set_handshake_ivl(PATIENCE.as_millis() as i32)?;
+        raw.set_backlog(BACKLOG)?;
         let (idle, interval, tries) = KEEP_ALIVE;
-        socket.set_tcp_keepalive(1)?;
-        socket.set_tcp_keepalive_idle(idle.as_secs() as i32)?;
-        socket.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
-        socket.set_tcp_keepalive_cnt(tries)?;
-        socket.set_ipv6(self.ipv6)?;
+        raw.set_tcp_keepalive(1)?;
+        raw.set_tcp_keepalive_idle(idle.as_secs() as i32)?;
+        raw.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
+        raw.set_tcp_keepalive_cnt(tries)?;
+        raw.set_ipv6(self.ipv6)?;
         if !self.dialled {
             // With a domain, libzmq closes a connection that does not begin with ZMTP 3, even under NULL. Without
             // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
-            socket.set_zap_domain(&ZapSocket::domain(key))?;
+            raw.set_zap_domain(&ZapSocket::domain(key))?;
         }
         match self.mechanism {
             Mechanism::Null => {}
-            Mechanism::PlainListener => socket.set_plain_server(true)?,
+            Mechanism::PlainListener => raw.set_plain_server(true)?,
             Mechanism::PlainDialler(secret) => {
-                socket.set_plain_username(Some("wakeful"))?;
-                socket.set_plain_password(Some(secret.presented()))?;
+                raw.set_plain_username(Some("wakeful"))?;
+                raw.set_plain_password(Some(secret.presented()))?;
             }
             Mechanism::CurveListener(own) => {
-                socket.set_curve_server(true)?;
-                socket.set_curve_secretkey(own.secret.expose())?;
+                raw.set_curve_server(true)?;
+                raw.set_curve_secretkey(own.secret.expose())?;
             }
             Mechanism::CurveDialler(own, other) => {
-                socket.set_curve_serverkey(other.as_bytes())?;
-                socket.set_curve_publickey(own.public.as_bytes())?;
-                socket.set_curve_secretkey(own.secret.expose())?;
+                raw.set_curve_serverkey(other.as_bytes())?;
+                raw.set_curve_publickey(own.public.as_bytes())?;
+                raw.set_curve_secretkey(own.secret.expose())?;
             }
         }
-        if self.socket == zmq::ROUTER {
+        if self.socket_type == zmq::ROUTER {
             // Without this option, libzmq silently drops a record for an unknown routing id.
-            socket.set_router_mandatory(true)?;
+            raw.set_router_mandatory(true)?;
         }
-        self.identity.map_or(Ok(()), |identity| socket.set_identity(&[identity]))
+        self.identity.map_or(Ok(()), |identity| raw.set_identity(&[identity]))
     }
 }
 
-/// The state of a lane's input.
+/// The state of a socket's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Input {
     /// The last check found no input. New input signals the file descriptor.
     Quiet,
-    /// There may be input. The lane is on the list of lanes to check.
+    /// There may be input. The socket is on the list of sockets to check.
     Listed,
-    /// The lane belongs to the caller, and the caller has not yet found it empty.
+    /// The socket belongs to the caller, and the caller has not yet found it empty.
     Unread,
     /// Like `Unread`, but the last receive ended inside a record with too many frames.
     UnreadExcess,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(super) struct Lane {
+pub(super) struct Socket {
     pub(super) owner: u32,
-    /// The number of the context that the lane belongs to.
+    /// The number of the context that the socket belongs to.
     pub(super) context: usize,
     pub(super) dialled: bool,
     /// Whether records carry a routing id.
     pub(super) routed: bool,
-    /// `None` once the lane is closed. The reader stays open until the monitor reports that the socket is
+    /// `None` once the socket is closed. The reader stays open until the monitor reports that the socket is
     /// gone.
-    pub(super) socket: Option<zmq::Socket>,
+    pub(super) raw: Option<zmq::Socket>,
     pub(super) reader: zmq::Socket,
     pub(super) input: Input,
     /// Whether its monitor is on the list of those to read.
     pub(super) is_unheard: bool,
-    /// Whether the caller knows the lane. The caller gets no events of a lane that could not be opened.
+    /// Whether the caller knows the socket. The caller gets no events of a socket that could not be opened.
     pub(super) known: bool,
     pub(super) handshakes: Handshakes,
     pub(super) subscribers_max: Option<u32>,
     pub(super) kind: zmq::SocketType,
-    /// The place of a lane that listens at `ipc://*`.
+    /// The place of a socket that listens at `ipc://*`.
     pub(super) path: Option<TemporaryPath>,
 }
 
-impl Lane {
-    /// Opens both sockets and sets all their options. `key` is the key that the lane will have. No connection
+impl Socket {
+    /// Opens both sockets and sets all their options. `key` is the key that the socket will have. No connection
     /// starts yet.
     pub(super) fn open(
         plan: &Plan<'_>,
@@ -213,9 +213,9 @@ impl Lane {
         limits: Limits,
         (context, shared): (usize, &zmq::Context),
     ) -> Result<Self, IoError> {
-        let socket = catch_panic(|| shared.socket(plan.socket))?;
+        let raw = catch_panic(|| shared.socket(plan.socket_type))?;
         let reader = catch_panic(|| shared.socket(zmq::PAIR))?;
-        plan.configure(&socket, limits, key)?;
+        plan.configure(&raw, limits, key)?;
         // A full reader would block libzmq's I/O thread, for the whole context. So the reader has no limit.
         reader.set_rcvhwm(0)?;
         reader.set_linger(0)?;
@@ -223,35 +223,35 @@ impl Lane {
             owner: plan.owner,
             context,
             dialled: plan.dialled,
-            routed: plan.socket == zmq::ROUTER,
-            socket: Some(socket),
+            routed: plan.socket_type == zmq::ROUTER,
+            raw: Some(raw),
             reader,
             input: Input::Quiet,
             is_unheard: false,
             known: false,
             handshakes: Handshakes::default(),
             subscribers_max: plan.subscribers_max,
-            kind: plan.socket,
+            kind: plan.socket_type,
             path: None,
         })
     }
 
-    /// Starts the monitor. `number` must be unique among all lanes. From now on the reader must outlive the
+    /// Starts the monitor. `number` must be unique among all sockets. From now on the reader must outlive the
     /// socket.
     pub(super) fn watch(&self, number: u32) -> Result<(), IoError> {
-        let Some(socket) = &self.socket else { return Ok(()) };
+        let Some(raw) = &self.raw else { return Ok(()) };
         let name = format!("inproc://{number}");
-        catch_panic(|| socket.monitor(&name, monitor::MONITORED_EVENTS))?;
+        catch_panic(|| raw.monitor(&name, monitor::MONITORED_EVENTS))?;
         catch_panic(|| self.reader.connect(&name))
     }
 
     /// Binds the socket. Returns the endpoint that it got.
     pub(super) fn bind(&self, endpoint: &BindEndpoint) -> Result<BindEndpoint, IoError> {
-        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
+        let Some(raw) = &self.raw else { return Err(IoError::Unnamed) };
         let endpoint = self.path.as_ref().map_or(endpoint, |path| &path.endpoint);
-        catch_panic(|| socket.bind(endpoint.as_str()))?;
+        catch_panic(|| raw.bind(endpoint.as_str()))?;
         let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint.clone()) };
-        let bound = socket.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
+        let bound = raw.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
         // Only the port can be new. libzmq also replaces the number of an interface by its name, and an
         // endpoint cannot have a name there.
         let port = bound.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -261,8 +261,8 @@ impl Lane {
 
     /// Starts to connect, in the background.
     pub(super) fn connect(&self, endpoint: &Endpoint) -> Result<(), IoError> {
-        let Some(socket) = &self.socket else { return Err(IoError::Unnamed) };
-        catch_panic(|| socket.connect(endpoint.as_str()))
+        let Some(raw) = &self.raw else { return Err(IoError::Unnamed) };
+        catch_panic(|| raw.connect(endpoint.as_str()))
     }
 
     /// Returns how long libzmq goes on sending after the close. Nothing can shorten that time later, and a context
@@ -283,7 +283,7 @@ impl Lane {
     /// Returns whether a record can be read now. The call makes libzmq process all pending commands,
     /// including those of new connections. It also consumes the edge.
     pub(super) fn has_input(&self) -> bool {
-        let events = self.socket.as_ref().map(|socket| retry(|| socket.get_events()));
+        let events = self.raw.as_ref().map(|raw| retry(|| raw.get_events()));
         matches!(events, Some(Ok(events)) if events.contains(zmq::POLLIN))
     }
 }
