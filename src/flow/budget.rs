@@ -9,7 +9,7 @@ const OWN_TO_LEFT: u64 = 4;
 
 /// Whether the sender of a window gives unused credit back when it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tenure {
+pub(crate) enum CreditKind {
     Returnable,
     /// Such windows together grow into at most half of the budget.
     Lasting,
@@ -38,18 +38,18 @@ impl Budget {
     }
 
     /// Returns the most that a window may have after its next step, if it has `own` now.
-    pub(super) fn share(&self, own: u64, tenure: Tenure) -> u64 {
+    pub(super) fn share(&self, own: u64, credit_kind: CreditKind) -> u64 {
         let mut left = self.free.saturating_sub(self.total / CLOSING_PARTS);
-        if tenure == Tenure::Lasting {
+        if credit_kind == CreditKind::Lasting {
             left = left.min((self.total / 2).saturating_sub(self.lasting));
         }
         (own + left / STEP_PARTS).min((own + left) * OWN_TO_LEFT / (OWN_TO_LEFT + 1))
     }
 
     /// Changes the part of one window.
-    pub(super) fn rebook(&mut self, before: u64, after: u64, tenure: Tenure) {
+    pub(super) fn rebook(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
         self.free = self.free + before - after;
-        if tenure == Tenure::Lasting {
+        if credit_kind == CreditKind::Lasting {
             self.lasting = self.lasting + after - before;
         }
     }

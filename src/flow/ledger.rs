@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::fates::Fates;
+use super::dispositions::Dispositions;
 use crate::wire::credit::Grant;
 use crate::wire::{Record, pack};
 
@@ -93,8 +93,8 @@ pub(crate) struct Ledger {
     /// Application records of the peer that were handled or discarded here.
     pub(crate) taken: u64,
     /// What has become of the one-way messages among them.
-    pub(crate) fates: Fates,
-    /// Whether the peer has not been told the fate of some of them.
+    pub(crate) dispositions: Dispositions,
+    /// Whether the peer has not been told the disposition of some of them.
     pub(crate) owes_confirmation: bool,
 }
 
@@ -121,7 +121,7 @@ impl Ledger {
 
     /// Confirms the messages of a node to itself.
     pub(crate) fn confirm_own(&mut self) {
-        let (handled, discarded) = self.fates.known();
+        let (handled, discarded) = self.dispositions.known();
         self.confirm(handled, discarded);
     }
 

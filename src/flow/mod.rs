@@ -8,8 +8,8 @@ mod budget;
 mod ceiling;
 mod control;
 mod credit;
+mod dispositions;
 mod entry;
-mod fates;
 mod ledger;
 mod queue;
 #[cfg(test)]
@@ -19,7 +19,7 @@ mod window;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
     assembly::Assembly,
-    budget::{Budget, Tenure},
+    budget::{Budget, CreditKind},
     ceiling::Steps,
     control::{Control, Controls},
     entry::{Outgoing, Refusal},

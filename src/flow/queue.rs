@@ -49,7 +49,7 @@ pub(crate) struct SendQueue {
     /// Under credit: the largest pack or piece that this engine wants to write at once.
     frame_bytes_max: u32,
     credit: Option<Credit>,
-    is_stuck: bool,
+    is_socket_full: bool,
 }
 
 impl Default for SendQueue {
@@ -68,7 +68,7 @@ impl Default for SendQueue {
             small_end: 0,
             frame_bytes_max: u32::MAX,
             credit: None,
-            is_stuck: false,
+            is_socket_full: false,
         }
     }
 }
@@ -149,7 +149,7 @@ impl SendQueue {
     /// Returns whether the payload has reached the bound in bytes, and may find a slot.
     #[inline]
     pub(crate) fn is_at_bound(&self) -> bool {
-        self.bytes >= self.bytes_max && !self.is_stuck
+        self.bytes >= self.bytes_max && !self.is_socket_full
     }
 
     /// Returns whether the payload is still below that bound with a record of this packed size.
@@ -195,8 +195,8 @@ impl SendQueue {
 
     /// Returns whether the last flush ended for lack of a slot.
     #[inline]
-    pub(crate) fn is_stuck(&self) -> bool {
-        self.is_stuck
+    pub(crate) fn is_socket_full(&self) -> bool {
+        self.is_socket_full
     }
 
     /// Returns the bytes of the payload that waits.
@@ -298,7 +298,8 @@ impl SendQueue {
         transmit: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<bool, TransportLost> {
         let cost = frame_cost(packed, 1);
-        let is_next = !self.has_payload() && !self.is_stuck && !self.controls.contains(Control::Closing);
+        let is_next =
+            !self.has_payload() && !self.is_socket_full && !self.controls.contains(Control::Closing);
         if !is_next
             || packed / 2 > self.frame_bytes_max as usize
             || self.credit.is_some_and(|credit| cost > credit.frame_cost_max())
@@ -306,10 +307,10 @@ impl SendQueue {
             return Ok(false);
         }
         self.settle(transmit())?;
-        if !self.is_stuck {
+        if !self.is_socket_full {
             self.spend(cost);
         }
-        Ok(!self.is_stuck)
+        Ok(!self.is_socket_full)
     }
 
     /// Sends what can leave, except the `deferred` control records.
@@ -320,7 +321,7 @@ impl SendQueue {
         mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
         // Older payload goes before a new control record, but payload beyond the limit only after its notice.
-        let is_payload_first = !self.is_stuck && !self.controls.contains(Control::Closing);
+        let is_payload_first = !self.is_socket_full && !self.controls.contains(Control::Closing);
         let mut send = || {
             if is_payload_first {
                 self.send_payload(transport, &mut transmit)?;
@@ -369,12 +370,12 @@ impl SendQueue {
     /// Drops everything that waits.
     pub(crate) fn clear(&mut self) {
         (self.entries, self.load, self.bytes) = (VecDeque::new(), Load::default(), 0);
-        (self.controls, self.is_stuck) = (Controls::default(), false);
+        (self.controls, self.is_socket_full) = (Controls::default(), false);
     }
 
     #[inline]
     fn settle(&mut self, sent: Result<(), Refusal>) -> Result<(), TransportLost> {
-        self.is_stuck = sent == Err(Refusal::NoSlot);
+        self.is_socket_full = sent == Err(Refusal::NoSlot);
         if sent == Err(Refusal::Lost) { Err(TransportLost) } else { Ok(()) }
     }
 

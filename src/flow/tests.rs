@@ -33,7 +33,7 @@ fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
 
 fn window(ceiling: u32) -> Window {
     let mut window = Window::new();
-    (window.ceiling, window.tenure) = (ceiling, Tenure::Returnable);
+    (window.ceiling, window.credit_kind) = (ceiling, CreditKind::Returnable);
     window.open(WINDOW_MIN, ClockTime::START);
     window
 }
@@ -124,7 +124,7 @@ impl Link {
     }
 
     fn flush(&mut self) {
-        let mut waiting = if self.queue.is_stuck() { self.queue.controls } else { Controls::default() };
+        let mut waiting = if self.queue.is_socket_full() { self.queue.controls } else { Controls::default() };
         self.queue
             .flush(Controls::default(), &mut self.pool, |_, outgoing| {
                 self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
@@ -145,7 +145,10 @@ impl Link {
                 Ok(())
             })
             .unwrap();
-        assert!(self.queue.is_stuck() || self.queue.controls.is_empty(), "a control record needs no credit");
+        assert!(
+            self.queue.is_socket_full() || self.queue.controls.is_empty(),
+            "a control record needs no credit"
+        );
     }
 
     fn receive(&mut self, frame: Frame) {
@@ -377,7 +380,7 @@ fn windows_that_cannot_be_reclaimed_leave_half_of_the_budget() {
     let mut budget = Budget::new(BUDGET);
     for _ in 0..1_000 {
         let mut lasting = window(896 << 10);
-        lasting.tenure = Tenure::Lasting;
+        lasting.credit_kind = CreditKind::Lasting;
         (0..8).for_each(|_| use_up(&mut lasting, &mut budget));
         assert!(!lasting.is_reclaimable());
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::budget::{Budget, Tenure};
+use super::budget::{Budget, CreditKind};
 use super::ceiling::{Carried, CeilingWatch};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
@@ -33,7 +33,7 @@ pub(crate) enum Overrun {
 pub(crate) struct Window {
     size: u64,
     pub(crate) ceiling: u32,
-    pub(crate) tenure: Tenure,
+    pub(crate) credit_kind: CreditKind,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -63,7 +63,7 @@ impl Window {
         Self {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
-            tenure: Tenure::Lasting,
+            credit_kind: CreditKind::Lasting,
             limit: 0,
             received: 0,
             consumed: 0,
@@ -145,7 +145,7 @@ impl Window {
         } else {
             self.size
         };
-        self.size = wanted.min(SIZE_MIN + budget.share(self.reserved, self.tenure));
+        self.size = wanted.min(SIZE_MIN + budget.share(self.reserved, self.credit_kind));
         self.epoch = (moment.now, self.consumed);
     }
 
@@ -168,7 +168,7 @@ impl Window {
 
     /// Returns whether it would at least once its held records are handled.
     pub(crate) fn is_grown(&self) -> bool {
-        self.tenure == Tenure::Returnable
+        self.credit_kind == CreditKind::Returnable
             && (self.has_spare_credit() || self.reserved > 0)
             && !(self.is_reclaiming || self.is_closing)
     }
@@ -177,12 +177,12 @@ impl Window {
         self.limit > self.received + SIZE_MIN
     }
 
-    /// Returns whether to ask for the unused credit now: the smallest window has been ample for `patience`.
-    pub(crate) fn reclaims(&mut self, now: ClockTime, patience: Duration) -> bool {
+    /// Returns whether to ask for the unused credit now: the smallest window has been ample for `idle_time`.
+    pub(crate) fn reclaims(&mut self, now: ClockTime, idle_time: Duration) -> bool {
         if self.received - self.used.1 >= SIZE_MIN / 2 {
             self.used = (now, self.received);
         }
-        self.is_reclaiming = now.since(self.used.0) >= patience;
+        self.is_reclaiming = now.since(self.used.0) >= idle_time;
         self.is_reclaiming
     }
 
@@ -219,7 +219,7 @@ impl Window {
 
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {
         let before = std::mem::replace(&mut self.reserved, bytes - SIZE_MIN);
-        budget.rebook(before, self.reserved, self.tenure);
+        budget.rebook(before, self.reserved, self.credit_kind);
     }
 
     pub(crate) fn size(&self) -> u64 {

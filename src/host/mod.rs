@@ -13,8 +13,8 @@ use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
-use crate::requests::deadlines::Patience;
 use crate::requests::deadlines::RequestStatus;
+use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
@@ -294,12 +294,12 @@ pub struct Unclaimed<'a> {
 pub(crate) struct Slot {
     token: Cell<Option<ReplyToken>>,
     was_refused: Cell<bool>,
-    patience: Patience,
+    status: StatusNanos,
 }
 
 impl Slot {
-    pub(crate) const fn new(patience: Patience, token: ReplyToken) -> Self {
-        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false), patience }
+    pub(crate) const fn new(status: StatusNanos, token: ReplyToken) -> Self {
+        Self { token: Cell::new(Some(token)), was_refused: Cell::new(false), status }
     }
 
     /// Returns the token if the host has neither used nor claimed it, with the reason to decline the request.
@@ -365,7 +365,7 @@ impl<'a> Unclaimed<'a> {
 
     /// Returns the time left and whether the caller has cancelled. After a claim, ask [`Outbox::request_status`].
     pub fn status(&self) -> RequestStatus {
-        self.slot.patience.status()
+        self.slot.status.status()
     }
 }
 

@@ -55,7 +55,7 @@ impl<'a> Outbox<'a> {
     pub(crate) fn note_refusal(&mut self, error: SendError) {
         self.core.schedule.note_change();
         if self.between_turns && error == SendError::WouldBlock {
-            intake::catch_up(self.core);
+            intake::look_for_grants(self.core);
         }
     }
 
@@ -66,8 +66,8 @@ impl<'a> Outbox<'a> {
         } else {
             flushing::flush_open(self.core);
         }
-        if self.core.sending.is_starved {
-            intake::catch_up(self.core);
+        if self.core.sending.is_blocked {
+            intake::look_for_grants(self.core);
         }
         writable::emit_channels(self.core);
         self.core.schedule.note_events(self.core.events.len());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mio::{Registry, Token};
 
-use super::stream::{Listener, Stream, Unaccepted};
+use super::stream::{ListeningSocket, Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
 use crate::collections::timer_heap::TimerHeap;
@@ -22,7 +22,7 @@ const BURST_MAX: u8 = 15;
 /// Linux reports the network error of a waiting connection as an error of `accept`, and the next one may be sound. So a
 /// listener rests only after so many in a row.
 const FAILURES_MAX: u8 = 64;
-/// The poller tokens of these sockets. Those of sockets lie below, and those of sessions above.
+/// The poller tokens of these sockets. Those of both transports lie below, and those of sessions above.
 const FIRST_TOKEN: usize = 1 << (usize::BITS - 3);
 
 /// The listener that a socket belongs to.
@@ -42,7 +42,7 @@ pub(crate) enum TlsStep {
 
 struct Acceptor {
     /// `None` once the port is shut.
-    socket: Option<Listener>,
+    socket: Option<ListeningSocket>,
     owner: Owner,
     is_secured: bool,
     is_queued: bool,
@@ -71,7 +71,7 @@ impl Acceptors {
     pub(super) fn add(
         &mut self,
         registry: &Registry,
-        mut socket: Listener,
+        mut socket: ListeningSocket,
         owner: Owner,
     ) -> std::io::Result<Key> {
         socket.watch(registry, Token(FIRST_TOKEN | self.all.next_key().index() as usize))?;

@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-/// An error of the operating system or ZeroMQ while a socket was opened or the sockets were polled. Nothing was
+/// An error of the operating system or ZeroMQ while sockets were opened or polled. Nothing was
 /// left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]

@@ -1,8 +1,9 @@
-//! The only module that touches a socket or the poller. It owns the sockets, on libzmq or on the direct transport, and
+//! The only module that touches a socket or the poller. It owns them, on libzmq or on the direct transport, and
 //! the one file descriptor that a host can wait on. It must not know connections, the engine's handshake, liveness
 //! or the rotation. The caller knows what a routing id or a file descriptor stands for.
 //!
-//! The caller never asks which transport runs. Where the two differ, one has nothing to report or to do. The main
+//! Where the two transports differ, one has nothing to report or to do, or the caller asks for a capability such as TLS.
+//! The main
 //! difference: behind a listener of libzmq all connections share its socket, and none can be closed. A listener of the
 //! direct transport hands out a socket for each, as an [`Arrival`].
 //!
@@ -43,7 +44,7 @@ pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{LOOK_BYTES, Quota, STEP_BYTES, Shared};
 pub(crate) use self::socket::{
-    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_PATIENCE, LAST_RECORDS, Limits, Linger,
-    Listen, Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,
+    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen,
+    Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,
 };
 pub(crate) use self::transport::{Io, Woken};

@@ -21,7 +21,7 @@ pub(crate) const LAST_RECORDS: Duration = Duration::from_millis(700);
 pub(super) const KEEP_ALIVE: (Duration, Duration, i32) = (Duration::from_secs(15), Duration::from_secs(5), 3);
 /// How long keep-alive takes to end an idle connection whose peer is gone.
 #[allow(dead_code, reason = "Rust 1.85 does not count the use in a constant assertion")]
-pub(crate) const KEEP_ALIVE_PATIENCE: Duration =
+pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.
@@ -87,7 +87,7 @@ pub(crate) enum Listen {
     },
 }
 
-/// The fate of records that were sent but have not left when a socket is closed.
+/// What becomes of records that were sent but have not left when a socket is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Linger {
     /// They are dropped.
@@ -203,7 +203,7 @@ pub(crate) enum Credential<'a> {
     /// The client has proved that it has the secret key for this one.
     Key(PublicKey),
     Secret(&'a [u8]),
-    /// The socket is open to all. libzmq asks only because another socket of its context needs this socket.
+    /// The socket is open to all. libzmq asks only because another socket of its context needs authentication.
     Nothing,
 }
 

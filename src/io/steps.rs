@@ -34,8 +34,8 @@ impl Io {
     }
 
     /// Takes a step of the handshake of TLS on the link with this key.
-    pub(crate) fn shake_tls(&mut self, link: Key) {
-        on_direct!(self, sockets => sockets.shake_tls(&mut self.shared, link));
+    pub(crate) fn step_tls(&mut self, link: Key) {
+        on_direct!(self, sockets => sockets.step_queued_tls(&mut self.shared, link));
     }
 
     /// Begins the turn's work for listeners: the time limits of handshakes, and the subscribers of publishers.
@@ -45,8 +45,8 @@ impl Io {
     }
 
     #[inline]
-    pub(crate) fn has_attended(&self) -> bool {
-        self.own().is_some_and(Direct::has_attended)
+    pub(crate) fn has_scheduled(&self) -> bool {
+        self.own().is_some_and(Direct::has_scheduled)
     }
 
     #[inline]

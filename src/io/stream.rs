@@ -2,7 +2,7 @@
 //! bytes mean.
 //!
 //! The sockets are edge-triggered. After a wake-up, the caller reads until the socket is empty, and writes until it
-//! is full. A [`Stream`] under TLS behaves in the same way, once [`Stream::shake`] has completed its handshake.
+//! is full. A [`Stream`] under TLS behaves in the same way, once [`Stream::step_handshake`] has completed its handshake.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
@@ -35,7 +35,7 @@ const EXHAUSTED: [i32; 4] =
     [12, 23, 24, if cfg!(any(target_os = "linux", target_os = "android")) { 105 } else { 55 }];
 
 #[derive(Debug)]
-pub(crate) enum Listener {
+pub(crate) enum ListeningSocket {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
@@ -88,7 +88,7 @@ pub(crate) enum Unaccepted {
     Failing,
 }
 
-impl Listener {
+impl ListeningSocket {
     /// Listens at a port. Returns the address that it got.
     pub(super) fn at_port(at: SocketAddr) -> io::Result<(Self, SocketAddr)> {
         let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
@@ -286,8 +286,8 @@ impl Stream {
 
     /// Takes a step of the handshake, which can take a millisecond. Returns whether the handshake is complete.
     /// Otherwise the next step is due at a wake-up, or at once if the stream [holds input](Self::holds_input).
-    pub(crate) fn shake(&mut self) -> Result<bool, TlsFailure> {
-        self.tls.as_mut().map_or(Ok(true), |tls| tls.shake(&mut self.socket))
+    pub(crate) fn step_handshake(&mut self) -> Result<bool, TlsFailure> {
+        self.tls.as_mut().map_or(Ok(true), |tls| tls.step_handshake(&mut self.socket))
     }
 
     /// Returns how many of the last bytes that count as written have not left yet.
@@ -301,8 +301,8 @@ impl Stream {
     }
 
     #[inline]
-    pub(crate) fn is_shaking(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.is_shaking())
+    pub(crate) fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
     }
 
     /// Returns whether the peer has closed without a byte of the handshake of TLS.

@@ -9,12 +9,12 @@ use mio::Token;
 use super::acceptor::Owner;
 use super::error::IoError;
 use super::shared::Shared;
-use super::stream::Listener;
+use super::stream::ListeningSocket;
 pub(crate) use super::stream::{Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 
-/// The poller tokens of these sockets. Those of sockets lie below, and the few others above.
+/// The poller tokens of these sockets. Those of both transports lie below, and the few others above.
 const FIRST_TOKEN: usize = 1 << (usize::BITS - 2);
 
 /// What the poller reports of a socket. The number is the one that the socket was opened with.
@@ -38,9 +38,9 @@ pub(crate) struct Tcp<'a>(pub(super) &'a mut Shared);
 
 impl Tcp<'_> {
     /// Listens for the listener of sessions with this key. Returns the key among the acceptors, and the address.
-    pub(crate) fn listen(&mut self, at: SocketAddr, origin: Key) -> Result<(Key, SocketAddr), IoError> {
-        let (listener, bound) = Listener::at_port(at)?;
-        Ok((self.0.acceptors.add(self.0.poller.registry(), listener, Owner::Sessions(origin))?, bound))
+    pub(crate) fn listen(&mut self, at: SocketAddr, group: Key) -> Result<(Key, SocketAddr), IoError> {
+        let (listener, bound) = ListeningSocket::at_port(at)?;
+        Ok((self.0.acceptors.add(self.0.poller.registry(), listener, Owner::Sessions(group))?, bound))
     }
 
     pub(crate) fn accept(

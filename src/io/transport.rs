@@ -557,7 +557,7 @@ impl Io {
         }
     }
 
-    /// Lets a socket that is about to close take as many more records as [`Limits`] say, whatever its socket takes. A
+    /// Lets a socket that is about to close take as many more records as [`Limits`] say, whatever the kernel takes. A
     /// publisher then drops nothing more for a full queue.
     pub(crate) fn allow_last(&mut self, socket: SocketId) {
         if let Some(sockets) = self.own_mut() {

@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU32;
 
-use super::ring::Links;
+use super::ring::Neighbours;
 use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub(super) struct Check {
     pub(super) suspected: Option<ClockTime>,
     /// The mark of a look that has begun and is incomplete.
     pub(super) look: Option<NonZeroU32>,
-    pub(super) links: Links,
+    pub(super) links: Neighbours,
     /// How long the first unanswered probe waited for this engine's budget. The peer gets that much more time.
     pub(super) delay: Duration,
     pub(super) generation: u32,

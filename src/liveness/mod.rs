@@ -43,7 +43,7 @@ use slab::Slab;
 use crate::clock::{ClockTime, Moment, WATCH_AGAIN, WATCH_STEP, nanos};
 use crate::collections::timer_heap::TimerHeap;
 use check::{Check, Duty, PROBES_BEFORE_VERDICT, Probe};
-use ring::{CheckRing, Links};
+use ring::{CheckRing, Neighbours};
 
 /// The interval of probes on every connection, and of beacons from every publisher: 5 s of clock time. No
 /// setting changes it (contract §2).
@@ -539,7 +539,7 @@ impl Liveness {
             deadline: moment.watched.plus(PEER_DEADLINE),
             suspected: None,
             look: None,
-            links: Links::LOOSE,
+            links: Neighbours::LOOSE,
             delay: Duration::ZERO,
             generation: self.generation,
             sequence: 0,

@@ -7,12 +7,12 @@ use super::Check;
 
 /// A check's neighbours in one ring.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Links {
+pub(super) struct Neighbours {
     previous: u32,
     next: u32,
 }
 
-impl Links {
+impl Neighbours {
     /// The links of a check that is in no ring.
     pub(super) const LOOSE: Self = Self { previous: u32::MAX, next: u32::MAX };
 }
@@ -40,16 +40,16 @@ impl CheckRing {
     pub(super) fn join(&mut self, checks: &mut Slab<Check>, index: u32) {
         debug_assert_eq!(
             checks[index as usize].links.next,
-            Links::LOOSE.next,
+            Neighbours::LOOSE.next,
             "a check that joins a ring must not be in another ring"
         );
         let Some(head) = self.head else {
-            checks[index as usize].links = Links { previous: index, next: index };
+            checks[index as usize].links = Neighbours { previous: index, next: index };
             self.head = Some(index);
             return;
         };
         let tail = checks[head as usize].links.previous;
-        checks[index as usize].links = Links { previous: tail, next: head };
+        checks[index as usize].links = Neighbours { previous: tail, next: head };
         checks[tail as usize].links.next = index;
         checks[head as usize].links.previous = index;
     }
@@ -57,13 +57,13 @@ impl CheckRing {
 
 /// Removes a check from the one of these rings that contains it. Does nothing if the check is in no ring.
 pub(super) fn leave<const N: usize>(rings: [&mut CheckRing; N], checks: &mut Slab<Check>, index: u32) {
-    let Links { previous, next } = checks[index as usize].links;
-    if next == Links::LOOSE.next {
+    let Neighbours { previous, next } = checks[index as usize].links;
+    if next == Neighbours::LOOSE.next {
         return;
     }
     checks[previous as usize].links.next = next;
     checks[next as usize].links.previous = previous;
-    checks[index as usize].links = Links::LOOSE;
+    checks[index as usize].links = Neighbours::LOOSE;
     for ring in rings {
         if ring.head == Some(index) {
             ring.head = (next != index).then_some(next);

@@ -322,7 +322,7 @@ fn send_answer(
         #[inline(always)]
         |it| it.queue.is_full() && it.has_credit(),
     ) {
-        egress::back_up(&mut core.table, lane);
+        egress::hold_requests(&mut core.table, lane);
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! A caller's patience travels with its request: tells a peer of requests that were given up, and keeps such
+//! A caller's time-out travels with its request: tells a peer of requests that were given up, and keeps such
 //! requests from a host that does not want them.
 
 use super::calls;
 use super::transfer::egress;
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::requests::deadlines::{Asked, Patience, RequestStatus};
+use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos};
 use crate::requests::outgoing::Place;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
@@ -121,7 +121,7 @@ pub(super) fn open(
     index: ConnectionIx,
     correlation: Correlation,
     millis: u32,
-) -> Option<(ReplyToken, Patience)> {
+) -> Option<(ReplyToken, StatusNanos)> {
     let (now, connection) = (core.watch.moment().now, core.table.get_mut(index)?);
     let arrived = if let Side::Loopback = connection.side {
         // A node's own request arrived when it was made: its time-out before its deadline.
@@ -138,15 +138,15 @@ pub(super) fn open(
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
     };
-    let (policy, patience) =
-        (&core.topologies.get(connection.topology).policy, patience_on(connection, &asked, now));
+    let (policy, status) =
+        (&core.topologies.get(connection.topology).policy, status_on(connection, &asked, now));
     let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
-    let reason = match has_rules.then(|| overload(policy, patience, &mut core.stats.counters)).flatten() {
+    let reason = match has_rules.then(|| overload(policy, status, &mut core.stats.counters)).flatten() {
         Some(reason) => reason,
         None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
             Ok(mut token) => {
                 token.skips_expired = policy.skips_expired;
-                return Some((token, patience));
+                return Some((token, status));
             }
             Err(_) => DeclineReason::CapacityExceeded,
         },
@@ -157,11 +157,11 @@ pub(super) fn open(
 
 /// Returns and counts why a request must reach no handler.
 #[inline(never)]
-fn overload(policy: &Policy, patience: Patience, counters: &mut Counters) -> Option<DeclineReason> {
-    if policy.skips_expired && patience.status().is_expired() {
+fn overload(policy: &Policy, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
+    if policy.skips_expired && status.status().is_expired() {
         counters.requests_expired += 1;
         Some(DeclineReason::DeadlineExceeded)
-    } else if policy.request_wait_max.is_some_and(|most| patience.status().waited > most) {
+    } else if policy.request_wait_max.is_some_and(|most| status.status().waited > most) {
         counters.requests_shed += 1;
         Some(DeclineReason::CapacityExceeded)
     } else {
@@ -180,7 +180,7 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
         DeclineReason::ShuttingDown
     } else {
         let policy = &core.topologies.get(connection.topology).policy;
-        let Some(reason) = overload(policy, patience_on(connection, &asked, now), &mut core.stats.counters)
+        let Some(reason) = overload(policy, status_on(connection, &asked, now), &mut core.stats.counters)
         else {
             return Some(true);
         };
@@ -197,15 +197,15 @@ pub(crate) fn status(core: &Core, token: &ReplyToken, now: ClockTime) -> Option<
     let Some((owner, asked)) = core.replies.asked(token) else {
         return core.sessions.replies.peek(token).map(|_| RequestStatus::default());
     };
-    Some(patience_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now).status())
+    Some(status_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now).status())
 }
 
 /// No answer can reach a caller whose connection has ended, so it has no time left.
 #[inline(always)]
-fn patience_on(connection: &Connection, asked: &Asked, now: ClockTime) -> Patience {
-    let mut patience = connection.calls.deadlines.patience(asked, now);
+fn status_on(connection: &Connection, asked: &Asked, now: ClockTime) -> StatusNanos {
+    let mut status = connection.calls.deadlines.status(asked, now);
     if connection.has_ended() {
-        patience.left = Some(0);
+        status.left = Some(0);
     }
-    patience
+    status
 }

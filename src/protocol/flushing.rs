@@ -12,9 +12,9 @@ use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 
-/// How long payload without a slot waits for the next try. Any other call on the socket's socket can consume the
+/// How long payload without a slot waits for the next try. Any other call on the socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
-const STUCK_PAUSE: Duration = Duration::from_millis(1);
+const SHORT_PAUSE: Duration = Duration::from_millis(1);
 /// How long a control record without a slot waits for the next try. If no waiting payload has left for 50 ms, it
 /// waits this long, too. The peer may read nothing for many seconds, so these tries are rarer.
 const LONG_PAUSE: Duration = Duration::from_millis(50);
@@ -48,9 +48,9 @@ fn flush_listed(core: &mut Core, index: ConnectionIx) {
     core.io.shared.count_work(LOOK_BYTES);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.listed.open = false;
-    if connection.listed.stuck && connection.queue.is_stuck() && connection.queue.controls.is_empty() {
-        // A refused send costs a copy of the whole pack. `retry_stuck` tries again, once for many calls.
-        core.sending.is_starved = true;
+    if connection.listed.full && connection.queue.is_socket_full() && connection.queue.controls.is_empty() {
+        // A refused send costs a copy of the whole pack. `retry_full` tries again, once for many calls.
+        core.sending.is_blocked = true;
     } else {
         lifecycle::flush(core, index);
     }
@@ -109,17 +109,17 @@ pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
 /// Begins a pass that tries each queue once that found no slot before, unless one is under way.
 #[inline]
 pub(crate) fn begin_retries(core: &mut Core) {
-    if !core.sending.stuck.is_in_pass() {
+    if !core.sending.full.is_in_pass() {
         core.io.forget_new_room();
-        core.sending.stuck.begin_pass();
+        core.sending.full.begin_pass();
     }
 }
 
 /// Takes a step of that pass.
-pub(crate) fn retry_stuck(core: &mut Core) {
+pub(crate) fn retry_full(core: &mut Core) {
     core.sending.moved_at.get_or_insert(core.watch.moment().now);
     let (quota, mut refreshed) = (core.io.shared.quota(), None);
-    while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.stuck.pop()).flatten() {
+    while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.full.pop()).flatten() {
         core.io.shared.count_work(LOOK_BYTES);
         let Some(socket) = core.table.find(id).and_then(|each| Some(core.table.socket(each.socket)?.id))
         else {
@@ -133,37 +133,37 @@ pub(crate) fn retry_stuck(core: &mut Core) {
             lifecycle::flush(core, id.index());
         }
         if let Some(connection) = core.table.find_mut(id) {
-            connection.listed.stuck = connection.queue.is_stuck();
-            if connection.listed.stuck {
-                core.sending.stuck.push(id);
+            connection.listed.full = connection.queue.is_socket_full();
+            if connection.listed.full {
+                core.sending.full.push(id);
             }
         }
     }
 }
 
 /// Begins such a pass, and takes its first step. Unless the budget is strict, that is the whole pass.
-pub(crate) fn flush_stuck(core: &mut Core) {
-    core.sending.stuck.begin_pass();
-    if core.sending.stuck.is_in_pass() {
-        retry_stuck(core);
+pub(crate) fn flush_full(core: &mut Core) {
+    core.sending.full.begin_pass();
+    if core.sending.full.is_in_pass() {
+        retry_full(core);
     }
 }
 
 /// Returns when to retry the queues that found no slot, in clock time.
 #[inline]
 pub(crate) fn retry_at(core: &Core) -> Option<ClockTime> {
-    let (now, stuck) = (core.watch.moment().now, &core.sending.stuck);
-    if stuck.is_empty() {
+    let (now, full) = (core.watch.moment().now, &core.sending.full);
+    if full.is_empty() {
         return None;
     }
-    if stuck.is_in_pass() || core.io.has_new_room() {
+    if full.is_in_pass() || core.io.has_new_room() {
         return Some(now);
     }
     let is_moving = core.sending.moved_at.is_none_or(|at| now.since(at) < LONG_PAUSE)
-        && stuck
+        && full
             .iter()
             .take(SCANNED_MAX)
             .filter_map(|&id| core.table.find(id))
             .any(|each| each.queue.has_payload());
-    Some(now.plus(if is_moving { STUCK_PAUSE } else { LONG_PAUSE }))
+    Some(now.plus(if is_moving { SHORT_PAUSE } else { LONG_PAUSE }))
 }

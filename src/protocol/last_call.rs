@@ -17,7 +17,7 @@ use crate::wire::credit::RECORD_CHARGE;
 pub(crate) const CLOSING: u64 = u64::MAX;
 /// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
 /// credit has as long as for a probe, because its answer may wait behind a window of records, too.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most records that count as sent before the notice, besides a full window, until the peer answers. The queues
 /// and the kernel's buffers of a peer hold fewer.
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
@@ -34,7 +34,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
-    let until = core.watch.moment().watched.plus(patience(connection.has_credit(), revision));
+    let until = core.watch.moment().watched.plus(timeout(connection.has_credit(), revision));
     connection.calls.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
@@ -90,11 +90,11 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         && last_call.consumed != connection.window.consumed()
     {
         (last_call.until, last_call.consumed) =
-            (moment.watched.plus(patience(true, last_call.revision)), connection.window.consumed());
+            (moment.watched.plus(timeout(true, last_call.revision)), connection.window.consumed());
     }
-    let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < PATIENCE);
+    let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < TIMEOUT);
     let has_backlog = rotation.has_held(connection.account)
-        || connection.listed.withheld
+        || connection.listed.owed_credit
         || loopback.calls(index) > 0
         || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog {
@@ -128,8 +128,8 @@ pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
     })
 }
 
-fn patience(has_credit: bool, revision: u64) -> Duration {
-    if has_credit && revision != CLOSING { PEER_DEADLINE } else { PATIENCE }
+fn timeout(has_credit: bool, revision: u64) -> Duration {
+    if has_credit && revision != CLOSING { PEER_DEADLINE } else { TIMEOUT }
 }
 
 /// Returns whether a peer answers a notice, and may have calls on their way. A server counts only if it has sent a
@@ -137,6 +137,6 @@ fn patience(has_credit: bool, revision: u64) -> Duration {
 pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
         && (connection.is_accepted()
-            || connection.ledger.fates.has_any()
+            || connection.ledger.dispositions.has_any()
             || topologies.get(connection.topology).is_mesh())
 }

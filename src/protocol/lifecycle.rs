@@ -29,7 +29,7 @@ use crate::wire::{Admission, HostState, KeptAdmission, Lane, ProbeId, Record, Re
 
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
 /// It equals the peer deadline.
-pub(super) const STANDING_LANE_PATIENCE: Duration = PEER_DEADLINE;
+pub(super) const LAST_READ_TIMEOUT: Duration = PEER_DEADLINE;
 
 /// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread
 /// reports the end before it hands over the last records. The kernel can preempt the thread between these two
@@ -365,7 +365,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
     withdraw(core, index);
     egress::let_requests_pass(core, index);
     let now = core.clock.now();
-    let until = core.watch.moment().watched.plus(STANDING_LANE_PATIENCE);
+    let until = core.watch.moment().watched.plus(LAST_READ_TIMEOUT);
     let soon = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };

@@ -128,7 +128,7 @@ pub(crate) fn visit(tasks: &mut impl Visit) {
     tasks.receiving();
     // A client that has closed and dials again must find its place free.
     tasks.timer(DueReason::Watch, |core| core.io.shared.acceptors.due_at(now(core)), with_input(accept));
-    tasks.work(Pace::Tls, |core| core.io.shared.acceptors.has_handshakes(), with_input(shake_tls));
+    tasks.work(Pace::Tls, |core| core.io.shared.acceptors.has_handshakes(), with_input(step_tls));
     let is_looking = |core: &Core| core.ends.half_closed.is_in_pass();
     let looks_at = |core: &mut Core| at_once(core, is_looking(core)).or_else(|| half_close::due_at(core));
     let begin = (|core: &Core| !core.ends.half_closed.is_empty(), half_close::begin_pass);
@@ -164,7 +164,7 @@ fn opening(tasks: &mut impl Visit) {
 
     tasks.pass(
         Pace::Usual,
-        (|core: &Core| core.io.has_attended(), |core: &mut Core| core.io.begin_tending()),
+        (|core: &Core| core.io.has_scheduled(), |core: &mut Core| core.io.begin_tending()),
         |core| core.io.has_tending(),
         |core| because(DueReason::Watch, core.io.watch_at()),
         with_input(|core| core.io.tend()),
@@ -181,10 +181,10 @@ fn opening(tasks: &mut impl Visit) {
         |core: &mut Core| at_once(core, is_scanning(core) || core.host.handlers == Handlers::JustPrepared);
     tasks.task(Pace::Writes, is_scanning, scans_at, scan::step);
     tasks.events();
-    let begin = (|core: &Core| !core.sending.stuck.is_empty(), flushing::begin_retries);
-    let is_retrying = |core: &Core| core.sending.stuck.is_in_pass();
+    let begin = (|core: &Core| !core.sending.full.is_empty(), flushing::begin_retries);
+    let is_retrying = |core: &Core| core.sending.full.is_in_pass();
     let retries_at = |core: &mut Core| because(DueReason::QueueFull, flushing::retry_at(core));
-    tasks.pass(Pace::Writes, begin, is_retrying, retries_at, flushing::retry_stuck);
+    tasks.pass(Pace::Writes, begin, is_retrying, retries_at, flushing::retry_full);
 }
 
 /// Probes come before verdicts, and this host's own time-outs last.
@@ -317,14 +317,14 @@ fn accept(core: &mut Core) {
 fn accept_for(core: &mut Core, owner: Owner) {
     match owner {
         Owner::Sockets(listener) => core.io.accept(listener),
-        Owner::Sessions(origin) => session::accepting::step(core, origin),
+        Owner::Sessions(group) => session::accepting::step(core, group),
     }
 }
 
-fn shake_tls(core: &mut Core) {
+fn step_tls(core: &mut Core) {
     match core.io.shared.acceptors.next_handshake() {
         None => {}
-        Some(TlsStep::Link(link)) => core.io.shake_tls(link),
+        Some(TlsStep::Link(link)) => core.io.step_tls(link),
         Some(TlsStep::Session(link)) => session::securing::step(core, link),
         Some(TlsStep::Accept(socket)) => {
             core.io.shared.acceptors.begin(socket).into_iter().for_each(|owner| accept_for(core, owner));

@@ -18,7 +18,7 @@ use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
 use crate::state::host::HostStatus;
 use crate::state::sessions::Sessions;
-use crate::state::sessions::{Limits, Origin, Port, Role, SessionTotals};
+use crate::state::sessions::{Group, Limits, Port, Role, SessionTotals};
 use crate::tls::Tls;
 use crate::wire::session::http;
 
@@ -323,7 +323,7 @@ pub(crate) fn listen(core: &mut Core, listener: SessionListener) -> Result<BindE
     let (socket, bound) = core
         .io
         .tcp()
-        .listen(address, core.sessions.origins.next_key())
+        .listen(address, core.sessions.groups.next_key())
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     if tls.is_some() {
         core.io.shared.acceptors.secure(socket);
@@ -357,7 +357,7 @@ pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), Regis
 
 pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    if !scan::unregister(core, |origin| origin.channel == *channel) {
+    if !scan::unregister(core, |group| group.channel == *channel) {
         return Err(RegisterError::UnknownChannel { channel: channel.clone() });
     }
     core.log(About::Topology, Level::Info, anonymous!("sessions {}: unregistered", channel));
@@ -371,10 +371,10 @@ pub(crate) fn drain(
     until: Option<ClockTime>,
 ) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    let is_chosen = |it: &Origin| it.channel == *channel && it.is_listener();
+    let is_chosen = |it: &Group| it.channel == *channel && it.is_listener();
     let found = core.sessions.registered().find(|(_, it)| is_chosen(it)).map(|(key, _)| key);
     let key = found.ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
-    core.sessions.origins[key.index()].is_draining = true;
+    core.sessions.groups[key.index()].is_draining = true;
     core.sessions.has_drained = true;
     core.sessions.drains.retain(|(each, _)| *each != key);
     core.sessions.drains.push((key, until));
@@ -398,7 +398,7 @@ fn add(
     if let Some(tls) = &tls {
         certificates::review_new(core, &channel, tls);
     }
-    let key = core.sessions.origins.insert(Origin {
+    let key = core.sessions.groups.insert(Group {
         channel,
         scheme,
         address,
@@ -414,7 +414,7 @@ fn add(
         totals,
         is_draining: false,
     });
-    core.sessions.wake_origin(key, core.watch.moment().now);
+    core.sessions.wake_group(key, core.watch.moment().now);
 }
 
 /// Replaces the settings of the listener and the dialler of this name, as far as they have some.
@@ -424,14 +424,14 @@ pub(crate) fn set_tls(core: &mut Core, channel: &ChannelName, tls: Tls) -> Resul
     let named = || core.sessions.registered().filter(|(_, it)| it.channel == *channel);
     named().next().ok_or_else(|| RegisterError::UnknownChannel { channel: channel.clone() })?;
     let mut keys = Vec::new();
-    for (key, origin) in named().filter(|(_, it)| it.tls.is_some()) {
-        if origin.is_listener() { Duties::LISTENS } else { Duties::DIALS }.check(&tls)?;
+    for (key, group) in named().filter(|(_, it)| it.tls.is_some()) {
+        if group.is_listener() { Duties::LISTENS } else { Duties::DIALS }.check(&tls)?;
         keys.push(key);
     }
     keys.first().ok_or(RegisterError::WithoutTls)?;
     certificates::review_new(core, channel, &tls);
     for (key, tls) in keys.into_iter().zip(std::iter::repeat(tls)) {
-        core.sessions.origins[key.index()].tls = Some(tls);
+        core.sessions.groups[key.index()].tls = Some(tls);
     }
     Ok(())
 }

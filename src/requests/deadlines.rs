@@ -1,4 +1,4 @@
-//! What one connection knows of the callers' patience: when held records arrived, and which requests were given up.
+//! What one connection knows of the callers' time-outs: when held records arrived, and which requests were given up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,13 +34,13 @@ impl RequestStatus {
 
 /// The same in nanoseconds. Most hosts never ask, so they do not pay for the conversion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Patience {
+pub(crate) struct StatusNanos {
     pub(crate) left: Option<u64>,
     is_cancelled: bool,
     waited: u64,
 }
 
-impl Patience {
+impl StatusNanos {
     pub(crate) fn status(self) -> RequestStatus {
         let Self { left, is_cancelled, waited } = self;
         RequestStatus {
@@ -115,10 +115,10 @@ impl Deadlines {
     }
 
     #[inline]
-    pub(crate) fn patience(&self, asked: &Asked, now: ClockTime) -> Patience {
+    pub(crate) fn status(&self, asked: &Asked, now: ClockTime) -> StatusNanos {
         let known = Some(&self.given_up).filter(|all| !all.is_empty());
         let has_timed_out = known.and_then(|all| Some(all[self.find(asked.record).ok()?].has_timed_out()));
-        Patience {
+        StatusNanos {
             left: if has_timed_out == Some(true) {
                 Some(0)
             } else {

@@ -196,7 +196,7 @@ impl<R> Rotation<R> {
         if self.serves(key) {
             self.serving = None;
         }
-        if self.sockets[key.index()].link.is_in() {
+        if self.sockets[key.index()].neighbours.is_in() {
             self.ready.ring(self.sockets[key.index()].is_awaited).remove(&mut self.sockets, key.index());
         }
         if self.sockets[key.index()].unread.is_in() {
@@ -229,7 +229,7 @@ impl<R> Rotation<R> {
         let (index, load, limited) = (peer.socket, peer.load(), peer.limited_load());
         let Some(hold) = peer.hold.take() else { return Some(0) };
         let socket = &mut self.sockets[index];
-        if !std::mem::take(&mut peer.is_stalled) {
+        if !std::mem::take(&mut peer.waits_for_room) {
             socket.held.remove(&mut self.peers, key.index());
         }
         socket.rebook(limited, Load::default(), self.hold_limits);
@@ -238,16 +238,16 @@ impl<R> Rotation<R> {
         Some(load.records)
     }
 
-    /// Serves the hold of a peer again, if [`next_held_unless`](Self::next_held_unless) has stalled it.
-    pub(crate) fn unstall(&mut self, key: AccountKey) {
-        let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.is_stalled) else { return };
-        peer.is_stalled = false;
+    /// Serves the hold of a peer again, if [`next_held_unless`](Self::next_held_unless) has made it wait.
+    pub(crate) fn note_room(&mut self, key: AccountKey) {
+        let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.waits_for_room) else { return };
+        peer.waits_for_room = false;
         let index = peer.socket;
         self.sockets[index].held.push(&mut self.peers, key.index());
         self.settle(index);
     }
 
-    /// Notes that the socket's socket may have unread input. A socket that was not ready joins the end of the
+    /// Notes that the socket may have unread input. A socket that was not ready joins the end of the
     /// ready set.
     #[inline(always)]
     pub(crate) fn mark(&mut self, socket: SocketKey) {
@@ -293,7 +293,7 @@ impl<R> Rotation<R> {
     /// paused. Call this when the host's pause ends. A host may pause in every turn, after its first records.
     /// Without this method, these records would always come from the same socket.
     pub(crate) fn begin_with_longest_wait(&mut self) {
-        let ready = self.sockets.iter().filter(|(_, socket)| socket.link.is_in());
+        let ready = self.sockets.iter().filter(|(_, socket)| socket.neighbours.is_in());
         if let Some((index, socket)) =
             ready.min_by_key(|(_, socket)| (socket.served == self.number, socket.unpaused))
         {
@@ -347,7 +347,7 @@ impl<R> Rotation<R> {
         let peer = self.peer(peer)?;
         let (socket, held) = (&self.sockets[peer.socket], peer.load().records);
         let is_readable = socket.readable || self.is_blind;
-        let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.is_stalled;
+        let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.waits_for_room;
         waits.then_some(Input { held, is_readable, served: socket.served })
     }
 
@@ -447,7 +447,7 @@ impl<R> Rotation<R> {
             socket.unread_since = self.polled_at;
         }
         let ring = self.ready.ring(socket.is_awaited);
-        let is_done = ring.settle_only(&mut socket.link, index, is_ready);
+        let is_done = ring.settle_only(&mut socket.neighbours, index, is_ready);
         if !self.unread.settle_only(&mut socket.unread, index, is_unread) {
             self.unread.toggle(&mut self.sockets, index, is_unread);
         }

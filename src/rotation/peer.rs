@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::ring::{Link, Linked};
+use super::ring::{Linked, Neighbours};
 use super::{COUNT_CAP, Caps, Load};
 
 /// The cap that ended a peer's share.
@@ -222,8 +222,8 @@ pub(super) struct PeerAccount<R> {
     /// After a record of this peer, the clock is read if at least this many records were handled since the
     /// last reading. Records of all peers count. 1 until the peer is known to be fast.
     pub(super) stride: u8,
-    /// Links a socket's peers that have a hold. This peer is linked exactly while it has a hold and is not stalled.
-    pub(super) link: Link,
+    /// Links a socket's peers that have a hold. This peer is linked exactly while it has a hold and waits for no room.
+    pub(super) neighbours: Neighbours,
     pub(super) share: Share,
     /// The read numbers of this peer's last two records, older first. A record's read number is the socket's
     /// read count after that record.
@@ -235,7 +235,7 @@ pub(super) struct PeerAccount<R> {
     /// Credit bounds this peer's hold. So the hold counts against no limit of the socket, and never stops the reading.
     pub(super) has_credit: bool,
     /// The first held record cannot be handled now. So the hold is passed over, and makes no rotation due.
-    pub(super) is_stalled: bool,
+    pub(super) waits_for_room: bool,
 }
 
 impl<R> PeerAccount<R> {
@@ -244,13 +244,13 @@ impl<R> PeerAccount<R> {
             owner,
             socket,
             stride: 1,
-            link: Link::OUT,
+            neighbours: Neighbours::OUT,
             share: Share::UNTOUCHED,
             reads: [0; 2],
             hold: None,
             counters: AccountCounters::default(),
             has_credit: false,
-            is_stalled: false,
+            waits_for_room: false,
         }
     }
 }
@@ -280,7 +280,7 @@ impl<R> PeerAccount<R> {
 }
 
 impl<R> Linked for PeerAccount<R> {
-    fn link(&mut self) -> &mut Link {
-        &mut self.link
+    fn neighbours(&mut self) -> &mut Neighbours {
+        &mut self.neighbours
     }
 }

@@ -38,7 +38,7 @@ impl Ready {
     /// Moves a socket whose service begins to the tail of its ring.
     #[inline(always)]
     pub(super) fn begin(&mut self, socket: &SocketAccount) {
-        self.ring(socket.is_awaited).start_behind(socket.link);
+        self.ring(socket.is_awaited).start_behind(socket.neighbours);
         if self.contest.is_none() {
             self.lead = 0;
         }
@@ -110,7 +110,7 @@ impl<R> Rotation<R> {
 
     #[inline(never)]
     fn change_ring(&mut self, index: u32, is_awaited: bool) {
-        if self.sockets[index].link.is_in() {
+        if self.sockets[index].neighbours.is_in() {
             self.ready.ring(!is_awaited).remove(&mut self.sockets, index);
         }
         self.change(index, |socket| socket.is_awaited = is_awaited);

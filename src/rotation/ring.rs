@@ -11,12 +11,12 @@ pub(super) const NONE: u32 = u32::MAX;
 
 /// An entry's place in a ring.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Link {
+pub(super) struct Neighbours {
     prev: u32,
     next: u32,
 }
 
-impl Link {
+impl Neighbours {
     pub(super) const OUT: Self = Self { prev: NONE, next: NONE };
 
     #[inline]
@@ -30,9 +30,9 @@ impl Link {
     }
 }
 
-/// An entry with a link for the rings of the kind `N`.
+/// An entry with neighbours in the rings of the kind `N`.
 pub(super) trait Linked<const N: u8 = 0> {
-    fn link(&mut self) -> &mut Link;
+    fn neighbours(&mut self) -> &mut Neighbours;
 }
 
 #[derive(Debug)]
@@ -51,27 +51,27 @@ impl<const N: u8> Ring<N> {
 
     /// Adds an entry at the tail. It must not be in a ring.
     pub(super) fn push<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
-        debug_assert!(!link::<N, T>(entries, index).is_in());
+        debug_assert!(!neighbours::<N, T>(entries, index).is_in());
         if self.head == NONE {
             self.head = index;
-            *link::<N, T>(entries, index) = Link { prev: index, next: index };
+            *neighbours::<N, T>(entries, index) = Neighbours { prev: index, next: index };
             return;
         }
         let head = self.head;
-        let tail = link::<N, T>(entries, head).prev;
-        *link::<N, T>(entries, index) = Link { prev: tail, next: head };
-        link::<N, T>(entries, tail).next = index;
-        link::<N, T>(entries, head).prev = index;
+        let tail = neighbours::<N, T>(entries, head).prev;
+        *neighbours::<N, T>(entries, index) = Neighbours { prev: tail, next: head };
+        neighbours::<N, T>(entries, tail).next = index;
+        neighbours::<N, T>(entries, head).prev = index;
     }
 
     /// Puts an entry into the ring or takes it out, if it is the only one. Returns whether it is where it belongs now.
     #[inline(always)]
-    pub(super) fn settle_only(&mut self, link: &mut Link, index: u32, is_in: bool) -> bool {
-        match (is_in, link.is_in()) {
+    pub(super) fn settle_only(&mut self, neighbours: &mut Neighbours, index: u32, is_in: bool) -> bool {
+        match (is_in, neighbours.is_in()) {
             (true, false) if self.head == NONE => {
-                (self.head, *link) = (index, Link { prev: index, next: index });
+                (self.head, *neighbours) = (index, Neighbours { prev: index, next: index });
             }
-            (false, true) if link.next == index => (self.head, *link) = (NONE, Link::OUT),
+            (false, true) if neighbours.next == index => (self.head, *neighbours) = (NONE, Neighbours::OUT),
             (wanted, actual) => return wanted == actual,
         }
         true
@@ -84,14 +84,15 @@ impl<const N: u8> Ring<N> {
 
     /// Removes an entry of this ring. If it was the head, its successor becomes the head.
     pub(super) fn remove<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
-        let Link { prev, next } = std::mem::replace(link::<N, T>(entries, index), Link::OUT);
+        let Neighbours { prev, next } =
+            std::mem::replace(neighbours::<N, T>(entries, index), Neighbours::OUT);
         debug_assert!(next != NONE);
         if next == index {
             self.head = NONE;
             return;
         }
-        link::<N, T>(entries, prev).next = next;
-        link::<N, T>(entries, next).prev = prev;
+        neighbours::<N, T>(entries, prev).next = next;
+        neighbours::<N, T>(entries, next).prev = prev;
         if self.head == index {
             self.head = next;
         }
@@ -102,18 +103,18 @@ impl<const N: u8> Ring<N> {
         self.head = index;
     }
 
-    /// Makes the entry with this link the tail and its successor the head.
+    /// Makes the entry with these neighbours the tail and its successor the head.
     #[inline]
-    pub(super) fn start_behind(&mut self, link: Link) {
-        self.head = link.next;
+    pub(super) fn start_behind(&mut self, neighbours: Neighbours) {
+        self.head = neighbours.next;
     }
 
     /// Makes this entry the tail and its successor the head.
     pub(super) fn start_after<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32) {
-        self.head = link::<N, T>(entries, index).next;
+        self.head = neighbours::<N, T>(entries, index).next;
     }
 }
 
-fn link<const N: u8, T: Linked<N>>(entries: &mut Slots<T>, index: u32) -> &mut Link {
-    entries[index].link()
+fn neighbours<const N: u8, T: Linked<N>>(entries: &mut Slots<T>, index: u32) -> &mut Neighbours {
+    entries[index].neighbours()
 }

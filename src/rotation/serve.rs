@@ -220,7 +220,7 @@ impl<R> Rotation<R> {
     }
 
     /// Does the same as [`next_held`](Self::next_held). But if `must_wait` is true of a peer's number and its first
-    /// held piece, that peer is stalled until [`unstall`](Self::unstall). Only a peer with credit may be stalled,
+    /// held piece, that peer waits until [`note_room`](Self::note_room). Only a peer with credit may wait,
     /// because any other hold could stop the reading of its socket.
     #[inline]
     pub(crate) fn next_held_unless(
@@ -243,7 +243,7 @@ impl<R> Rotation<R> {
             if !peer.hold.as_ref().and_then(|hold| hold.first()).is_some_and(|it| must_wait(peer.owner, it)) {
                 break index;
             }
-            peer.is_stalled = true;
+            peer.waits_for_room = true;
             let socket = peer.socket;
             self.sockets[socket].held.remove(&mut self.peers, index);
             self.settle(socket);
@@ -444,7 +444,7 @@ impl<R> Rotation<R> {
             // reading would only fill this peer's hold.
             peer.share.spent(self.number).filter(|_| !socket.is_paused())
         };
-        if !peer.link.is_in() && !peer.is_stalled {
+        if !peer.neighbours.is_in() && !peer.waits_for_room {
             socket.held.push(&mut self.peers, key.index());
         }
         if let Some(cap) = spent {

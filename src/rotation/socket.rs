@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use super::peer::Cap;
-use super::ring::{Link, Linked, NONE, Ring};
+use super::ring::{Linked, NONE, Neighbours, Ring};
 use super::{HoldLimits, Load};
 use crate::clock::ClockTime;
 
@@ -89,10 +89,10 @@ pub(super) struct SocketAccount {
     /// The socket may have unread input.
     pub(super) readable: bool,
     /// Links the sockets that have work, in the ring of answers if this one `is_awaited`.
-    pub(super) link: Link,
+    pub(super) neighbours: Neighbours,
     pub(super) is_awaited: bool,
     /// Links the sockets that are read ahead, since when this one has waited for that, and the last pass that took it.
-    pub(super) unread: Link,
+    pub(super) unread: Neighbours,
     pub(super) unread_since: ClockTime,
     pub(super) ahead: u64,
     /// Whether its one peer has not said yet whether it has credit.
@@ -132,9 +132,9 @@ impl SocketAccount {
             owner,
             kind,
             readable: false,
-            link: Link::OUT,
+            neighbours: Neighbours::OUT,
             is_awaited: false,
-            unread: Link::OUT,
+            unread: Neighbours::OUT,
             unread_since: ClockTime::START,
             ahead: 0,
             is_opening: false,
@@ -265,13 +265,13 @@ impl SocketAccount {
 }
 
 impl Linked for SocketAccount {
-    fn link(&mut self) -> &mut Link {
-        &mut self.link
+    fn neighbours(&mut self) -> &mut Neighbours {
+        &mut self.neighbours
     }
 }
 
 impl Linked<1> for SocketAccount {
-    fn link(&mut self) -> &mut Link {
+    fn neighbours(&mut self) -> &mut Neighbours {
         &mut self.unread
     }
 }

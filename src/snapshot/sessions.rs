@@ -66,26 +66,26 @@ impl Snapshot {
     pub(super) fn take_sessions(&mut self, core: &Core, limit: usize) {
         let moment = core.watch.moment();
         self.session_groups.clear();
-        self.session_groups.extend(core.sessions.registered().map(|(_, origin)| {
-            let totals = &origin.totals;
+        self.session_groups.extend(core.sessions.registered().map(|(_, group)| {
+            let totals = &group.totals;
             let [received, sent] =
                 [totals.received, totals.sent].map(|it| Volume { records: it.records, bytes: it.bytes });
             SessionGroupStatus {
-                channel: origin.channel.clone(),
-                is_listener: origin.is_listener(),
-                address: origin.address,
-                open: origin.open as usize,
+                channel: group.channel.clone(),
+                is_listener: group.is_listener(),
+                address: group.address,
+                open: group.open as usize,
                 opened: totals.opened,
                 failed: totals.failed,
                 received,
                 sent,
                 queue_full: totals.sent.queue_full,
                 replaced: totals.replaced,
-                queue_memory: origin.queue_memory,
-                input_memory: if let Role::Listener(port) = &origin.role { port.input_memory } else { 0 },
+                queue_memory: group.queue_memory,
+                input_memory: if let Role::Listener(port) = &group.role { port.input_memory } else { 0 },
                 closed: totals.closed.clone(),
                 tls_failed: totals.tls_failed.clone(),
-                tls_expiry: origin.tls.as_ref().and_then(Tls::expiry),
+                tls_expiry: group.tls.as_ref().and_then(Tls::expiry),
             }
         }));
         self.sessions.clear();

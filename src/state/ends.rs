@@ -15,9 +15,9 @@ use crate::io::SocketId;
 #[derive(Debug, Default)]
 pub(crate) struct Ends {
     /// Connections that this host ends in order, by their application lanes, with their deadlines.
-    pub(crate) confirming: Agenda<ClockTime>,
+    pub(crate) confirming: DueTimes<ClockTime>,
     /// Connections that may still bring calls from before this host's notice, with the time of the next look.
-    pub(crate) last_calls: Agenda<WatchTime>,
+    pub(crate) last_calls: DueTimes<WatchTime>,
     /// Lanes of both kinds on which something has happened since the last look.
     pub(crate) touched: Worklist<ConnectionId>,
     /// Ended connections whose last records are still being read.
@@ -98,15 +98,15 @@ impl Ends {
 
 /// Connections by topology, and within each by time.
 #[derive(Debug)]
-pub(crate) struct Agenda<T>(BTreeMap<TopologyIx, BTreeSet<(T, ConnectionId)>>);
+pub(crate) struct DueTimes<T>(BTreeMap<TopologyIx, BTreeSet<(T, ConnectionId)>>);
 
-impl<T> Default for Agenda<T> {
+impl<T> Default for DueTimes<T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<T: Copy + Ord> Agenda<T> {
+impl<T: Copy + Ord> DueTimes<T> {
     pub(crate) fn insert(&mut self, connection: &Connection, at: T) {
         self.0.entry(connection.topology).or_default().insert((at, connection.id));
     }

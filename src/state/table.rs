@@ -17,7 +17,7 @@ use crate::name::Rid;
 use crate::rotation::SocketKey;
 use crate::wire::Lane;
 
-/// A socket: its socket, its place in the rotation, and the peers behind it.
+/// A socket: its key in `io`, its place in the rotation, and the peers behind it.
 #[derive(Debug)]
 pub(crate) struct SocketEntry {
     pub(crate) id: SocketId,

@@ -12,7 +12,7 @@ use crate::clock::{ClockTime, Moment, WatchTime};
 use crate::collections::worklist::SCANNED_MAX;
 
 /// How long an attempt to connect may take until the connection is ready, in watched time.
-pub(crate) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// All timers of one engine.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Timers {
 
     /// Starts the time limit of a handshake.
     pub(crate) fn handshake(&mut self, moment: &Moment, connection: ConnectionId) {
-        self.handshakes.push_back((moment.watched.plus(HANDSHAKE_PATIENCE), connection));
+        self.handshakes.push_back((moment.watched.plus(HANDSHAKE_TIMEOUT), connection));
     }
 
     /// Removes and returns the next intent whose attempt is due.

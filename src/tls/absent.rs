@@ -40,13 +40,13 @@ absent!(Tls {
 });
 
 absent!(Layer {
-    fn shake(&mut impl Wire) -> Result<bool, TlsFailure>;
+    fn step_handshake(&mut impl Wire) -> Result<bool, TlsFailure>;
     fn read(&mut impl Wire, &mut [u8]) -> Option<usize>;
     fn write(&mut impl Wire, &[IoSlice<'_>]) -> Option<usize>;
     fn unsent() -> usize;
     fn end_writing(&mut impl Wire) -> ();
     fn has_heard() -> bool;
-    fn is_shaking() -> bool;
+    fn is_handshaking() -> bool;
     fn was_asked() -> bool;
     fn has_output() -> bool;
     fn holds_input() -> bool;

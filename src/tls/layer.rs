@@ -27,7 +27,7 @@ const RECORD_BYTES: usize = TEXT_BYTES + 22;
 const OLDER_RECORD_BYTES: usize = TEXT_BYTES + 29;
 /// The most ciphertext of one read from the socket.
 const READ_BYTES: usize = 4 * RECORD_BYTES;
-/// A read ends when the ciphertext exceeds the plain text by this much, because tiny records are costly. If there is
+/// A read ends when the ciphertext exceeds the plain text by this much, because tiny records take much time. If there is
 /// no plain text at all, the peer is at fault.
 const OVERHEAD_BYTES_MAX: usize = 2 * RECORD_BYTES;
 /// The most input of a handshake.
@@ -40,7 +40,7 @@ thread_local! {
 
 enum Phase {
     /// The handshake runs under these settings, and has read this many bytes.
-    Shaking(Tls, usize),
+    Handshaking(Tls, usize),
     Open,
     /// No more input will come, except what is held.
     Ended(Option<TlsFailure>),
@@ -78,7 +78,7 @@ impl Tls {
         Ok(Layer {
             connection,
             offer,
-            phase: Phase::Shaking(self.clone(), 0),
+            phase: Phase::Handshaking(self.clone(), 0),
             has_heard: false,
             certificate: None,
             held: VecDeque::new(),
@@ -94,9 +94,9 @@ impl Tls {
 impl Layer {
     /// Takes a step of the handshake. Returns whether it is complete. Otherwise the next step is due at new input, at
     /// room for [output](Self::has_output), or at once if [input is left](Self::holds_input).
-    pub(crate) fn shake(&mut self, wire: &mut impl Wire) -> Result<bool, TlsFailure> {
+    pub(crate) fn step_handshake(&mut self, wire: &mut impl Wire) -> Result<bool, TlsFailure> {
         self.is_cut_short = false;
-        if self.connection.is_handshaking() && self.is_shaking() {
+        if self.connection.is_handshaking() && self.is_handshaking() {
             if let Err(failure) = with_scratch(|scratch| self.take_flight(wire, scratch)) {
                 self.end_input(wire, Some(failure));
             }
@@ -105,8 +105,10 @@ impl Layer {
         let is_flushed = self.flush(wire);
         match &self.phase {
             Phase::Ended(Some(failure)) if self.held.is_empty() => Err(*failure),
-            Phase::Shaking(..) if self.connection.is_handshaking() || is_flushed == Some(false) => Ok(false),
-            Phase::Shaking(..) => {
+            Phase::Handshaking(..) if self.connection.is_handshaking() || is_flushed == Some(false) => {
+                Ok(false)
+            }
+            Phase::Handshaking(..) => {
                 self.phase = Phase::Open;
                 Ok(true)
             }
@@ -115,7 +117,7 @@ impl Layer {
     }
 
     fn take_flight(&mut self, wire: &mut impl Wire, scratch: &mut [u8]) -> Result<(), TlsFailure> {
-        let Phase::Shaking(tls, taken) = &mut self.phase else { return Ok(()) };
+        let Phase::Handshaking(tls, taken) = &mut self.phase else { return Ok(()) };
         let bytes = wire.read(&mut scratch[..RECORD_BYTES]).ok_or(TlsFailure::CutOff)?;
         let (is_first, tls, next) = (*taken == 0 && bytes > 0, tls.clone(), wire.peek());
         *taken += bytes;
@@ -181,14 +183,14 @@ impl Layer {
             };
             let (plain, decrypted) = self.decrypt(&scratch[..bytes], &mut into[filled..]);
             (filled, taken) = (filled + plain, taken + bytes);
-            let is_costly = taken > filled + OVERHEAD_BYTES_MAX;
+            let has_much_overhead = taken > filled + OVERHEAD_BYTES_MAX;
             if decrypted != Ok(true) {
                 self.end_input(wire, decrypted.err());
-            } else if is_costly && filled == 0 {
+            } else if has_much_overhead && filled == 0 {
                 self.end_input(wire, Some(TlsFailure::Protocol));
             } else if bytes > 0 && (bytes == wanted || filled == 0) {
-                self.is_cut_short = is_costly;
-                if !is_costly {
+                self.is_cut_short = has_much_overhead;
+                if !has_much_overhead {
                     continue;
                 }
             }
@@ -238,7 +240,7 @@ impl Layer {
             return None;
         }
         let total: usize = slices.iter().map(|slice| slice.len()).sum();
-        if total == 0 || self.is_shaking() || !self.flush(wire)? {
+        if total == 0 || self.is_handshaking() || !self.flush(wire)? {
             return Some(0);
         }
         let mut written = usize::from(std::mem::take(&mut self.owes_byte));
@@ -289,8 +291,8 @@ impl Layer {
         self.has_heard
     }
 
-    pub(crate) fn is_shaking(&self) -> bool {
-        matches!(self.phase, Phase::Shaking(..))
+    pub(crate) fn is_handshaking(&self) -> bool {
+        matches!(self.phase, Phase::Handshaking(..))
     }
 
     /// Returns whether ciphertext waits for room in the socket.
@@ -301,7 +303,7 @@ impl Layer {
     /// Returns whether the next read or step may bring something that the poller will not report.
     #[inline]
     pub(crate) fn holds_input(&self) -> bool {
-        !self.held.is_empty() && !self.is_shaking()
+        !self.held.is_empty() && !self.is_handshaking()
             || self.is_cut_short
             || matches!(self.phase, Phase::Ended(_))
     }
@@ -325,7 +327,7 @@ impl Layer {
     pub(crate) fn is_trusted_by(&self, tls: &Tls) -> bool {
         match (&self.certificate, &self.phase) {
             (Some(certificate), _) => tls.trusts(certificate),
-            (None, Phase::Shaking(earlier, _)) => tls.trusts_all_of(earlier),
+            (None, Phase::Handshaking(earlier, _)) => tls.trusts_all_of(earlier),
             (None, _) => !tls.demands_certificates(),
         }
     }

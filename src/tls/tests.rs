@@ -30,11 +30,11 @@ fn pair_with(mut room: impl FnMut() -> usize) -> [End; 2] {
     let (tls, [up, down]) = (model::tls(), Memory::pair());
     let mut ends = [(Side::Dialler { host: None, address: None }, up), (Side::Listener, down)]
         .map(|(side, wire)| End(tls.layer(side, 32 << 10).unwrap(), wire));
-    let mut shake = |End(layer, wire): &mut End| {
+    let mut step_handshake = |End(layer, wire): &mut End| {
         wire.output().room = room();
-        layer.shake(wire).unwrap()
+        layer.step_handshake(wire).unwrap()
     };
-    while ends.each_mut().map(&mut shake) != [true; 2] {}
+    while ends.each_mut().map(&mut step_handshake) != [true; 2] {}
     ends
 }
 
@@ -78,7 +78,7 @@ fn what_counts_as_written_arrives_and_a_short_read_leaves_nothing() {
                 assert!(bytes.len() == asked || to.0.holds_input() || to.read(1) == Some(vec![]));
                 *read += bytes.len();
             }
-            assert!(step < 10_000, "the stream is stuck");
+            assert!(step < 10_000, "the stream makes no progress");
             if streams.iter().all(|(text, written, read)| [*written, *read] == [text.len(); 2]) {
                 break;
             }

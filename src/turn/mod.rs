@@ -151,7 +151,7 @@ fn work<H: Host + ?Sized>(core: &mut Core, budget: Budget, host: &mut H) -> Done
     });
     overdue::note_beacon(core);
     note_due(core, survey);
-    (core.schedule.wanted_at, core.sending.is_starved) = (survey.due.map(|(at, _)| at), false);
+    (core.schedule.wanted_at, core.sending.is_blocked) = (survey.due.map(|(at, _)| at), false);
     if cfg!(debug_assertions) {
         core.table.verify();
     }

@@ -22,13 +22,16 @@ const READS_PER_PEER: u32 = 4;
 /// Does the overdue work. Returns whether there was any.
 #[cold]
 pub(super) fn run<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> bool {
-    let mut has_run = catch_up(core, |core| core.schedule.polls_since, intake::poll_on);
+    let mut has_run = run_overdue(core, |core| core.schedule.polls_since, intake::poll_on);
     has_run |= read_ahead(core);
-    has_run |= catch_up(core, |core| core.liveness.probes_at(), timers::probe);
-    has_run |= catch_up(core, session::timers::pings_at, session::timers::beat);
-    has_run |=
-        catch_up(core, |core| core.liveness.is_looking().then_some(core.schedule.looks_since), timers::judge);
-    has_run |= catch_up(core, beacon_since, |core| core.io.flush_old(core.io.shared.quota()));
+    has_run |= run_overdue(core, |core| core.liveness.probes_at(), timers::probe);
+    has_run |= run_overdue(core, session::timers::pings_at, session::timers::beat);
+    has_run |= run_overdue(
+        core,
+        |core| core.liveness.is_looking().then_some(core.schedule.looks_since),
+        timers::judge,
+    );
+    has_run |= run_overdue(core, beacon_since, |core| core.io.flush_old(core.io.shared.quota()));
     has_run |= stop(core, host);
     core.schedule.note_events(core.events.len());
     has_run
@@ -54,7 +57,7 @@ fn stop<H: Host + ?Sized>(core: &mut Core, host: &mut H) -> bool {
 }
 
 /// Takes steps for as long as the work that has waited longest, `since` some time, is overdue. Returns whether it took any.
-fn catch_up(core: &mut Core, since: fn(&Core) -> Option<ClockTime>, step: fn(&mut Core)) -> bool {
+fn run_overdue(core: &mut Core, since: fn(&Core) -> Option<ClockTime>, step: fn(&mut Core)) -> bool {
     std::iter::from_fn(|| since(core).is_some_and(|since| is_overdue(core, since)).then(|| step(core)))
         .count()
         > 0

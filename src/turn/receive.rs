@@ -8,7 +8,7 @@ use crate::io::{Inbound, Received, Records, Walk};
 use crate::name::TopologyName;
 use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake::{Handler, load_of, pack_step_done, step_done};
-use crate::protocol::receiving::records::Step;
+use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
@@ -127,7 +127,7 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H
         core.loopback.give_back(record);
         // No grant tells a node of its own messages: each is confirmed unless its handler has deferred it.
         if let Some(own) = core.table.get_mut(index) {
-            own.ledger.fates.fix();
+            own.ledger.dispositions.fix();
         }
     }
     flushing::flush_open(core);
@@ -137,7 +137,7 @@ fn serve_loopback<H: Host + ?Sized>(core: &mut Core, end: RealTime, host: &mut H
     core.loopback.has_work()
 }
 
-/// Serves one socket: first the held records of its peers, then its socket.
+/// Serves one socket: first the held records of its peers, then its input.
 #[inline]
 fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedSocket, host: &mut H) {
     let index = SocketIx::of_number(service.owner);
@@ -165,8 +165,8 @@ fn serve<H: Host + ?Sized>(core: &mut Core, service: &ServedSocket, host: &mut H
 #[inline]
 fn next_held(core: &mut Core, service: &ServedSocket) -> Option<Held<Inbound>> {
     core.rotation.next_held_unless(service, |owner, piece| {
-        let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.is_backed_up);
-        connection.is_some_and(|it| it.holds_back(piece.walk().record()))
+        let connection = core.table.get(ConnectionIx::of_number(owner)).filter(|it| it.holds_requests);
+        connection.is_some_and(|it| it.must_hold(piece.walk().record()))
     })
 }
 
@@ -185,7 +185,7 @@ fn serve_held<H: Host + ?Sized>(core: &mut Core, held: Held<Inbound>, records: &
         if !serve_like_messages(core, index, &mut walk, host) {
             break;
         }
-        let must_wait = core.table.get(index).is_some_and(|it| it.holds_back(walk.record()));
+        let must_wait = core.table.get(index).is_some_and(|it| it.must_hold(walk.record()));
         let bytes = walk.record().bytes as u64;
         if must_wait || !core.rotation.may_go_on(&loan, bytes) {
             let rest = walk.rest();
@@ -325,22 +325,22 @@ fn handle_assembled<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, host
 fn deliver<H: Host + ?Sized>(
     core: &mut Core,
     index: ConnectionIx,
-    step: Step<'_>,
+    step: ForHost<'_>,
     received: &Received<'_>,
     host: &mut H,
 ) {
     let (channel, token) = match step {
-        Step::Done => return super::events::deliver(core, host),
-        Step::Assembled => return handle_assembled(core, index, host),
-        Step::Answer(request, outcome) => {
+        ForHost::Nothing => return super::events::deliver(core, host),
+        ForHost::Assembled => return handle_assembled(core, index, host),
+        ForHost::Answer(request, outcome) => {
             let outcome = match outcome {
                 Outcome::Reply => Completion::Reply(received.parts),
                 Outcome::Failed(kind) => Completion::Declined(kind),
             };
             return host.on_event(Event::Completed { request, outcome }, &mut Outbox::in_turn(core));
         }
-        Step::Message(channel) => (channel, None),
-        Step::Request(channel, token, patience) => (channel, Some((token, patience))),
+        ForHost::Message(channel) => (channel, None),
+        ForHost::Request(channel, token, status) => (channel, Some((token, status))),
     };
     let Some(peer) = core.peer_of(index) else { return };
     let channel = channel_name(&peer, channel);
@@ -349,9 +349,9 @@ fn deliver<H: Host + ?Sized>(
             Event::Message { peer: &peer, channel, parts: received.parts },
             &mut Outbox::in_turn(core),
         ),
-        Some((token, patience)) => {
+        Some((token, status)) => {
             core.replies.set_in_handler(Some(&token));
-            let slot = Slot::new(patience, token);
+            let slot = Slot::new(status, token);
             let event =
                 Event::Request { peer: &peer, channel, parts: received.parts, token: Unclaimed::new(&slot) };
             host.on_event(event, &mut Outbox::in_turn(core));

@@ -6,10 +6,10 @@ use std::ops::Range;
 use crate::collections::slots::Key;
 use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::receiving::intake::{flush_first, step_done};
-use crate::protocol::session::frames::Step;
+use crate::protocol::session::frames::ForHost;
 use crate::protocol::session::scan;
 use crate::protocol::session::{calls, closing, frames, handshake, input, output, securing};
-use crate::requests::deadlines::Patience;
+use crate::requests::deadlines::StatusNanos;
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::session_view::Session;
@@ -57,7 +57,7 @@ fn catch_up(core: &mut Core, key: Key) {
             .links
             .get(key)
             .filter(|link| link.stage != Stage::Closing)
-            .and_then(|link| sessions.origins.get(link.origin))
+            .and_then(|link| sessions.groups.get(link.group))
             .is_some_and(|it| it.is_removed)
     };
     if core.sessions.scan.is_under_way() && is_removed(&core.sessions) {
@@ -287,22 +287,22 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>
     let (packet, mut slot) = (frame.packet, None);
     let event = match frames::take(core, session.id.key, &frame) {
         None => return,
-        Some(Step::Message) => SessionEvent::Message { session, packet },
-        Some(Step::Request(token)) => {
+        Some(ForHost::Message) => SessionEvent::Message { session, packet },
+        Some(ForHost::Request(token)) => {
             core.sessions.replies.set_in_handler(Some(&token));
             SessionEvent::Request {
                 session,
                 packet,
-                token: Unclaimed::new(slot.insert(Slot::new(Patience::default(), token))),
+                token: Unclaimed::new(slot.insert(Slot::new(StatusNanos::default(), token))),
             }
         }
-        Some(Step::Response(request)) => {
+        Some(ForHost::Response(request)) => {
             SessionEvent::Completed { request, outcome: SessionOutcome::Response(packet) }
         }
-        Some(Step::Error(Some(request))) => {
+        Some(ForHost::Error(Some(request))) => {
             SessionEvent::Completed { request, outcome: SessionOutcome::Error(packet) }
         }
-        Some(Step::Error(None)) => SessionEvent::Error { session, packet },
+        Some(ForHost::Error(None)) => SessionEvent::Error { session, packet },
     };
     host.on_event(Event::Session(event), &mut Outbox::in_turn(core));
     let Some(slot) = slot else { return };

@@ -4,7 +4,7 @@ use std::mem;
 
 use super::handshake::{Awaited, Handshake};
 use super::link::{Link, Stage};
-use super::listener::{OPENING_PATIENCE, OPENING_SAFE, OPENINGS_MAX};
+use super::listener::{OPENING_SAFE, OPENING_TIMEOUT, OPENINGS_MAX};
 use super::securing::BATCH_BYTES;
 use super::{Direct, id_of_listener};
 use crate::clock::{WATCH_STEP, WatchTime};
@@ -59,7 +59,7 @@ impl Direct {
         }
         // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
         let mut link =
-            Link::new(Stage::Shaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
+            Link::new(Stage::Handshaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
         (link.listener, link.is_opening) = (Some(key), true);
         let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
         self.links.put(shared, link.index());
@@ -67,7 +67,7 @@ impl Direct {
         if listener.tls.is_some() {
             self.queue_tls(shared, link.index());
         }
-        self.openings.set(link.index(), (self.moment.watched.plus(OPENING_PATIENCE), link));
+        self.openings.set(link.index(), (self.moment.watched.plus(OPENING_TIMEOUT), link));
         self.await_dialler(link.index());
         Some(link.index())
     }

@@ -36,8 +36,8 @@ impl Direct {
         let is_health_check = listener.is_some() && link.stream().is_some_and(Stream::has_ended_before_tls);
         let failure = if is_health_check { Failure::NotBegun } else { of_tls.map_or(failure, Failure::Tls) };
         let event = match stage {
-            Stage::Shaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
-            Stage::Shaking(_) => SocketEvent::HandshakeFailed(failure),
+            Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
+            Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure),
             _ => SocketEvent::Disconnected,
         };
         if owner.is_some() {
@@ -68,7 +68,7 @@ impl Direct {
         let publisher = self.listeners.get_mut(listener).and_then(|listener| listener.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(link.subscriber) {
             publisher.remove(number, &mut shared.pool);
-            self.attend(listener);
+            self.schedule(listener);
         }
         self.remove_if_done(listener);
     }
@@ -201,7 +201,7 @@ impl Direct {
             _ if linger == Linger::Refusal && self.refused >= OPENINGS_MAX => {
                 return self.remove(shared, index);
             }
-            Stage::Open(_) | Stage::Spoiled(_) | Stage::Subscribed if linger != Linger::None => {}
+            Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed if linger != Linger::None => {}
             _ => return self.remove(shared, index),
         }
         let writing = if linger == Linger::Refusal { Writing::Waiting } else { Writing::Finishing };
@@ -227,7 +227,7 @@ impl Direct {
             }
         }
         match self.discard_input(shared, index) {
-            Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.attend(index),
+            Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.schedule(index),
             Filled::Bytes(_) | Filled::Empty => {}
             Filled::Ended => self.remove(shared, index),
         }

@@ -29,16 +29,16 @@ pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
 #[repr(u8)]
 pub(super) enum Stage {
-    Shaking(Handshake),
+    Handshaking(Handshake),
     /// Accepted and past ZeroMQ's handshake. The first record has not come.
     Silent(Met),
     /// The caller receives its records.
     Open(Met),
     /// Like `Open`, but a message has exceeded a bound, so the input has no meaning any more.
-    Spoiled(Met),
+    Poisoned(Met),
     /// It leads to a subscriber, and brings filters.
     Subscribed,
-    /// The socket is gone, and all its input was read. The caller still has to close the socket.
+    /// The stream is gone, and all its input was read. The caller still has to close the link.
     Ended,
     /// The caller has closed the socket. The last output leaves, and input is discarded until the peer closes, too.
     Closing {
@@ -143,12 +143,12 @@ impl Link {
 
     /// Returns what its handshake waits for, while it has one.
     pub(super) fn awaited(&self) -> Option<Awaited> {
-        if let Stage::Shaking(handshake) = &self.stage { Some(handshake.awaited) } else { None }
+        if let Stage::Handshaking(handshake) = &self.stage { Some(handshake.awaited) } else { None }
     }
 
     /// Returns whether its handshake of TLS is still to be completed.
     pub(super) fn is_securing(&self) -> bool {
-        self.stream().is_some_and(Stream::is_shaking)
+        self.stream().is_some_and(Stream::is_handshaking)
     }
 
     #[inline]
@@ -166,7 +166,7 @@ impl Link {
     }
 
     /// Returns whether its socket has refused bytes, and has not reported room since.
-    pub(super) fn is_blocked(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.output.wants_room && !self.output.is_listed
     }
 
@@ -271,11 +271,11 @@ impl Links {
 
     /// Lists a link for the caller if it is open, and otherwise for a step.
     #[inline(never)]
-    pub(super) fn attend(&mut self, index: u32) {
+    pub(super) fn schedule(&mut self, index: u32) {
         let link = &mut self.all[index];
         match link.stage {
             Stage::Open(_) => link.list(&mut self.listed, index),
-            Stage::Spoiled(_) | Stage::Ended => {}
+            Stage::Poisoned(_) | Stage::Ended => {}
             _ if link.is_busy => {}
 
             _ => {
@@ -411,7 +411,7 @@ impl Links {
     fn put_rest(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
         let Some(written) = written else {
             self.out.clear();
-            return self.attend(index);
+            return self.schedule(index);
         };
         self.out.drain(..written);
         self.keep(shared, index);
@@ -470,7 +470,7 @@ impl Links {
                 several => write_once(&mut self.all[index], |stream| stream.write_slices(several)),
             };
             let Some(written) = written else {
-                self.attend(index);
+                self.schedule(index);
                 return usize::MAX;
             };
             shared.count_write(written);
@@ -492,7 +492,7 @@ impl Links {
             && stream.want_room(shared.registry(), token(index), wants_room).is_err()
         {
             (output.is_broken, input.unread) = (true, Unread::ToTheEnd);
-            self.attend(index);
+            self.schedule(index);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::tls::Tls;
 
 /// The watched time in which an accepted connection must complete ZeroMQ's handshake and, unless it leads to a
 /// subscriber, bring its first record.
-pub(super) const OPENING_PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most handshakes of one listener. Further connections wait in the kernel.
 pub(super) const OPENINGS_MAX: usize = 1024;
 /// A dialler that has left its next step undone for this time gives way to a connection that waits. So strangers cannot
@@ -46,7 +46,7 @@ pub(super) struct Listener {
     pub(super) is_full: bool,
     pub(super) publisher: Option<Publisher>,
     /// Whether it is on the list of publishers with work.
-    pub(super) is_attended: bool,
+    pub(super) is_scheduled: bool,
     /// The settings for the next connections.
     pub(super) tls: Option<Tls>,
 }

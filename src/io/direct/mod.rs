@@ -1,5 +1,5 @@
-//! The direct transport: sockets that speak ZMTP on the engine's own sockets, without a thread. A dialled socket and each
-//! accepted connection is a *link*, with one socket. This module must not know libzmq.
+//! The direct transport: the engine speaks ZMTP on its own sockets, without a thread. Each dialled or accepted socket is
+//! a *link*, together with its buffers. This module must not know libzmq.
 //!
 //! The caller reads the records of open links. All other work happens in small steps that the caller takes as its budget
 //! allows: accepting, handshakes, filters, writes that had to wait, and the ends of closed links.
@@ -64,7 +64,7 @@ pub(super) struct Direct {
     /// How many long gaps there were between turns. It may wrap.
     gaps: u16,
     /// Publishers that have work now or at a set time.
-    attended: Worklist<Key>,
+    scheduled: Worklist<Key>,
     /// When each accepted link that is opening ends at the latest.
     openings: TimerHeap<(WatchTime, Key)>,
     /// The scan over all links that follows the close of a listener.
@@ -99,7 +99,7 @@ impl Direct {
             clock,
             moment,
             gaps: 0,
-            attended: Worklist::default(),
+            scheduled: Worklist::default(),
             openings: TimerHeap::new(),
             scan: Scan::default(),
             heard: VecDeque::new(),
@@ -159,12 +159,12 @@ impl Direct {
             (false, false) => Unread::Nothing,
         };
         link.input.unread = link.input.unread.max(unread);
-        let is_open = matches!(link.stage, Stage::Open(_) | Stage::Spoiled(_) | Stage::Subscribed);
+        let is_open = matches!(link.stage, Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed);
         if is_open && link.wants_room() && event.is_writable() {
             self.links.list_writer(index);
         }
         if !is_open || unread != Unread::Nothing {
-            self.links.attend(index);
+            self.links.schedule(index);
         }
         if unread == Unread::ToTheEnd {
             self.tell_end(index);
@@ -209,8 +209,8 @@ impl Direct {
             return self.queue_tls(shared, index);
         }
         self.links.turn_to(shared, index);
-        if let Stage::Shaking(_) = self.links.all[index].stage {
-            self.shake(shared, index);
+        if let Stage::Handshaking(_) = self.links.all[index].stage {
+            self.step_handshake(shared, index);
         }
         match self.links.all.at(index).map(|link| &link.stage) {
             Some(Stage::Silent(_)) => self.await_record(shared, index),
@@ -220,36 +220,36 @@ impl Direct {
         }
     }
 
-    fn attend(&mut self, key: Key) {
-        if self.listeners.get_mut(key).is_some_and(|listener| !mem::replace(&mut listener.is_attended, true))
+    fn schedule(&mut self, key: Key) {
+        if self.listeners.get_mut(key).is_some_and(|listener| !mem::replace(&mut listener.is_scheduled, true))
         {
-            self.attended.push(key);
+            self.scheduled.push(key);
         }
     }
 
     /// Begins a pass over the publishers that have work, unless one is under way.
     #[inline]
     pub(super) fn begin_tending(&mut self) {
-        if !self.attended.is_in_pass() {
-            self.attended.begin_pass();
+        if !self.scheduled.is_in_pass() {
+            self.scheduled.begin_pass();
         }
     }
 
     #[inline]
-    pub(super) fn has_attended(&self) -> bool {
-        !self.attended.is_empty()
+    pub(super) fn has_scheduled(&self) -> bool {
+        !self.scheduled.is_empty()
     }
 
     #[inline]
     pub(super) fn has_tending(&self) -> bool {
-        self.attended.is_in_pass()
+        self.scheduled.is_in_pass()
             || self.openings.first().is_some_and(|((at, _), _)| at <= self.moment.watched)
     }
 
     /// Ends one link whose time to open is over, or does a part of one publisher's work.
     pub(super) fn tend(&mut self, shared: &mut Shared) {
         let now = self.moment.watched;
-        let Some(key) = self.attended.pop() else { return self.end_overdue_opening(shared) };
+        let Some(key) = self.scheduled.pop() else { return self.end_overdue_opening(shared) };
         let Some(listener) = self.listeners.get_mut(key) else { return };
         let mut has_more = false;
         if let (Some(_), Some(publisher)) = (listener.acceptor(), &mut listener.publisher) {
@@ -257,12 +257,12 @@ impl Direct {
             let changes = publisher.changes.drain(..);
             self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
         }
-        listener.is_attended = listener.due_at(now).is_some();
-        if listener.is_attended {
-            self.attended.push(key);
+        listener.is_scheduled = listener.due_at(now).is_some();
+        if listener.is_scheduled {
+            self.scheduled.push(key);
         }
         if has_more {
-            self.attended.begin_pass();
+            self.scheduled.begin_pass();
         }
     }
 
@@ -270,7 +270,7 @@ impl Direct {
     #[inline]
     pub(super) fn watch_at(&self) -> Option<ClockTime> {
         let publishers =
-            self.attended.iter().filter_map(|key| self.listeners.get(*key)?.due_at(self.moment.watched));
+            self.scheduled.iter().filter_map(|key| self.listeners.get(*key)?.due_at(self.moment.watched));
         publishers.chain(self.openings.first().map(|((at, _), _)| at)).min().map(|at| self.moment.watches(at))
     }
 
@@ -328,7 +328,7 @@ impl Direct {
     pub(super) fn adopt(&mut self, SocketId(key): SocketId, owner: u32) {
         if let Some(link) = self.links.all.get_mut(key) {
             link.owner = Some(owner);
-            self.links.attend(key.index());
+            self.links.schedule(key.index());
         }
     }
 

@@ -72,7 +72,7 @@ impl Direct {
         let secret =
             if let Mechanism::PlainDialler(secret) = mechanism { Some(secret.clone()) } else { None };
         check_descriptors(shared)?;
-        let mut link = Link::new(Stage::Shaking(Handshake::new(own, secret)), limit_of(frame_bytes_max));
+        let mut link = Link::new(Stage::Handshaking(Handshake::new(own, secret)), limit_of(frame_bytes_max));
         link.owner = Some(owner);
         let stream = match endpoint.socket_addr() {
             Some(address) => Stream::to_port(address),
@@ -112,13 +112,13 @@ impl Direct {
         let path = ipc::prepare(endpoint)?;
         let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);
         let (listening, bound) = if let Some(mut address) = endpoint.socket_addr() {
-            let (listening, bound) = stream::Listener::at_port(address)?;
+            let (listening, bound) = stream::ListeningSocket::at_port(address)?;
             address.set_port(bound.port());
             (listening, address.into())
         } else {
             let path = path_of(endpoint.as_str());
             ipc::remove_dead(path);
-            (stream::Listener::at_path(path)?, endpoint.clone())
+            (stream::ListeningSocket::at_path(path)?, endpoint.clone())
         };
         let owned_by = Owner::Sockets(self.listeners.next_key());
         let key = self.listeners.insert(Listener {
@@ -131,33 +131,33 @@ impl Direct {
             is_full: false,
             opening: 0,
             publisher,
-            is_attended: false,
+            is_scheduled: false,
             tls: None,
         });
         Ok((id_of_listener(key), bound))
     }
 
     /// Continues ZeroMQ's handshake with the input that has come.
-    pub(super) fn shake(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn step_handshake(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.links.all[index];
         if link.awaited() == Some(Awaited::Connection) {
             match (link.stream().and_then(Stream::is_connected), &mut link.stage) {
-                (Some(true), Stage::Shaking(handshake)) => handshake.begin(&mut self.links.out),
+                (Some(true), Stage::Handshaking(handshake)) => handshake.begin(&mut self.links.out),
                 (Some(_), _) => return self.end(shared, index, Failure::CutOff),
                 (None, _) => return,
             }
         }
         let before = self.links.all[index].awaited();
-        let shaken = self.take_handshake(shared, index);
+        let stepped = self.take_handshake(shared, index);
         match self.links.all[index].awaited() {
             Some(Awaited::Decision) => self.await_nobody(index),
-            awaited if awaited != before || matches!(shaken, Ok(Some(_))) => self.await_dialler(index),
+            awaited if awaited != before || matches!(stepped, Ok(Some(_))) => self.await_dialler(index),
             _ => {}
         }
         self.links.put(shared, index);
         let is_flushed = self.links.flush(shared, index);
         self.links.want_room(shared, index, !is_flushed);
-        match shaken {
+        match stepped {
             Ok(None) => {}
             Ok(Some(met)) => self.met(shared, index, met),
             Err(failure) => self.end(shared, index, failure),
@@ -169,7 +169,8 @@ impl Direct {
     fn take_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<Met>, Failure> {
         loop {
             let key = self.links.all.key_at(index);
-            let Link { stage: Stage::Shaking(handshake), input, listener, .. } = &mut self.links.all[index]
+            let Link { stage: Stage::Handshaking(handshake), input, listener, .. } =
+                &mut self.links.all[index]
             else {
                 return Ok(None);
             };
@@ -227,7 +228,7 @@ impl Direct {
             link.stage = Stage::Open(met);
             self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
-                self.links.attend(index);
+                self.links.schedule(index);
             }
             return;
         };
@@ -237,7 +238,7 @@ impl Direct {
         };
         (link.stage, link.subscriber) = (Stage::Subscribed, Some(publisher.add(index, self.moment.watched)));
         self.opened(shared, index);
-        self.attend(listener);
+        self.schedule(listener);
     }
 
     /// Reads a silent link until its first record is there, or is known to be large. Then offers it to the caller.
@@ -261,7 +262,7 @@ impl Direct {
                 Err(_) => return self.end(shared, index, Failure::Broken),
             }
         }
-        self.links.attend(index);
+        self.links.schedule(index);
     }
 
     fn flush_quiet(&mut self, shared: &mut Shared, index: u32) {
@@ -290,7 +291,7 @@ impl Direct {
         is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
         let key = self.undecided.pop_front()?;
-        let Some(Link { stage: Stage::Shaking(handshake), input, listener: Some(listener), .. }) =
+        let Some(Link { stage: Stage::Handshaking(handshake), input, listener: Some(listener), .. }) =
             self.links.all.get_mut(key)
         else {
             return Some(Answered::Closed);
@@ -312,7 +313,7 @@ impl Direct {
         self.await_dialler(key.index());
         let link = &self.links.all[key.index()];
         if !link.input.is_empty() || link.may_have_input() {
-            self.links.attend(key.index());
+            self.links.schedule(key.index());
         }
         Some(Answered::Allowed)
     }

@@ -30,7 +30,7 @@ const BATCH_BYTES: usize = 64 << 10;
 /// when none has come for the first time. Before its first filter, and in all, it gets the second time, unless new
 /// filters still wait to be read.
 const FILTERS_QUIET: Duration = Duration::from_millis(100);
-const FILTERS_PATIENCE: Duration = Duration::from_secs(2);
+const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// One step removes so many filters.
 const REMOVED_MAX: usize = 64;
 /// Queueing a message for a subscriber takes as long as writing so many bytes.
@@ -142,7 +142,7 @@ impl Publisher {
 
     /// Adds the subscriber behind a link, and returns its number.
     pub(super) fn add(&mut self, link: u32, now: WatchTime) -> u32 {
-        let latest = now.plus(FILTERS_PATIENCE);
+        let latest = now.plus(FILTERS_TIMEOUT);
         self.counts_at.get_or_insert(latest);
         self.subscribers.insert(Subscriber {
             link: Some(link),
@@ -354,7 +354,7 @@ impl Publisher {
         };
         let Some(link) = subscriber.link else { return self.drop_runs(number) };
         // A socket that has refused bytes is tried again when it has room, or before a drop.
-        if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_blocked()) {
+        if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);
         }
         if let Some(latest) = &mut self.subscribers[number as usize].latest {

@@ -41,7 +41,7 @@ impl Direct {
     }
 
     /// Takes the step for which a link has waited.
-    pub(in crate::io) fn shake_tls(&mut self, shared: &mut Shared, key: Key) {
+    pub(in crate::io) fn step_queued_tls(&mut self, shared: &mut Shared, key: Key) {
         if self.links.all.get_mut(key).is_some_and(|link| mem::take(&mut link.is_busy)) {
             self.step_tls(shared, key.index());
         }
@@ -50,7 +50,7 @@ impl Direct {
     pub(super) fn step_tls(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.links.all[index];
         if !link.is_securing() {
-            return self.links.attend(index);
+            return self.links.schedule(index);
         }
         if link.awaited() == Some(Awaited::Connection) {
             match link.stream().and_then(Stream::is_connected) {
@@ -60,17 +60,17 @@ impl Direct {
             }
         }
         let Some(stream) = link.stream_mut() else { return };
-        let shaken = stream.shake();
+        let stepped = stream.step_handshake();
         let (certificate, holds_input, has_output) =
             (stream.certificate(), stream.holds_input(), stream.has_output());
         // A handshake of TLS has few answers, and each follows a whole step of the dialler.
-        if stream.take_written() || shaken == Ok(true) {
+        if stream.take_written() || stepped == Ok(true) {
             self.await_dialler(index);
         }
         let link = &mut self.links.all[index];
-        match (shaken, &mut link.stage) {
+        match (stepped, &mut link.stage) {
             (Err(failure), _) => self.end(shared, index, Failure::Tls(failure)),
-            (Ok(true), Stage::Shaking(handshake)) => {
+            (Ok(true), Stage::Handshaking(handshake)) => {
                 handshake.begin(&mut self.links.out);
                 (link.certificate, link.input.unread) = (certificate, link.input.unread.max(Unread::Maybe));
                 self.step(shared, index);
@@ -110,7 +110,7 @@ impl Direct {
 }
 
 fn await_tls(link: &mut Link) {
-    if let Stage::Shaking(handshake) = &mut link.stage {
+    if let Stage::Handshaking(handshake) = &mut link.stage {
         handshake.awaited = Awaited::Tls;
     }
 }

@@ -19,7 +19,7 @@ fn connection(seed: u64) -> [(Stream, Memory); 2] {
         {
             stream.secure(&tls, side, 32 << 10).unwrap();
         }
-        while ends.each_mut().map(|(stream, _)| stream.shake().unwrap()) != [true; 2] {}
+        while ends.each_mut().map(|(stream, _)| stream.step_handshake().unwrap()) != [true; 2] {}
     }
     ends
 }

@@ -99,7 +99,7 @@ impl Direct {
             Filled::Bytes(_) => {}
             Filled::Ended => link.input.unread = Unread::ToTheEnd,
         }
-        self.links.attend(index);
+        self.links.schedule(index);
         Some(true)
     }
 
@@ -216,7 +216,7 @@ impl Direct {
         self.opened(shared, index);
         let link = &mut self.links.all[index];
         if let (Stage::Open(met), true) = (&link.stage, is_truncated) {
-            (link.stage, link.listing) = (Stage::Spoiled(*met), Listing::Quiet);
+            (link.stage, link.listing) = (Stage::Poisoned(*met), Listing::Quiet);
             link.input.discard(&mut shared.pool);
         }
     }
@@ -267,19 +267,19 @@ impl Direct {
         let link = self.links.all.get_mut(socket.0).ok_or(SendRefused::NoSocket)?;
         match (&link.stage, to) {
             // A dialling ROUTER reaches a listener only by the identity that the listener has shown.
-            (Stage::Open(Met { identity, .. }) | Stage::Spoiled(Met { identity, .. }), Some([wanted]))
+            (Stage::Open(Met { identity, .. }) | Stage::Poisoned(Met { identity, .. }), Some([wanted]))
                 if *identity != Some(*wanted) =>
             {
                 return Err(SendRefused::NoRoute);
             }
-            (Stage::Open(_) | Stage::Spoiled(_), _) => {}
-            (Stage::Shaking(_), _) => return Err(SendRefused::WouldBlock),
+            (Stage::Open(_) | Stage::Poisoned(_), _) => {}
+            (Stage::Handshaking(_), _) => return Err(SendRefused::WouldBlock),
             (Stage::Ended, _) => return Err(SendRefused::NoRoute),
             _ => return Err(SendRefused::NoSocket),
         }
         if self.is_blind {
             link.input.unread = link.input.unread.max(Unread::Maybe);
-            self.links.attend(socket.0.index());
+            self.links.schedule(socket.0.index());
         }
         self.links.send(shared, socket.0.index(), head, parts)
     }
@@ -293,7 +293,7 @@ impl Direct {
     ) -> bool {
         let Some(link) = self.links.all.get_mut(socket.0) else { return false };
         match &mut link.stage {
-            Stage::Shaking(handshake) => handshake.keep_filter(prefix, is_wanted),
+            Stage::Handshaking(handshake) => handshake.keep_filter(prefix, is_wanted),
             Stage::Open(Met { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
                 if !link.has_rest() {
@@ -311,7 +311,7 @@ impl Direct {
         let listener = self.links.all[index].listener;
         let result = self.take_filters(shared, index);
         if let Some(listener) = listener {
-            self.attend(listener);
+            self.schedule(listener);
         }
         if let (Err(_), Some(listener)) = (&result, listener) {
             self.heard.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
@@ -348,7 +348,7 @@ impl Direct {
             };
             left = left.saturating_sub(work);
         }
-        self.links.attend(index);
+        self.links.schedule(index);
         Ok(true)
     }
 

@@ -39,7 +39,7 @@ impl Direct {
     }
 
     pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, SocketId(key): SocketId) {
-        if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_blocked()) {
+        if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_full()) {
             shared.with_steps_of(usize::MAX, |shared| self.links.flush(shared, key.index()));
         }
     }
@@ -112,14 +112,14 @@ impl Direct {
         }
         let link = &self.links.all[index];
         match link.stage {
-            Stage::Open(_) | Stage::Spoiled(_) => {
+            Stage::Open(_) | Stage::Poisoned(_) => {
                 let was_full = link.wants_room();
                 let has_room = self.drain(shared, index);
                 self.has_new_room |= was_full && has_room;
             }
             Stage::Subscribed => _ = self.drain(shared, index),
             Stage::Closing { .. } => self.go_on_closing(shared, index),
-            Stage::Shaking(_) | Stage::Silent(_) | Stage::Ended => self.links.attend(index),
+            Stage::Handshaking(_) | Stage::Silent(_) | Stage::Ended => self.links.schedule(index),
         }
     }
 

@@ -4,7 +4,7 @@
 use super::zap::ZapSocket;
 use crate::io::error::IoError;
 
-/// The most sockets of one context. A socket takes three of the context's 1,023 sockets: its own, its monitor and
+/// The most sockets of one context. Each takes three of the context's 1,023 places: for itself, its monitor and
 /// the monitor's reader. The rest is for closed sockets that ZeroMQ has not removed yet.
 const SOCKETS_MAX: usize = 300;
 

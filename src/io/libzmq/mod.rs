@@ -1,4 +1,4 @@
-//! Sockets on libzmq: one ZeroMQ socket each, with their monitors, contexts and authentication. This module must not
+//! The sockets of libzmq, with their monitors, contexts and authentication. This module must not
 //! know the direct transport.
 //!
 //! **The edge rule.** The file descriptor of a ZeroMQ socket is edge-triggered: it reports a change only once. Any
@@ -38,7 +38,7 @@ use crate::io::anchor::Anchor;
 
 pub(crate) use self::curve::{generate_keys, has_curve};
 
-/// File descriptors that a socket takes until it is connected: two each for its socket, its monitor and the
+/// File descriptors that a socket takes until it is connected: two each for itself, its monitor and the
 /// monitor's reader, and one for the connection.
 const DESCRIPTORS_PER_SOCKET: usize = 7;
 /// File descriptors that a new context takes in addition, for its two threads and their mailboxes.
@@ -404,7 +404,7 @@ impl Libzmq {
         }
     }
 
-    /// Handles one wake-up from the poller. Ignores a wake-up of a socket that is gone. Returns whether it is a socket's own.
+    /// Handles one wake-up from the poller. Ignores a wake-up of a socket that is gone. Returns false for that of a monitor or of authentication.
     pub(super) fn woken(&mut self, token: Token) -> bool {
         let Token(token) = token;
         if self.list_authentication(token) {

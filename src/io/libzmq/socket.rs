@@ -1,4 +1,4 @@
-//! A socket: a ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
+//! A ZeroMQ socket, the socket that reads its monitor, and all their options. This module must not
 //! know the poller or other sockets.
 //!
 //! Each option was chosen by measurement. The tests in `tests/libzmq` hold the results.
@@ -19,7 +19,7 @@ use crate::rng::random;
 /// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
 /// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
 /// connections that nothing waits for.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The most connections that may wait to be accepted. After a restart, all peers of a process reconnect at
 /// once.
@@ -128,8 +128,8 @@ impl<'k> Plan<'k> {
         // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
         // records that are still unread.
         raw.set_reconnect_ivl(i32::MAX)?;
-        raw.set_connect_timeout(PATIENCE.as_millis() as i32)?;
-        raw.set_handshake_ivl(PATIENCE.as_millis() as i32)?;
+        raw.set_connect_timeout(TIMEOUT.as_millis() as i32)?;
+        raw.set_handshake_ivl(TIMEOUT.as_millis() as i32)?;
         raw.set_backlog(BACKLOG)?;
         let (idle, interval, tries) = KEEP_ALIVE;
         raw.set_tcp_keepalive(1)?;

@@ -15,7 +15,7 @@ use crate::io::Io;
 use crate::io::transport::Sockets;
 
 const LIMITS: Limits = Limits { hwm: 1000 };
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 const PUBLISHER: Listen = Listen::Pub {
     frames: 1000,
@@ -68,7 +68,7 @@ fn io() -> Io {
 fn wait<T>(io: &mut Io, what: &str, mut found: impl FnMut(&mut Io) -> Option<T>) -> T {
     let clock = Clock::start();
     let start = clock.now();
-    while clock.now().since(start) < PATIENCE {
+    while clock.now().since(start) < TIMEOUT {
         if let Some(found) = found(io) {
             return found;
         }

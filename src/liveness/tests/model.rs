@@ -321,7 +321,7 @@ proptest! {
     #[test]
     fn a_peer_that_answers_within_5_s_watched_is_never_judged(
         gaps in prop::collection::vec(gap(), 1..300),
-        patience in 0u64..5_000,
+        timeout in 0u64..5_000,
     ) {
         let mut rig = Rig::new();
         let (key, id) = rig.begin(1);
@@ -331,7 +331,7 @@ proptest! {
             if let Some((at, id)) = probed {
                 // This is the last turn that is surely within the peer's answer time. The next one may be too
                 // late.
-                if rig.moment.watched.since(at) + s(1) > ms(patience) {
+                if rig.moment.watched.since(at) + s(1) > ms(timeout) {
                     rig.answer(key, id);
                     probed = None;
                 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, SendRefused};
 use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
-use crate::protocol::lifecycle::STANDING_LANE_PATIENCE;
+use crate::protocol::lifecycle::LAST_READ_TIMEOUT;
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::{Looked, Rotation};
@@ -26,7 +26,7 @@ use crate::wire::{HostState, Lane, RejectReason};
 
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
 /// time that an orderly close gives to the last records.
-const STANDING_LANE_QUIET: Duration = Duration::from_millis(200);
+const LAST_READ_TIME_MIN: Duration = Duration::from_millis(200);
 
 /// A look can send a reject.
 const LOOKS_PER_STEP: usize = 4;
@@ -85,17 +85,17 @@ pub(crate) fn step(core: &mut Core) {
 ///
 /// A connection is quiet when a complete look at its socket has found no record of this connection. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
-/// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`STANDING_LANE_QUIET`] must have passed since the
+/// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`LAST_READ_TIME_MIN`] must have passed since the
 /// half-close. Then the engine looks a last time, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this look, because a slow host can use up the whole wait without a poll.
 ///
-/// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`STANDING_LANE_PATIENCE`], a connection whose transport
+/// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`LAST_READ_TIMEOUT`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
 /// connection whose transport is lost does not wait if libzmq has neither a route to the peer nor unread
 /// input.
 ///
 /// While a pause of the host holds back the connection's records, none of these rules applies. The connection
-/// then ends after [`STANDING_LANE_PATIENCE`]. The engine still handles control records during a pause. Each
+/// then ends after [`LAST_READ_TIMEOUT`]. The engine still handles control records during a pause. Each
 /// control record of this connection restarts that wait, unless a new run of the peer waits for the
 /// connection to end. Once the connection has ended, the peer can connect again, even if the host is still
 /// paused.
@@ -116,7 +116,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     let Some(half_closed) = connection.half_closed_mut() else { return false };
     let HalfClosed { reason, until, .. } = *half_closed;
     if core.rotation.is_held_back(account) {
-        let until = *half_closed.held_back_until.get_or_insert(watched.plus(STANDING_LANE_PATIENCE));
+        let until = *half_closed.held_back_until.get_or_insert(watched.plus(LAST_READ_TIMEOUT));
         if watched >= until {
             lifecycle::end(core, index, End::Lost(reason));
         }
@@ -233,6 +233,6 @@ fn last_look_at(half_closed: &HalfClosed) -> Option<RealTime> {
     Some(if half_closed.remains.transport_is_lost {
         after_quiet
     } else {
-        half_closed.since.plus(STANDING_LANE_QUIET)
+        half_closed.since.plus(LAST_READ_TIME_MIN)
     })
 }

@@ -63,7 +63,7 @@ pub(crate) fn abandon(core: &mut Core) {
 pub(crate) fn stop(core: &mut Core, until: ClockTime) {
     if core.host.state != HostState::Stopped {
         flushing::flush_open(core);
-        flushing::flush_stuck(core);
+        flushing::flush_full(core);
         core.host.state = HostState::Stopped;
         core.stats.counters.unhandled += core.loopback.forget(|_| true);
         core.host.handlers = Handlers::Prepared;
@@ -263,7 +263,7 @@ fn close_listening(core: &mut Core, socket: SocketIx) {
 /// Unregisters one topology: notifies its peers, ends its requests and connections, closes its sockets, and
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
-    flushing::flush_stuck(core);
+    flushing::flush_full(core);
     let until = last_records_until(core, core.clock_now().plus(ORDERLY));
     mark_stopped(core, topology, LostReason::Unregistered, until);
     let own = core.topologies.node(topology).map(|node| node.loopback);

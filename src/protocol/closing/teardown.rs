@@ -4,7 +4,7 @@
 use super::confirmed_close;
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::io::{KEEP_ALIVE_PATIENCE, Linger};
+use crate::io::{KEEP_ALIVE_TIMEOUT, Linger};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement, routes};
 use crate::protocol::lifecycle;
@@ -18,7 +18,7 @@ use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
-use crate::state::timers::HANDSHAKE_PATIENCE;
+use crate::state::timers::HANDSHAKE_TIMEOUT;
 use crate::wire::{HostState, Lane, RejectReason};
 
 /// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,
@@ -27,7 +27,7 @@ const LIMITS_PER_UPDATE: u32 = 15;
 // Keep-alive finds a dead peer only if no update is sent meanwhile. So updates must be rare: nine of ten dead
 // peers are then found.
 const _: () = assert!(
-    HANDSHAKE_PATIENCE.as_secs() * LIMITS_PER_UPDATE as u64 >= 10 * KEEP_ALIVE_PATIENCE.as_secs(),
+    HANDSHAKE_TIMEOUT.as_secs() * LIMITS_PER_UPDATE as u64 >= 10 * KEEP_ALIVE_TIMEOUT.as_secs(),
     "the repeated update must leave keep-alive its time"
 );
 

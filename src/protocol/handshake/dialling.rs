@@ -297,7 +297,7 @@ fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bo
     true
 }
 
-/// Opens a fresh socket for an intent. Returns `None` if the system refuses a socket, or if the endpoint's key
+/// Opens a fresh socket for an intent. Returns `None` if the system refuses it, or if the endpoint's key
 /// does not fit the keys of the topology.
 fn dial_socket(
     core: &mut Core,

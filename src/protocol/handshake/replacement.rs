@@ -16,7 +16,7 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
 use crate::state::connection::phase::Phase;
-use crate::state::dial::intents::CLOSE_PATIENCE;
+use crate::state::dial::intents::CLOSE_TIMEOUT;
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, TopologyIx};
 use crate::state::peer::ConnectionId;
@@ -147,7 +147,7 @@ pub(crate) fn wait_for_close(core: &mut Core, intent: IntentIx, held: Connection
     let overtaken = core.table.intent_mut(intent).waiting_hello.replace(held);
     refuse_held(core, overtaken);
     // The last event of those sockets may never come. So the wait has a limit.
-    core.timers.retry(core.watch.moment().now.plus(CLOSE_PATIENCE), intent);
+    core.timers.retry(core.watch.moment().now.plus(CLOSE_TIMEOUT), intent);
 }
 
 /// Refuses the hello that waits for the end of this connection, if there is one.

@@ -28,7 +28,7 @@ use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Record, RejectReason, pack};
 
 /// How often calls between turns look for grants while records wait for them.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(1);
+const GRANT_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
@@ -53,7 +53,7 @@ impl Handler for ControlOnly {
             scan::catch_up(core, index);
         }
         let step = records::take(core, index, received);
-        debug_assert_eq!(step, records::Step::Done);
+        debug_assert_eq!(step, records::ForHost::Nothing);
     }
 }
 
@@ -195,15 +195,16 @@ pub(crate) fn read_next_ahead(core: &mut Core, pass: &Pass) -> bool {
 /// Looks for grants and free slots between turns. Without this, a host that sends much and turns seldom would
 /// move only one window in each turn.
 #[cold]
-pub(crate) fn catch_up(core: &mut Core) {
-    core.sending.is_starved = false;
+pub(crate) fn look_for_grants(core: &mut Core) {
+    core.sending.is_blocked = false;
     core.schedule.note_change();
     let now = core.clock.now();
-    if now.since(core.sending.looked_at) < CATCH_UP_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err() {
+    if now.since(core.sending.looked_at) < GRANT_LOOK_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
+    {
         return;
     }
     core.sending.looked_at = now;
-    flushing::flush_stuck(core);
+    flushing::flush_full(core);
     mark_readable(core);
     // Shares count by rotation. Without a new one, a peer whose share the last turn has used up could not be read.
     core.rotation.begin(now);
@@ -359,7 +360,7 @@ fn handle_share<H: Handler>(
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
         let (account, record) = (connection.account, walk.record());
-        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.holds_back(record);
+        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.must_hold(record);
         let offered = if std::mem::take(&mut is_first) {
             core.rotation.offer(account, record.bytes as u64, can_take)
         } else {

@@ -3,14 +3,14 @@
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
 use crate::clock::nanos;
-use crate::flow::{Assembly, Control, Tenure};
+use crate::flow::{Assembly, Control, CreditKind};
 use crate::io::Received;
 use crate::logs::About;
 use crate::protocol::handshake::{client_server, mesh, replacement};
 use crate::protocol::last_call;
 use crate::protocol::transfer::{confirmation, credit, egress};
 use crate::protocol::{calls, deadlines, lifecycle};
-use crate::requests::deadlines::Patience;
+use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 
@@ -30,15 +30,14 @@ use crate::wire::{
     Record, RejectReason, Sender, TopologyKind,
 };
 
-/// The work that a record leaves to the turn.
+/// What the turn must pass to the host for a record.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step<'a> {
-    /// Nothing is left to do.
-    Done,
+pub(crate) enum ForHost<'a> {
+    Nothing,
     /// Pass the parts to the host as a message, to this channel or to the node itself.
     Message(Option<Name<'a>>),
     /// Pass the parts to the host as a request, to this channel or to the node itself.
-    Request(Option<Name<'a>>, ReplyToken, Patience),
+    Request(Option<Name<'a>>, ReplyToken, StatusNanos),
     /// Pass the parts to the host as the answer to its request.
     Answer(RequestId, Outcome),
     /// The last piece of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
@@ -48,10 +47,10 @@ pub(crate) enum Step<'a> {
 /// A protocol error: the record is not allowed in this phase, from this side, or with this content.
 struct Violation;
 
-type Taken<'a> = Result<Step<'a>, Violation>;
+type Taken<'a> = Result<ForHost<'a>, Violation>;
 
 /// Handles one record that arrived on a connection.
-pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
+pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> ForHost<'a> {
     take_payload(core, index, Command::of_head(received.head), received)
         .unwrap_or_else(|| dispatch(core, index, received))
 }
@@ -64,14 +63,14 @@ pub(crate) fn take_payload<'a>(
     index: ConnectionIx,
     command: Option<Command>,
     received: &Received<'a>,
-) -> Option<Step<'a>> {
+) -> Option<ForHost<'a>> {
     let connection = core.table.get_mut(index)?;
     if matches!(command, Some(Command::NodeSend | Command::ChannelSend))
         && is_usual(&core.topologies, connection, received)
     {
         count_usual(core, index, true);
         refund_usual(core, index, cost(received.bytes, received.parts.len()));
-        return Some(Step::Message(Record::channel_of(received.head)));
+        return Some(ForHost::Message(Record::channel_of(received.head)));
     }
     connection.note_record(core.watch.moment().now);
     core.ends.touch(connection);
@@ -90,9 +89,9 @@ pub(crate) fn take_payload<'a>(
 
 /// Counts a record if it is a message, and remembers its head if the host gets it.
 #[inline(always)]
-fn note_message(core: &mut Core, index: ConnectionIx, record: &Record<'_>, step: &Step<'_>, head: &[u8]) {
+fn note_message(core: &mut Core, index: ConnectionIx, record: &Record<'_>, step: &ForHost<'_>, head: &[u8]) {
     if let Some(connection) = record.is_message().then(|| core.table.get_mut(index)).flatten() {
-        let is_handled = matches!(step, Step::Message(_));
+        let is_handled = matches!(step, ForHost::Message(_));
         confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
         if is_handled {
             connection.keep_head(head);
@@ -121,7 +120,7 @@ pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) 
         connection.last_received = Some(now);
         confirmation::count_message(&mut core.sending, connection, true, now);
     } else {
-        connection.ledger.fates.add(true);
+        connection.ledger.dispositions.add(true);
     }
 }
 
@@ -142,9 +141,9 @@ pub(crate) fn bytes_max(core: &Core, index: ConnectionIx) -> usize {
 
 /// Parses a record and handles it as the connection's phase demands.
 #[inline(never)]
-pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> Step<'a> {
+pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> ForHost<'a> {
     core.schedule.note_change();
-    let Some(connection) = core.table.get(index) else { return Step::Done };
+    let Some(connection) = core.table.get(index) else { return ForHost::Nothing };
     let (phase, topology) = (connection.phase(), connection.topology);
     let bytes_max = core.topologies.get(topology).bytes_max as usize;
     let parsed = Record::parse(received.head, received.parts.len());
@@ -155,7 +154,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         if ending == Ending::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
         }
-        return Step::Done;
+        return ForHost::Nothing;
     }
     // libzmq can bring the last calls of a connection after its end, as those of an unknown route.
     if phase == Phase::AwaitingHello && (pack::is_pack(received.head) || pack::is_application(received.head))
@@ -170,7 +169,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         Err(error) => {
             core.log_detail(About::Record, format_args!("malformed: {error}"));
             broken(core, index, RejectReason::for_malformed(received.head, error));
-            return Step::Done;
+            return ForHost::Nothing;
         }
     };
     let taken = match phase {
@@ -198,7 +197,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         // A reject is never answered (WIRE.md).
         let is_reject = matches!(record, Record::Reject(_));
         broken(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
-        Step::Done
+        ForHost::Nothing
     })
 }
 
@@ -235,7 +234,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
             || connection.calls.is_extended)
         && (!matches!(record, Record::Reclaim | Record::Release(_))
-            || connection.window.tenure == Tenure::Returnable)
+            || connection.window.credit_kind == CreditKind::Returnable)
 }
 
 /// Handles a record on a connection in use, or on a half-closed one.
@@ -243,7 +242,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
     if core.table.get(index).is_some_and(|connection| !is_allowed(&core.topologies, connection, record)) {
         return Err(Violation);
     }
-    let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
+    let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
     match *record {
         Record::LivenessProbe(id) => {
             connection.note_probe();
@@ -255,14 +254,14 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         }
         Record::LivenessAck(id) => answered(core, index, id.get()),
         Record::Grant(ref grant) => {
-            return credit::apply(core, index, grant).then_some(Step::Done).ok_or(Violation);
+            return credit::apply(core, index, grant).then_some(ForHost::Nothing).ok_or(Violation);
         }
         Record::Reclaim => {
             connection.queue.controls.insert(Control::Release);
             egress::flush_soon(&mut core.sending, connection);
         }
         Record::Release(cost) => {
-            return credit::take_back(core, index, cost).then_some(Step::Done).ok_or(Violation);
+            return credit::take_back(core, index, cost).then_some(ForHost::Nothing).ok_or(Violation);
         }
         Record::Closing if connection.window.is_closing => {}
         Record::Closing => {
@@ -288,35 +287,37 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         | Record::TimedRequest { .. }
         | Record::Reply { .. } => return Ok(application(core, index, record)),
     }
-    Ok(Step::Done)
+    Ok(ForHost::Nothing)
 }
 
 /// Handles a message, a request or a reply.
 #[inline(always)]
-fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Step<'a> {
-    let Some(connection) = core.table.get_mut(index) else { return Step::Done };
+fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
+    let Some(connection) = core.table.get_mut(index) else { return ForHost::Nothing };
     connection.ledger.taken += u64::from(connection.numbers(record));
     // A pair's requests belong to its application lane, whichever lane brought this record.
     let (number, owner) = (connection.topology, core.table.application_lane_of(index));
     let state = core.state_in(number);
     if record.carries_new_work() && !state.takes_work() && refuse_work(core, owner, state, *record) {
-        return Step::Done;
+        return ForHost::Nothing;
     }
     let topology = core.topologies.get_mut(number);
     if let Some((correlation, channel, millis)) = record.request() {
         if channel.is_none_or(|channel| topology.serves(channel)) {
             return deadlines::open(core, owner, correlation, millis)
-                .map_or(Step::Done, |(token, patience)| Step::Request(channel, token, patience));
+                .map_or(ForHost::Nothing, |(token, status)| ForHost::Request(channel, token, status));
         }
         calls::decline(core, owner, correlation, DeclineReason::NotFound);
-        return Step::Done;
+        return ForHost::Nothing;
     }
     if let (Record::Reply { .. }, Some(connection)) = (record, core.table.get_mut(owner)) {
         connection.calls.timed_out = 0;
     }
     match *record {
-        Record::NodeSend => return Step::Message(None),
-        Record::ChannelSend { channel } if topology.serves(channel) => return Step::Message(Some(channel)),
+        Record::NodeSend => return ForHost::Message(None),
+        Record::ChannelSend { channel } if topology.serves(channel) => {
+            return ForHost::Message(Some(channel));
+        }
         Record::ChannelSend { .. } => core.stats.counters.misdirected += 1,
         Record::Reply { correlation, outcome } => match core
             .requests
@@ -324,13 +325,13 @@ fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         {
             Some(request) => {
                 topology.totals.completed.count(if outcome == Outcome::Reply { REPLIED } else { DECLINED });
-                return Step::Answer(request, outcome);
+                return ForHost::Answer(request, outcome);
             }
             None => core.stats.counters.late_replies += 1,
         },
         _ => {}
     }
-    Step::Done
+    ForHost::Nothing
 }
 
 /// Handles a piece of a large record. The first piece announces the record, which is checked at once.
@@ -360,7 +361,7 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
             .and_then(|it| it.add(bytes, core.io.pool()).then_some(it))
             .ok_or(Violation)?,
     };
-    Ok(if assembly.is_complete() { Step::Assembled } else { Step::Done })
+    Ok(if assembly.is_complete() { ForHost::Assembled } else { ForHost::Nothing })
 }
 
 /// Refuses new work while this host takes none: declines a request, drops a message. Returns false for a message
@@ -398,7 +399,7 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
 /// handlers, `established` handles the record. Otherwise the first probe makes the connection ready. A
 /// reject, or an update that says `stopped`, ends the connection. Any other record is a protocol error.
 fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
-    let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
+    let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
     match record {
         Record::LivenessProbe(_) if connection.is_admitted() => {
             // A dialler sends its first probe only when its handlers are prepared. Its update follows later.
@@ -431,13 +432,13 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
 /// Handles the first record of an accepted connection. Only a hello is allowed.
 fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Record::Hello(hello) = record else { return Err(Violation) };
-    let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
+    let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
     let judged = match (topology(&core.topologies, connection), connection.lane) {
         (TopologyKind::ClientServer, _) => client_server::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, Lane::Application) => mesh::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, Lane::Completion) => {
             mesh::completion_hello(core, index, hello);
-            return Ok(Step::Done);
+            return Ok(ForHost::Nothing);
         }
     };
     match judged {
@@ -447,12 +448,12 @@ fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
         }
         Err(reason) => lifecycle::refuse_and_watch(core, index, reason),
     }
-    Ok(Step::Done)
+    Ok(ForHost::Nothing)
 }
 
 /// Handles the answer to our hello.
 fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
-    let Some(connection) = core.table.get(index) else { return Ok(Step::Done) };
+    let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
     match record {
         Record::Admit(admit) => match (topology(&core.topologies, connection), connection.lane) {
             (TopologyKind::ClientServer, _) => client_server::admitted(core, index, admit),
@@ -465,7 +466,7 @@ fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
         }
         _ => return Err(Violation),
     }
-    Ok(Step::Done)
+    Ok(ForHost::Nothing)
 }
 
 /// Handles an ACK. Only the first ACK with the awaited id counts. After this ACK, the engine also refuses a
@@ -496,7 +497,7 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
         return Err(Violation);
     }
     let index = core.table.application_lane_of(index);
-    let Some(connection) = core.table.get_mut(index) else { return Ok(Step::Done) };
+    let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
     let earlier = connection.admission.as_ref().ok_or(Violation)?;
     match admission.updates(&earlier.read()) {
         Ok(AdmissionChange::Repeated) => {}
@@ -524,7 +525,7 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
         }
         Err(_) => return Err(Violation),
     }
-    Ok(Step::Done)
+    Ok(ForHost::Nothing)
 }
 
 /// Handles an orderly close or a reject of the peer. Its earlier records are still delivered: under credit this

@@ -7,7 +7,7 @@ use crate::io::tcp::Unaccepted;
 use crate::logs::{About, Level, anonymous};
 use crate::rotation::Looked;
 use crate::state::Core;
-use crate::state::sessions::{Awaited, Origin, Role, Stage};
+use crate::state::sessions::{Awaited, Group, Role, Stage};
 
 /// Before a port closes, so many of the connections that wait there get their refusal.
 const LAST_ACCEPTS: u8 = 64;
@@ -18,18 +18,18 @@ const OPENINGS_BEYOND_MAX: u32 = 1_024;
 pub(crate) fn wake_listeners(core: &mut Core) {
     let checked = core.sessions.registered().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
     for key in checked.map(|(key, _)| key).collect::<Vec<_>>() {
-        core.sessions.wake_origin(key, core.watch.moment().now);
+        core.sessions.wake_group(key, core.watch.moment().now);
     }
 }
 
 /// Opens a listener's port, or begins to close it, if its health checks must see the state of the host.
 pub(super) fn follow_state(core: &mut Core, key: Key) {
-    let origin = &core.sessions.origins[key.index()];
-    let is_wanted = !origin.limits.has_tcp_checks || origin.state(core.host.state).takes_work();
+    let group = &core.sessions.groups[key.index()];
+    let is_wanted = !group.limits.has_tcp_checks || group.state(core.host.state).takes_work();
     if is_wanted {
         reopen(core, key);
     }
-    let Some(port) = core.sessions.origins[key.index()].port() else { return };
+    let Some(port) = core.sessions.groups[key.index()].port() else { return };
     port.last_accepts = port.socket.filter(|_| !is_wanted).map(|socket| {
         core.io.shared.acceptors.wake(socket);
         LAST_ACCEPTS
@@ -38,8 +38,8 @@ pub(super) fn follow_state(core: &mut Core, key: Key) {
 
 /// Opens a closed port. Another program may have taken it meanwhile.
 fn reopen(core: &mut Core, key: Key) {
-    let Origin { role: Role::Listener(port), address, channel, tls, .. } =
-        &mut core.sessions.origins[key.index()]
+    let Group { role: Role::Listener(port), address, channel, tls, .. } =
+        &mut core.sessions.groups[key.index()]
     else {
         return;
     };
@@ -64,7 +64,7 @@ fn reopen(core: &mut Core, key: Key) {
                     address,
                 );
             }
-            core.sessions.wake_origin(key, now.plus(REST));
+            core.sessions.wake_group(key, now.plus(REST));
         }
     }
 }
@@ -72,7 +72,7 @@ fn reopen(core: &mut Core, key: Key) {
 /// Takes a listener's step of accepting.
 pub(crate) fn step(core: &mut Core, key: Key) {
     let has_more = accept(core, key);
-    let Some(port) = core.sessions.origins[key.index()].port() else { return };
+    let Some(port) = core.sessions.groups[key.index()].port() else { return };
     port.last_accepts = port.last_accepts.map(|left| if has_more { left - 1 } else { 0 });
     if let Some(socket) = port.last_accepts.take_if(|left| *left == 0).and_then(|_| port.socket.take()) {
         core.io.tcp().close_listener(socket);
@@ -81,11 +81,11 @@ pub(crate) fn step(core: &mut Core, key: Key) {
 
 /// Accepts one connection. Returns whether another may wait.
 fn accept(core: &mut Core, key: Key) -> bool {
-    let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[key.index()]);
+    let (now, group) = (core.watch.moment().now, &mut core.sessions.groups[key.index()]);
     // Each connection of a listener that refuses over TCP waits for its refusal. More wait in the kernel's backlog.
-    let is_holding = origin.refusal(core.host.state).is_some() && !origin.scheme.is_websocket();
-    let places = (origin.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(origin.open);
-    let Some(port) = origin.port() else { return false };
+    let is_holding = group.refusal(core.host.state).is_some() && !group.scheme.is_websocket();
+    let places = (group.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(group.open);
+    let Some(port) = group.port() else { return false };
     let Some(socket) = port.socket else { return false };
     // An honest client needs little time, so those that only hold places are the oldest.
     let is_full = port.openings.len() >= places as usize;
@@ -114,7 +114,7 @@ fn accept(core: &mut Core, key: Key) -> bool {
     };
     let link = opening::add(core, key, stream, remote);
     if let Some(oldest) = oldest {
-        core.sessions.origins[key.index()].totals.failed += 1;
+        core.sessions.groups[key.index()].totals.failed += 1;
         core.stats.counters.evictions += 1;
         closing::remove(core, oldest);
     }

@@ -94,8 +94,8 @@ pub(crate) fn request(
         return Err(SendError::ShuttingDown);
     }
     let (key, deadline) = (core.sessions.key(id), core.call_time(called_at).plus(timeout));
-    let (link, origin) = core.sessions.open(key).ok_or(LOST)?;
-    if origin.is_listener() {
+    let (link, group) = core.sessions.open(key).ok_or(LOST)?;
+    if group.is_listener() {
         return Err(SendError::Unsupported);
     }
     core.rotation.set_awaited(link.socket, true);
@@ -160,7 +160,7 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
 /// Fails an open request if its listener drains. Returns whether it may be handled, and `None` if there is no such request.
 pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let (key, sequence) = asked(&core.sessions, token).ok()?;
-    let state = core.sessions.origins.get(core.sessions.links.get(key)?.origin)?.state(core.host.state);
+    let state = core.sessions.groups.get(core.sessions.links.get(key)?.group)?.state(core.host.state);
     let is_refused = state.is_shutting_down();
     if is_refused {
         core.schedule.note_change();
@@ -175,8 +175,8 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
 /// sessions wait: two ends that both stop reading would never go on.
 #[inline(never)]
 pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
-    let Some((link, origin)) = core.sessions.open(key) else { return false };
-    let may_wait = !output::fits(link, origin, link.output.len())
+    let Some((link, group)) = core.sessions.open(key) else { return false };
+    let may_wait = !output::fits(link, group, link.output.len())
         && matches!(
             session::parse(input, link.limits.payload_bytes_max),
             Ok(Some(Frame { kind: Kind::Request(_), .. }))
@@ -194,7 +194,7 @@ pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
 /// Counts an answer that goes beyond a full queue. Returns whether the session may have one.
 #[cold]
 fn overdraws(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
-    let open = sessions.open(key).filter(|(link, origin)| origin.is_listener() && !link.is_ending());
+    let open = sessions.open(key).filter(|(link, group)| group.is_listener() && !link.is_ending());
     open.map(|(link, _)| link.overdraft = link.overdraft.saturating_add(bytes as u32)).is_some()
 }
 
@@ -251,13 +251,13 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
     packet.check_metadata()?;
     let bytes = packet.payload().len();
     match core.sessions.open(key) {
-        Some((link, origin))
+        Some((link, group))
             if link.output.is_empty()
                 && !link.is_ending()
                 && !link.output.wants_ping()
-                && bytes <= origin.limits.payload_bytes_max as usize =>
+                && bytes <= group.limits.payload_bytes_max as usize =>
         {
-            origin.totals.sent.count(bytes);
+            group.totals.sent.count(bytes);
         }
         _ => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
     }
@@ -283,16 +283,16 @@ fn make_way(
 /// Counts a payload of `bytes`, or refuses it. Returns whether a ping must come first.
 #[inline(always)]
 fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<bool, SendError> {
-    let (link, origin) = sessions.open(key).ok_or(LOST)?;
-    let bytes_max = origin.limits.payload_bytes_max;
+    let (link, group) = sessions.open(key).ok_or(LOST)?;
+    let bytes_max = group.limits.payload_bytes_max;
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     if !has_room {
         link.wants_room = true;
-        origin.totals.sent.queue_full += 1;
+        group.totals.sent.queue_full += 1;
         return Err(SendError::WouldBlock);
     }
-    origin.totals.sent.count(bytes);
+    group.totals.sent.count(bytes);
     Ok(link.output.wants_ping())
 }

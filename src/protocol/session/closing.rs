@@ -15,7 +15,7 @@ use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Link, Role, Stage};
+use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Role, SessionLink, Stage};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
@@ -38,7 +38,7 @@ pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'stati
 
 /// Resets the connection of a session, open or not. Returns whether there was one.
 pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
-    let is_known = |link: &&mut Link| matches!(link.stage, Stage::Open | Stage::Closing);
+    let is_known = |link: &&mut SessionLink| matches!(link.stage, Stage::Open | Stage::Closing);
     let Some(link) = core.sessions.links.get_mut(key).filter(is_known) else { return false };
     link.output.clear(core.io.pool());
     (link.leaves_much, link.is_unread) = (true, true);
@@ -55,9 +55,8 @@ fn close_as(
     is_given_up: bool,
 ) -> bool {
     let (now, watched) = (core.clock_now(), core.watch.moment().watched);
-    let Some((link, origin)) = core.sessions.open(key) else { return false };
-    let (Some(session), origin_key, has_notice) = (link.session.clone(), link.origin, link.is_ending())
-    else {
+    let Some((link, group)) = core.sessions.open(key) else { return false };
+    let (Some(session), group_key, has_notice) = (link.session.clone(), link.group, link.is_ending()) else {
         return false;
     };
     let (end, text) = match end {
@@ -65,15 +64,15 @@ fn close_as(
         _ if has_notice => (SessionEnd::Drained, "".into()),
         _ => (end, text),
     };
-    let time = if end == SessionEnd::Silent { LINGER } else { patience(link, watched) };
+    let time = if end == SessionEnd::Silent { LINGER } else { close_timeout(link, watched) };
     if let (SessionEnd::Protocol | SessionEnd::UnfinishedFrame, Some(websocket)) = (end, &mut link.websocket)
     {
         websocket.note_broken(&text);
     }
     link.wants_room = false;
-    origin.open -= 1;
-    origin.totals.closed.count(end.name());
-    if let Role::Dialler { backoff, .. } = &mut origin.role {
+    group.open -= 1;
+    group.totals.closed.count(end.name());
+    if let Role::Dialler { backoff, .. } = &mut group.role {
         if now.since(link.opened_at) >= STABLE_AFTER {
             backoff.reset();
             if end == SessionEnd::PeerClosed(CloseReason::Drain) {
@@ -81,7 +80,7 @@ fn close_as(
             }
         }
         let at = backoff.next_attempt(now);
-        core.sessions.wake_origin(origin_key, at);
+        core.sessions.wake_group(group_key, at);
     }
     for _ in 0..REQUESTS_AT_ONCE_MAX {
         let Some(ended) = end_request(core, key) else { break };
@@ -129,10 +128,10 @@ fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
 
 /// Returns how long a link waits for the other end's close at most. That end's pings would reset a closed socket, and
 /// destroy what it has not read yet.
-pub(super) fn patience(link: &mut Link, now: WatchTime) -> Duration {
+pub(super) fn close_timeout(link: &mut SessionLink, now: WatchTime) -> Duration {
     link.count_progress(now);
     let time = LINGER + link.limits.transit(link.unread());
-    if link.stuck_since.is_some() { time.max(link.limits.write_time_max) } else { time }
+    if link.full_since.is_some() { time.max(link.limits.write_time_max) } else { time }
 }
 
 /// Sends the closing notice behind all other output. A WebSocket client that has got nothing yet is refused in
@@ -195,7 +194,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
     let moment = core.watch.moment();
-    if core.sessions.links.get(key).is_some_and(Link::is_over) {
+    if core.sessions.links.get(key).is_some_and(SessionLink::is_over) {
         return remove(core, key);
     }
     let Some((link, until)) =
@@ -204,7 +203,8 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
         return;
     };
     link.count_progress(moment.watched);
-    let is_stuck = link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
+    let has_stopped_reading =
+        link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
     let until = if link.output.is_empty() { until.min(link.reads_until()) } else { until };
     let has_backlog = link.is_ending() && link.late_bytes < IN_FLIGHT_BYTES_MAX;
     let is_unread =
@@ -212,7 +212,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
     if is_unread {
         core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
-    } else if moment.watched < until && !is_stuck {
+    } else if moment.watched < until && !has_stopped_reading {
         core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
@@ -272,9 +272,9 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
     // this time.
-    let origin = core.sessions.origins.get(link.origin);
+    let group = core.sessions.groups.get(link.group);
     let is_counted =
-        link.session.is_some() && !origin.map_or(core.host.state, |it| it.state(core.host.state)).admits();
+        link.session.is_some() && !group.map_or(core.host.state, |it| it.state(core.host.state)).admits();
     if link.session.is_some() {
         core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
     }
@@ -302,7 +302,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
 
 /// Reads about `most` bytes of what has arrived on a socket that closes. Returns the number of packets in them, and
 /// whether more is to be read.
-fn count_unread(link: &mut Link, most: u64, pool: &mut Pool) -> (u64, bool) {
+fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, bool) {
     let (mut scratch, mut packets, before) = ([0; 4 << 10], 0, *link.counted_bytes.get_or_insert(0));
     let mut counted = before;
     loop {
@@ -323,7 +323,7 @@ fn count_unread(link: &mut Link, most: u64, pool: &mut Pool) -> (u64, bool) {
 }
 
 /// Drops the whole frames of a link's input. Returns the number of packets among them, and whether a frame may follow.
-fn count_whole(link: &mut Link, pool: &mut Pool) -> (u64, bool) {
+fn count_whole(link: &mut SessionLink, pool: &mut Pool) -> (u64, bool) {
     let (packets, bytes, is_valid) =
         session::count_packets(link.input.bytes(), link.limits.payload_bytes_max);
     link.input.consume(bytes, pool);

@@ -8,14 +8,14 @@ use crate::rng;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
-use crate::state::sessions::{Awaited, Origin, Role, Stage};
+use crate::state::sessions::{Awaited, Group, Role, Stage};
 use crate::wire::session::http;
 
 /// The time limit of one attempt to connect.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn dial(core: &mut Core, key: Key) {
-    let to = core.sessions.origins[key.index()].address;
+    let to = core.sessions.groups[key.index()].address;
     match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
         Ok(stream) => {
             let link = opening::add(core, key, stream, to);
@@ -30,7 +30,7 @@ pub(super) fn dial(core: &mut Core, key: Key) {
 pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
     let Some(link) = core.sessions.links.get(key) else { return };
     match link.stream.is_connected() {
-        Some(true) if core.sessions.origins[link.origin.index()].tls.is_some() => {
+        Some(true) if core.sessions.groups[link.group.index()].tls.is_some() => {
             core.sessions.links[key.index()].heard_at = core.watch.moment().watched;
             securing::begin(core, key, false);
         }
@@ -44,8 +44,8 @@ pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
 /// Goes on when the link can carry the bytes of a session.
 pub(super) fn connected(core: &mut Core, key: Key) {
     let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
-    let origin = &core.sessions.origins[link.origin.index()];
-    let (true, Role::Dialler { target, host_name, .. }) = (origin.scheme.is_websocket(), &origin.role) else {
+    let group = &core.sessions.groups[link.group.index()];
+    let (true, Role::Dialler { target, host_name, .. }) = (group.scheme.is_websocket(), &group.role) else {
         if link.stream.was_asked() {
             output::queue_ping(core, key);
             output::flush(core, key);
@@ -55,7 +55,7 @@ pub(super) fn connected(core: &mut Core, key: Key) {
     };
     let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
     http::emit_request(
-        (origin.scheme, origin.address),
+        (group.scheme, group.address),
         host_name.as_deref(),
         target,
         seed,
@@ -70,13 +70,13 @@ pub(super) fn connected(core: &mut Core, key: Key) {
 /// Ends the attempt of this link.
 pub(super) fn fail(core: &mut Core, key: Key, failure: Failure) {
     let Some(link) = core.sessions.links.get(key) else { return };
-    failed(core, link.origin, failure);
+    failed(core, link.group, failure);
     closing::remove(core, key);
 }
 
 pub(super) fn failed(core: &mut Core, key: Key, failure: Failure) {
-    let Some(Origin { role: Role::Dialler { backoff, has_failed, .. }, channel, totals, .. }) =
-        core.sessions.origins.get_mut(key)
+    let Some(Group { role: Role::Dialler { backoff, has_failed, .. }, channel, totals, .. }) =
+        core.sessions.groups.get_mut(key)
     else {
         return;
     };
@@ -89,5 +89,5 @@ pub(super) fn failed(core: &mut Core, key: Key, failure: Failure) {
         let news = SessionNews::Failed(channel.clone(), failure);
         core.emit(HostEvent::Session(news));
     }
-    core.sessions.wake_origin(key, at);
+    core.sessions.wake_group(key, at);
 }

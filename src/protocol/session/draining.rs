@@ -10,7 +10,7 @@ use crate::collections::slots::Key;
 use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::Origin;
+use crate::state::sessions::Group;
 use crate::state::sessions::Sessions;
 use crate::wire::session::CloseReason;
 
@@ -53,7 +53,7 @@ pub(super) fn end(core: &mut Core, key: Key) {
     if link.is_holding && now < *link.held_until.get_or_insert(now.plus(HELD_TIME_MAX)) {
         return;
     }
-    let time = closing::patience(link, now);
+    let time = closing::close_timeout(link, now);
     closing::send_notice(core, key, CloseReason::Drain, "");
     closing::await_close(core, key, time);
     output::flush(core, key);
@@ -66,7 +66,7 @@ pub(crate) fn report(core: &mut Core) {
         |core: &Core| ends(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
     while let Some(at) = first_due(core) {
         let (key, _) = core.sessions.drains.remove(at);
-        if let Some(Origin { channel, open, .. }) = core.sessions.origins.get(key) {
+        if let Some(Group { channel, open, .. }) = core.sessions.groups.get(key) {
             core.emit(HostEvent::Session(SessionNews::Drained {
                 channel: channel.clone(),
                 is_complete: *open == 0,
@@ -78,7 +78,7 @@ pub(crate) fn report(core: &mut Core) {
 /// Returns when each drain of a listener is reported, as things stand now.
 fn ends(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
     sessions.drains.iter().map(|&(key, until)| {
-        let has_sessions = sessions.origins.get(key).is_some_and(|origin| origin.open > 0);
+        let has_sessions = sessions.groups.get(key).is_some_and(|group| group.open > 0);
         if has_sessions { until } else { Some(watch.moment().now) }
     })
 }

@@ -9,7 +9,7 @@ use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG};
 use crate::wire::{DeclineReason, HostState};
 
 /// What the host gets for a frame.
-pub(crate) enum Step {
+pub(crate) enum ForHost {
     Message,
     Request(ReplyToken),
     Response(RequestId),
@@ -17,29 +17,29 @@ pub(crate) enum Step {
 }
 
 #[inline(always)]
-pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step> {
-    let Some((link, origin)) = core.sessions.open(key) else {
+pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHost> {
+    let Some((link, group)) = core.sessions.open(key) else {
         take_late(core, key, frame);
         return None;
     };
-    let state = origin.state(core.host.state);
+    let state = group.state(core.host.state);
     let state = if link.is_ending() && state.takes_work() { HostState::Draining } else { state };
-    let (now, is_dialled) = (core.watch.moment().watched, !origin.is_listener());
+    let (now, is_dialled) = (core.watch.moment().watched, !group.is_listener());
     (link.heard_at, link.pings, link.unfinished_since) = (now, 0, None);
     if frame.kind != Kind::Control {
         link.used_at = now;
-        origin.totals.received.count(frame.packet.payload().len());
+        group.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
         Kind::Control => control(core, key, frame.packet.name(), frame.packet.payload()),
         // A client learns of a drain only by the closing notice.
         Kind::Send if state.takes_work() || state.is_leaving() || is_dialled => {
-            return Some(Step::Message);
+            return Some(ForHost::Message);
         }
         Kind::Send => core.stats.counters.work_refused += 1,
         Kind::Request(sequence) if state.takes_work() => {
             match core.sessions.replies.open(key.index(), sequence.get()) {
-                Ok(token) => return Some(Step::Request(token)),
+                Ok(token) => return Some(ForHost::Request(token)),
                 Err(_) => calls::decline(core, key, sequence, DeclineReason::CapacityExceeded),
             }
         }
@@ -52,19 +52,19 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<Step>
                 if state.is_leaving() { DeclineReason::ShuttingDown } else { DeclineReason::Unavailable },
             );
         }
-        Kind::Error(None) => return is_dialled.then_some(Step::Error(None)),
+        Kind::Error(None) => return is_dialled.then_some(ForHost::Error(None)),
         Kind::Response(sequence) | Kind::Error(Some(sequence)) => {
-            let is_stuck = link.stuck_since.is_some();
+            let is_socket_full = link.full_since.is_some();
             let request = core.sessions.requests.complete(sequence.get(), key.index());
             // A server that holds requests sends no pongs, but its answers show that it goes on.
-            if is_stuck && request.is_some() {
-                core.sessions.links[key.index()].stuck_since = Some(now);
+            if is_socket_full && request.is_some() {
+                core.sessions.links[key.index()].full_since = Some(now);
             }
             match request {
                 Some(request) if frame.kind == Kind::Response(sequence) => {
-                    return Some(Step::Response(request));
+                    return Some(ForHost::Response(request));
                 }
-                Some(request) => return Some(Step::Error(Some(request))),
+                Some(request) => return Some(ForHost::Error(Some(request))),
                 None => core.stats.counters.late_replies += 1,
             }
         }

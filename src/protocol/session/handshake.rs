@@ -11,7 +11,7 @@ use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
-use crate::state::sessions::{Awaited, Claim, InputEnd, Link, Role, Stage};
+use crate::state::sessions::{Awaited, Claim, InputEnd, Role, SessionLink, Stage};
 use crate::tls::{self, TlsFailure};
 use crate::wire::session::http::{self, Request, Status};
 use crate::wire::session::proxy;
@@ -36,7 +36,7 @@ pub(super) fn begin(core: &mut Core, key: Key) {
     }
 }
 
-fn time_for(link: &Link, awaited: Awaited) -> Duration {
+fn time_for(link: &SessionLink, awaited: Awaited) -> Duration {
     match awaited {
         Awaited::Sign => CHECK_TIME_MAX,
         Awaited::Refusal => REFUSAL_WAIT,
@@ -54,16 +54,16 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
 /// Goes on when the client's address is known. A load balancer names none for a connection of its own.
 fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     let link = &mut core.sessions.links[key.index()];
-    let origin = &mut core.sessions.origins[link.origin.index()];
+    let group = &mut core.sessions.groups[link.group.index()];
     link.remote = client.unwrap_or(link.remote);
     link.remote.set_ip(link.remote.ip().to_canonical());
-    if let Some((port, max)) = origin.port().zip(client.and(link.limits.sessions_per_address_max)) {
+    if let Some((port, max)) = group.port().zip(client.and(link.limits.sessions_per_address_max)) {
         link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Admitted, Claim::Leaving]);
         if link.claim.is_none() {
             return drop_bad(core, key);
         }
     }
-    if origin.tls.is_some() {
+    if group.tls.is_some() {
         securing::begin(core, key, client.is_none());
     } else {
         go_on(core, key, client.is_none());
@@ -73,8 +73,8 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
 /// Goes on when an accepted link can carry the bytes of a session.
 pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
     let link = &core.sessions.links[key.index()];
-    let origin = &core.sessions.origins[link.origin.index()];
-    match (link.claim == Some(Claim::Leaving), origin.scheme.is_websocket()) {
+    let group = &core.sessions.groups[link.group.index()];
+    match (link.claim == Some(Claim::Leaving), group.scheme.is_websocket()) {
         (true, true) => opening::refuse(core, key, Status::TooManyRequests, TOO_MANY),
         (true, false) => wait_for(core, key, Awaited::Refusal),
         (false, true) => wait_for(core, key, Awaited::Request),
@@ -86,8 +86,8 @@ pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
 /// Opens a session over TCP, or refuses it, or puts its refusal off.
 fn admit(core: &mut Core, key: Key) {
     let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
-    let origin = &mut core.sessions.origins[link.origin.index()];
-    if let Some(port) = origin.refusal(core.host.state).and(origin.port()) {
+    let group = &mut core.sessions.groups[link.group.index()];
+    if let Some(port) = group.refusal(core.host.state).and(group.port()) {
         if moment.now < port.next_refusal_at && link.stage != Stage::Opening(Awaited::Refusal) {
             link.heard_at = moment.watched;
             return wait_for(core, key, Awaited::Refusal);
@@ -101,8 +101,8 @@ fn admit(core: &mut Core, key: Key) {
 
 /// Counts a connection as refused, and closes it without an answer.
 fn drop_bad(core: &mut Core, key: Key) {
-    let origin = core.sessions.links[key.index()].origin;
-    core.sessions.origins[origin.index()].totals.failed += 1;
+    let group = core.sessions.links[key.index()].group;
+    core.sessions.groups[group.index()].totals.failed += 1;
     closing::remove(core, key);
 }
 
@@ -162,7 +162,8 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
         Some(link) if link.stage == Stage::Opening(awaited) => link.input = head,
         link => {
             head.consume(all, core.io.pool());
-            let Some((Link { websocket: Some(websocket), input, .. }, length)) = link.zip(upgraded) else {
+            let Some((SessionLink { websocket: Some(websocket), input, .. }, length)) = link.zip(upgraded)
+            else {
                 return;
             };
             let behind = new.len() - (all - length);
@@ -175,8 +176,8 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
 
 /// Returns the length of the request if it has opened the session.
 fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
-    let origin = core.sessions.links[key.index()].origin;
-    let port = core.sessions.origins[origin.index()].port();
+    let group = core.sessions.links[key.index()].group;
+    let port = core.sessions.groups[group.index()].port();
     match http::parse_request(head, port.map_or(&[], |port| &port.subprotocols)) {
         Ok(None) => {}
         Err((status, text)) => {
@@ -184,7 +185,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
             opening::refuse(core, key, status, text);
         }
         Ok(Some((Request::Check { wants_body }, _))) => {
-            let is_serving = core.sessions.origins[origin.index()].state(core.host.state).takes_work();
+            let is_serving = core.sessions.groups[group.index()].state(core.host.state).takes_work();
             let (status, text) =
                 if is_serving { (Status::Ok, "serving") } else { (Status::Unavailable, "not serving") };
             output::append(core, key, |_, out| http::emit_response(status, text, wants_body, out));
@@ -217,7 +218,7 @@ fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<us
     let length = parsed.inspect_err(failed).ok()??;
     let link = &mut core.sessions.links[key.index()];
     link.websocket = Some(Box::new(WebSocket::new(Some(rng::random()))));
-    let Role::Dialler { target, .. } = &core.sessions.origins[link.origin.index()].role else { return None };
+    let Role::Dialler { target, .. } = &core.sessions.groups[link.group.index()].role else { return None };
     let request = HttpRequest { target: target.clone(), origin: None, subprotocol: None };
     opening::open(core, key, Some(request));
     Some(length)

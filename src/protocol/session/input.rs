@@ -6,7 +6,7 @@
 
 use crate::collections::slots::Key;
 use crate::state::Core;
-use crate::state::sessions::{InputEnd, Origin, READ_BYTES, Sessions, Stage};
+use crate::state::sessions::{Group, InputEnd, READ_BYTES, Sessions, Stage};
 use crate::wire::session;
 
 /// A session whose requests are held is read until it has so many bytes.
@@ -19,7 +19,7 @@ const LATE_BYTES_MAX: u64 = 4 << 20;
 /// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is marked again.
 #[inline(never)]
 pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
-    let Sessions { links, origins, .. } = &mut core.sessions;
+    let Sessions { links, groups, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
     let mut bytes =
         if link.is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
@@ -29,7 +29,7 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     {
         bytes = 0;
     }
-    let port = origins.get_mut(link.origin).and_then(Origin::port).filter(|_| link.session.is_some());
+    let port = groups.get_mut(link.group).and_then(Group::port).filter(|_| link.session.is_some());
     if let Some((port, budget)) = port.zip(link.limits.input_budget_bytes) {
         let one_read =
             UNRESERVED_BYTES + READ_BYTES + session::frame_bytes_max(link.limits.payload_bytes_max);
@@ -51,13 +51,13 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
 /// Follows a change of a link's input, of which so many bytes were `used`. What is free goes to the smallest frames first, and
 /// before them to connections that have ended, which need it only for a moment. One of these may exceed the budget.
 pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
-    let Sessions { links, origins, .. } = &mut core.sessions;
+    let Sessions { links, groups, .. } = &mut core.sessions;
     let Some((link, budget)) =
         links.get_mut(key).and_then(|it| it.limits.input_budget_bytes.map(|max| (it, max)))
     else {
         return;
     };
-    let Some(port) = origins.get_mut(link.origin).and_then(Origin::port) else { return };
+    let Some(port) = groups.get_mut(link.group).and_then(Group::port) else { return };
     let (whole, end) = session::ends_of_frames(link.input.bytes(), link.limits.payload_bytes_max);
     let (kept, others) = (link.reserved.saturating_sub(used), port.input_memory - link.reserved as u64);
     link.wanted = if end > UNRESERVED_BYTES { end } else { 0 };

@@ -10,18 +10,18 @@ use crate::io::tcp::Stream;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId};
-use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Link, Output, Progress, Role, Stage};
+use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Output, Progress, Role, SessionLink, Stage};
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
 
-pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAddr) -> Key {
+pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAddr) -> Key {
     let (sessions, moment) = (&mut core.sessions, core.watch.moment());
     let owner = FIRST_OWNER + sessions.links.next_key().index();
     let (socket, account) = core.rotation.add_dedicated(owner, owner);
-    let limits = &sessions.origins[origin.index()].limits;
-    sessions.links.insert(Link {
+    let limits = &sessions.groups[group.index()].limits;
+    sessions.links.insert(SessionLink {
         session: None,
-        origin,
+        group,
         limits: limits.clone(),
         remote,
         claim: None,
@@ -50,7 +50,7 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
         used_at: moment.watched,
         anonymous_since: None,
         unfinished_since: None,
-        stuck_since: None,
+        full_since: None,
         stepped_at: None,
         lingers_until: None,
         late_bytes: 0,
@@ -71,18 +71,18 @@ pub(super) fn add(core: &mut Core, origin: Key, stream: Stream, remote: SocketAd
 
 /// Refuses an accepted connection if its listener takes no session now. Returns whether it may open.
 pub(super) fn is_welcome(core: &mut Core, key: Key) -> bool {
-    let origin = core.sessions.links.get(key).and_then(|link| core.sessions.origins.get(link.origin));
-    let Some(text) = origin.and_then(|origin| origin.refusal(core.host.state)) else { return true };
+    let group = core.sessions.links.get(key).and_then(|link| core.sessions.groups.get(link.group));
+    let Some(text) = group.and_then(|group| group.refusal(core.host.state)) else { return true };
     refuse(core, key, Status::Unavailable, text);
     false
 }
 
 /// Tells an accepted connection that it gets no session: in HTTP, or with a closing notice.
 pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
-    let origin = core.sessions.links.get(key).and_then(|link| core.sessions.origins.get_mut(link.origin));
-    let Some(origin) = origin else { return };
-    origin.totals.failed += 1;
-    if origin.scheme.is_websocket() {
+    let group = core.sessions.links.get(key).and_then(|link| core.sessions.groups.get_mut(link.group));
+    let Some(group) = group else { return };
+    group.totals.failed += 1;
+    if group.scheme.is_websocket() {
         output::append(core, key, |_, out| http::emit_response(status, text, true, out));
     } else {
         closing::send_notice(core, key, CloseReason::Drain, text);
@@ -93,12 +93,12 @@ pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
 pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     let (moment, id) = (core.watch.moment(), SessionId { key, engine: core.sessions.engine });
     core.sessions.set_stage(key, Stage::Open);
-    let Some((link, origin)) = core.sessions.open(key) else { return };
+    let Some((link, group)) = core.sessions.open(key) else { return };
     let session = Arc::new(Session {
         id,
-        channel: origin.channel.clone(),
+        channel: group.channel.clone(),
         remote: link.remote,
-        is_dialled: !origin.is_listener(),
+        is_dialled: !group.is_listener(),
         request: request.map(Arc::new),
         certificate: link.stream.certificate(),
     });
@@ -108,12 +108,12 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         link.stream.limit_unsent(bytes);
         link.is_unsent_limited = true;
     }
-    origin.open += 1;
-    origin.totals.opened += 1;
-    if let Role::Dialler { has_failed, .. } = &mut origin.role {
+    group.open += 1;
+    group.totals.opened += 1;
+    if let Role::Dialler { has_failed, .. } = &mut group.role {
         *has_failed = false;
     }
-    let at = moment.now.plus(origin.limits.ping_interval);
+    let at = moment.now.plus(group.limits.ping_interval);
     core.sessions.pings.set(key.index(), (at, key));
     core.emit(HostEvent::Session(SessionNews::Opened(session)));
 }

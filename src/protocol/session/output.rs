@@ -8,7 +8,7 @@ use crate::rotation::Rotation;
 
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::{InputEnd, Link, Origin, Sessions, Stage};
+use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage};
 use crate::wire::session::websocket::{self, WebSocket};
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
@@ -30,7 +30,7 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
         if !std::mem::replace(&mut link.is_unflushed, true) {
             core.sessions.unflushed.push(key);
         }
-    } else if link.stuck_since.is_some() || core.io.shared.is_strict() {
+    } else if link.full_since.is_some() || core.io.shared.is_strict() {
         charge(&mut core.sessions, key);
     }
 }
@@ -124,7 +124,7 @@ impl<'a> Shared<'a> {
 
 /// Writes a push, and queues only what the socket does not take, or what the call may not write.
 pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, is_latest: bool) {
-    let (Sessions { links, origins, .. }, io) = (&mut core.sessions, &mut core.io.shared);
+    let (Sessions { links, groups, .. }, io) = (&mut core.sessions, &mut core.io.shared);
     let Some(link) = links.get_mut(key) else { return };
     let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
     let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
@@ -139,7 +139,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
         link.output.tail(&mut io.pool).extend_from_slice(&frame[written..]);
     } else if let Some((index, _)) = link.output.find_latest(name) {
         link.output.replace_latest(index, frame, &mut io.pool);
-        origins[link.origin.index()].totals.replaced += 1;
+        groups[link.group.index()].totals.replaced += 1;
     } else {
         link.output.append_latest(name, frame, &mut io.pool);
     }
@@ -152,7 +152,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
 
 /// Writes a step of `frame`, or of the queue.
 #[inline(always)]
-fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
+fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
     }
@@ -166,13 +166,13 @@ fn write(link: &mut Link, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<u
 /// used up: a queue still grows to an equal share of it, and one that has come after them may use a reserve. Shares that were
 /// given to fewer sessions add up, so they shrink to nothing as all queues approach three times the budget.
 #[inline]
-pub(super) fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
+pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
     let is_within = || {
         let budget = link.limits.queue_budget();
-        let shared = (3 * budget).saturating_sub(origin.queue_memory).min(budget);
-        origin.queue_memory < budget
-            || link.queue_memory.max(queued as u64) * u64::from(origin.open) < shared
-            || link.queue_memory > 0 && link.is_latecomer && origin.late_memory < link.limits.queue_reserve()
+        let shared = (3 * budget).saturating_sub(group.queue_memory).min(budget);
+        group.queue_memory < budget
+            || link.queue_memory.max(queued as u64) * u64::from(group.open) < shared
+            || link.queue_memory > 0 && link.is_latecomer && group.late_memory < link.limits.queue_reserve()
     };
     link.lingers_until.is_none()
         && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
@@ -181,15 +181,16 @@ pub(super) fn fits(link: &Link, origin: &Origin, queued: usize) -> bool {
 /// Returns whether an open session's queue takes another frame.
 #[inline(always)]
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
-    let is_empty =
-        |link: &Link| link.stage == Stage::Open && link.lingers_until.is_none() && link.output.is_empty();
+    let is_empty = |link: &SessionLink| {
+        link.stage == Stage::Open && link.lingers_until.is_none() && link.output.is_empty()
+    };
     core.sessions.links.get(key).is_some_and(is_empty) || make_room(core, key)
 }
 
 #[inline(never)]
 fn make_room(core: &mut Core, key: Key) -> bool {
     let fits = |core: &mut Core| {
-        core.sessions.open(key).is_some_and(|(link, origin)| fits(link, origin, link.output.len()))
+        core.sessions.open(key).is_some_and(|(link, group)| fits(link, group, link.output.len()))
     };
     fits(core) || {
         flush(core, key);
@@ -199,11 +200,11 @@ fn make_room(core: &mut Core, key: Key) -> bool {
 
 /// Returns whether a full queue takes a push in the place of the one that it replaces.
 pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
-    let Some((link, origin)) = sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
+    let Some((link, group)) = sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
         return false;
     };
     link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
-        session::frame_bytes(Kind::Send, packet) <= old || fits(link, origin, link.output.len() - old)
+        session::frame_bytes(Kind::Send, packet) <= old || fits(link, group, link.output.len() - old)
     })
 }
 
@@ -257,10 +258,9 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 /// Counts the memory of a queue against its listener's budget while the socket is full, or the queue waits for its step.
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
-    let memory =
-        if link.stuck_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
-    if let Some(origin) = sessions.origins.get_mut(link.origin) {
-        link.charge(origin, memory);
+    let memory = if link.full_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
+    if let Some(group) = sessions.groups.get_mut(link.group) {
+        link.charge(group, memory);
     }
 }
 
@@ -323,7 +323,7 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     }
     if link.lingers_until.is_some()
         || link.wants_room
-        || link.stuck_since.is_some()
+        || link.full_since.is_some()
         || link.queue_memory | u64::from(link.overdraft) > 0
     {
         note_flushed(core, key);
@@ -333,7 +333,7 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
 /// Writes once. Returns whether the socket has taken anything.
 #[inline(always)]
 fn write_front(
-    link: &mut Link,
+    link: &mut SessionLink,
     io: &mut io::Shared,
     rotation: &mut Rotation<Inbound>,
     now: WatchTime,
@@ -341,13 +341,13 @@ fn write_front(
     match write(link, None, io) {
         None => note_broken(link, rotation, &mut io.pool),
         Some(0) => {
-            link.stuck_since.get_or_insert(now);
+            link.full_since.get_or_insert(now);
             if link.stream.has_output() {
                 link.output.pin_first();
             }
         }
         Some(written) => {
-            link.stuck_since = None;
+            link.full_since = None;
             link.output.consume(written, &mut io.pool);
             return true;
         }
@@ -358,7 +358,7 @@ fn write_front(
 /// Writes on while the quota lasts. Returns whether only the quota has ended that.
 #[inline(never)]
 fn write_more(
-    link: &mut Link,
+    link: &mut SessionLink,
     (io, quota): (&mut io::Shared, Quota),
     rotation: &mut Rotation<Inbound>,
     now: WatchTime,
@@ -373,10 +373,10 @@ fn write_more(
 
 /// Drops the queue after a failed write. The last input may name the reason, so the reader ends the session.
 #[cold]
-fn note_broken(link: &mut Link, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
+fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
     link.input_end = link.input_end.max(InputEnd::Reported);
     rotation.mark(link.socket);
-    link.stuck_since = None;
+    link.full_since = None;
     link.output.clear(pool);
 }
 
@@ -393,19 +393,19 @@ fn note_flushed(core: &mut Core, key: Key) {
     if link.queue_memory == 0
         && core
             .sessions
-            .origins
-            .get(link.origin)
+            .groups
+            .get(link.group)
             .is_some_and(|it| it.queue_memory > it.limits.queue_budget() / 2)
     {
         link.output.shrink(core.io.pool());
     }
-    if link.stuck_since.is_some() || link.queue_memory > 0 {
+    if link.full_since.is_some() || link.queue_memory > 0 {
         charge(&mut core.sessions, key);
     }
     if is_over {
         core.sessions.set_limit(key, moment.now);
     }
-    let has_room = |(link, origin): &(&mut Link, &mut Origin)| fits(link, origin, link.output.len());
+    let has_room = |(link, group): &(&mut SessionLink, &mut Group)| fits(link, group, link.output.len());
     let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
     link.overdraft = 0;
     if link.is_holding {
@@ -422,7 +422,7 @@ fn note_flushed(core: &mut Core, key: Key) {
 /// Ends the writing of a link whose last frame has left, and returns whether it has. A browser drops the messages that
 /// it has not sent yet when its connection ends, so the WebSocket of a drain stays open.
 #[inline]
-pub(super) fn is_written_out(link: &mut Link) -> bool {
+pub(super) fn is_written_out(link: &mut SessionLink) -> bool {
     let is_done = link.lingers_until.is_some()
         && link.output.is_empty()
         && (link.stage == Stage::Closing || link.websocket.is_none());

@@ -7,7 +7,7 @@ use crate::collections::slots::Key;
 use crate::collections::worklist::SCANNED_MAX;
 use crate::state::Core;
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{Origin, Stage};
+use crate::state::sessions::{Group, Stage};
 
 /// Goes on to the next link that is not up to date. At the end, frees the listeners and diallers that were removed.
 pub(crate) fn step(core: &mut Core) {
@@ -18,14 +18,14 @@ pub(crate) fn step(core: &mut Core) {
         }
     }
     if !core.sessions.scan.is_under_way() {
-        core.sessions.origins.retain(|origin| !origin.is_removed);
+        core.sessions.groups.retain(|group| !group.is_removed);
     }
 }
 
 /// Brings one link up to date. Returns whether it may not have been.
 pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     let Some(link) = core.sessions.links.get(key) else { return false };
-    let is_removed = core.sessions.origins.get(link.origin).is_some_and(|origin| origin.is_removed);
+    let is_removed = core.sessions.groups.get(link.group).is_some_and(|group| group.is_removed);
     let is_leaving = core.sessions.is_leaving(key, core.host.state);
     match link.stage {
         Stage::Connecting | Stage::Opening(_) if is_removed => closing::remove(core, key),
@@ -42,7 +42,7 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
 }
 
 /// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.
-pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -> bool {
+pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     let was_there = remove(core, is_chosen);
     while core.sessions.scan.is_under_way() && !core.io.shared.is_strict() {
         step(core);
@@ -50,13 +50,13 @@ pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -
     was_there
 }
 
-fn remove(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -> bool {
+fn remove(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     let chosen: Vec<Key> =
         core.sessions.registered().filter(|(_, it)| is_chosen(it)).map(|(key, _)| key).collect();
     for key in &chosen {
-        let origin = &mut core.sessions.origins[key.index()];
-        origin.is_removed = true;
-        if let Some(socket) = origin.port().and_then(|port| port.socket.take()) {
+        let group = &mut core.sessions.groups[key.index()];
+        group.is_removed = true;
+        if let Some(socket) = group.port().and_then(|port| port.socket.take()) {
             core.io.tcp().close_listener(socket);
         }
         core.sessions.wakes.remove(key.index());
@@ -64,7 +64,7 @@ fn remove(core: &mut Core, is_chosen: impl Fn(&Origin) -> bool) -> bool {
     core.sessions.drains.retain(|(key, _)| !chosen.contains(key));
     core.sessions.begin_scan();
     if core.sessions.links.is_empty() {
-        core.sessions.origins.retain(|origin| !origin.is_removed);
+        core.sessions.groups.retain(|group| !group.is_removed);
     }
     !chosen.is_empty()
 }

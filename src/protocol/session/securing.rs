@@ -7,7 +7,7 @@ use crate::logs::About;
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{Awaited, Link, Role, Stage};
+use crate::state::sessions::{Awaited, Role, SessionLink, Stage};
 use crate::tls::{self, Side, TlsFailure};
 
 /// The most plain text that is encrypted before the socket has taken the earlier: one record. Later pushes stay in the
@@ -28,16 +28,16 @@ pub(super) fn queue(core: &mut Core, key: Key) {
 pub(crate) fn step(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.is_queued = false;
-    let (Stage::Opening(Awaited::Tls { is_check }), Some(origin)) =
-        (link.stage, core.sessions.origins.get(link.origin))
+    let (Stage::Opening(Awaited::Tls { is_check }), Some(group)) =
+        (link.stage, core.sessions.groups.get(link.group))
     else {
         return;
     };
     let mut secured = Ok(());
-    if let Some(tls) = origin.tls.as_ref().filter(|_| !link.stream.is_secured()) {
-        let side = match (&origin.role, link.stream.peek(&mut [0])) {
+    if let Some(tls) = group.tls.as_ref().filter(|_| !link.stream.is_secured()) {
+        let side = match (&group.role, link.stream.peek(&mut [0])) {
             (Role::Dialler { host_name, .. }, _) => {
-                Side::Dialler { host: host_name.as_deref(), address: Some(origin.address.ip()) }
+                Side::Dialler { host: host_name.as_deref(), address: Some(group.address.ip()) }
             }
             (Role::Listener(_), Some(0)) => return,
             // A connection that ends without a byte is a health check.
@@ -46,25 +46,25 @@ pub(crate) fn step(core: &mut Core, key: Key) {
         };
         secured = link.stream.secure(tls, side, BATCH_BYTES);
     }
-    match secured.and_then(|()| link.stream.shake()) {
+    match secured.and_then(|()| link.stream.step_handshake()) {
         Ok(false) if link.stream.holds_input() => queue(core, key),
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.
             core.rotation.mark(link.socket);
-            if origin.is_listener() {
+            if group.is_listener() {
                 handshake::go_on(core, key, is_check);
             } else {
                 dialling::connected(core, key);
             }
         }
-        Err(failure) if origin.is_listener() => refuse(core, key, failure),
+        Err(failure) if group.is_listener() => refuse(core, key, failure),
         Err(failure) => dialling::fail(core, key, Failure::Tls(failure)),
     }
 }
 
 pub(super) fn time_out(core: &mut Core, key: Key) {
-    if core.sessions.origins[core.sessions.links[key.index()].origin.index()].is_listener() {
+    if core.sessions.groups[core.sessions.links[key.index()].group.index()].is_listener() {
         refuse(core, key, TlsFailure::CutOff);
     } else {
         dialling::fail(core, key, Failure::TimedOut);
@@ -72,17 +72,17 @@ pub(super) fn time_out(core: &mut Core, key: Key) {
 }
 
 fn refuse(core: &mut Core, key: Key, failure: TlsFailure) {
-    let origin = core.sessions.links[key.index()].origin;
-    core.sessions.origins[origin.index()].totals.failed += 1;
-    count(core, origin, failure);
+    let group = core.sessions.links[key.index()].group;
+    core.sessions.groups[group.index()].totals.failed += 1;
+    count(core, group, failure);
     closing::remove(core, key);
 }
 
-fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
-    let (now, origin) = (core.watch.moment().now, &mut core.sessions.origins[origin.index()]);
-    origin.totals.tls_failed.count(failure);
+fn count(core: &mut Core, group: Key, failure: TlsFailure) {
+    let (now, group) = (core.watch.moment().now, &mut core.sessions.groups[group.index()]);
+    group.totals.tls_failed.count(failure);
     core.stats.counters.tls_failures += 1;
-    let channel = &origin.channel;
+    let channel = &group.channel;
     core.logs.detail(now, About::Session, format_args!("sessions {channel}: a connection fails: {failure}"));
 }
 
@@ -90,10 +90,10 @@ fn count(core: &mut Core, origin: Key, failure: TlsFailure) {
 /// Returns the text with which a dialled session ends then.
 pub(crate) fn note_unwanted(core: &mut Core, key: Key, bytes: &[u8]) -> Option<&'static str> {
     let link = core.sessions.links.get(key).filter(|link| tls::begins(bytes) && !link.stream.is_secured());
-    match link.and_then(|link| Some((link.origin, core.sessions.origins.get(link.origin)?.is_listener()))) {
-        Some((origin, true)) => count(core, origin, TlsFailure::TlsWanted),
-        Some((origin, false)) => {
-            dialling::failed(core, origin, Failure::Tls(TlsFailure::TlsWanted));
+    match link.and_then(|link| Some((link.group, core.sessions.groups.get(link.group)?.is_listener()))) {
+        Some((group, true)) => count(core, group, TlsFailure::TlsWanted),
+        Some((group, false)) => {
+            dialling::failed(core, group, Failure::Tls(TlsFailure::TlsWanted));
             return Some("it wants TLS, at a tls:// endpoint");
         }
         None => {}
@@ -104,18 +104,18 @@ pub(crate) fn note_unwanted(core: &mut Core, key: Key, bytes: &[u8]) -> Option<&
 /// Ends every link that the present settings would not let in. Returns how many of them were sessions.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
 pub(crate) fn close_untrusted(core: &mut Core) -> usize {
-    let is_untrusted = |link: &Link| {
-        let tls = core.sessions.origins.get(link.origin).and_then(|origin| origin.tls.as_ref());
+    let is_untrusted = |link: &SessionLink| {
+        let tls = core.sessions.groups.get(link.group).and_then(|group| group.tls.as_ref());
         link.stage != Stage::Closing && tls.is_some_and(|tls| !link.stream.is_trusted_by(tls))
     };
     let untrusted = core.sessions.links.iter().filter(|(_, link)| is_untrusted(link));
     let mut count = 0;
-    for (key, origin) in untrusted.map(|(key, link)| (key, link.origin)).collect::<Vec<_>>() {
+    for (key, group) in untrusted.map(|(key, link)| (key, link.group)).collect::<Vec<_>>() {
         if closing::close(core, key, SessionEnd::Untrusted, "the certificate is no longer trusted".into()) {
             count += 1;
         } else {
             closing::remove(core, key);
-            core.sessions.wake_origin(origin, core.watch.moment().now);
+            core.sessions.wake_group(group, core.watch.moment().now);
         }
     }
     count

@@ -32,7 +32,7 @@ pub(crate) fn take_wakeups(core: &mut Core) {
             link.input_end = link.input_end.max(InputEnd::Reported);
         }
         // A handshake of TLS may wait for room, too.
-        if is_readable || link.stream.is_shaking() {
+        if is_readable || link.stream.is_handshaking() {
             core.rotation.mark(link.socket);
         }
         if !link.output.is_empty() {
@@ -45,9 +45,9 @@ pub(crate) fn take_wakeups(core: &mut Core) {
 pub(crate) fn wake(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.wakes.first() else { return };
     core.sessions.wakes.remove(index);
-    let origin = &mut core.sessions.origins[index];
-    origin.is_due = false;
-    if origin.is_listener() { accepting::follow_state(core, key) } else { dialling::dial(core, key) }
+    let group = &mut core.sessions.groups[index];
+    group.is_due = false;
+    if group.is_listener() { accepting::follow_state(core, key) } else { dialling::dial(core, key) }
 }
 
 /// Looks at the link with the first time limit.

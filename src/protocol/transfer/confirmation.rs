@@ -22,7 +22,7 @@ pub(crate) fn count_message(
     is_handled: bool,
     now: ClockTime,
 ) {
-    connection.ledger.fates.add(is_handled);
+    connection.ledger.dispositions.add(is_handled);
     if connection.has_credit() {
         connection.ledger.owes_confirmation = true;
         list(sending, connection, now);
@@ -38,13 +38,13 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
     }
 }
 
-/// Leaves the fate of a connection's last message to the host.
+/// Leaves the disposition of a connection's last message to the host.
 #[inline(always)]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
     let gets_confirmations = |it: &Connection| it.has_credit() || matches!(it.side, Side::Loopback);
     let connection = core.table.find_mut(id).filter(|it| it.stands() && gets_confirmations(it))?;
     let has_awaited = connection.awaits_confirmation();
-    let number = connection.ledger.fates.defer()?;
+    let number = connection.ledger.dispositions.defer()?;
     core.topologies.get_mut(connection.topology).deferring += usize::from(!has_awaited);
     if !connection.has_credit() {
         connection.ledger.confirm_own();
@@ -52,11 +52,11 @@ pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
     Some(Confirmation { connection: id, number })
 }
 
-/// Notes the fate of a deferred message. Returns whether that may need a turn of which the host does not know.
+/// Notes the disposition of a deferred message. Returns whether that may need a turn of which the host does not know.
 #[inline(always)]
 pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) -> bool {
     let Some(connection) = core.table.find_mut(message.connection) else { return false };
-    if !connection.ledger.fates.settle(message.number, is_handled) || !connection.stands() {
+    if !connection.ledger.dispositions.settle(message.number, is_handled) || !connection.stands() {
         return false;
     }
     if !connection.awaits_confirmation() {
@@ -67,7 +67,7 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
     } else {
         connection.ledger.confirm_own();
     }
-    if connection.window.is_closing && !connection.ledger.fates.has_deferred() {
+    if connection.window.is_closing && !connection.ledger.dispositions.has_deferred() {
         credit::grant_soon(&mut core.sending, connection);
         return true;
     }

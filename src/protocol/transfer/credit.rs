@@ -2,7 +2,7 @@
 
 use super::egress;
 use crate::config::Tuning;
-use crate::flow::{Budget, Control, Overrun, Tenure};
+use crate::flow::{Budget, Control, CreditKind, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -50,12 +50,13 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     }
     let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = has(CALLS_EXTENSION);
-    connection.window.tenure = if has(RECLAIM_EXTENSION) { Tenure::Returnable } else { Tenure::Lasting };
+    connection.window.credit_kind =
+        if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
-    // A dialler's hello leaves before it is known whether the lane has credit. If the hello has withheld the first
+    // A dialler's hello leaves before it is known whether the lane has credit. If the hello has not granted the first
     // window, a pause that has ended since then could not grant it.
-    if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.withheld {
+    if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.owed_credit {
         grant_soon(&mut core.sending, connection);
     }
 }
@@ -89,18 +90,18 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     }
 }
 
-/// Grants the credit that a pause has withheld.
+/// Grants the credit that is owed since a pause.
 pub(super) fn resume(core: &mut Core) {
-    let mut withheld = std::mem::take(&mut core.sending.withheld);
-    withheld.retain(|&id| {
+    let mut owed = std::mem::take(&mut core.sending.owed_credit);
+    owed.retain(|&id| {
         let is_paused = core.table.find(id).is_some_and(|connection| egress::is_paused(core, connection));
-        if let Some(connection) = core.table.find_mut(id).filter(|it| !is_paused && it.listed.withheld) {
-            connection.listed.withheld = false;
+        if let Some(connection) = core.table.find_mut(id).filter(|it| !is_paused && it.listed.owed_credit) {
+            connection.listed.owed_credit = false;
             grant_soon(&mut core.sending, connection);
         }
         is_paused
     });
-    core.sending.withheld = withheld;
+    core.sending.owed_credit = owed;
 }
 
 /// Takes back the credit that a peer has released, and grants the smaller window. Returns whether that is valid.
@@ -128,10 +129,10 @@ pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     }
     (connection.calls, connection.control) = Default::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
-    connection.listed.withheld = false;
+    connection.listed.owed_credit = false;
     core.rotation.set_credit(connection.account, false);
     // Peers that come and go in a long pause must not pile up their entries.
-    if core.sending.withheld.len() > 2 * core.table.len() {
-        core.sending.withheld.retain(|id| core.table.find(*id).is_some_and(|it| it.listed.withheld));
+    if core.sending.owed_credit.len() > 2 * core.table.len() {
+        core.sending.owed_credit.retain(|id| core.table.find(*id).is_some_and(|it| it.listed.owed_credit));
     }
 }

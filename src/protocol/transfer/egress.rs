@@ -82,18 +82,18 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     if !connection.queue.controls.is_empty() {
         return flush_with_controls(core, index, socket);
     }
-    let (was_stuck, Connection { queue, side, bound_as, .. }) =
-        (connection.queue.is_stuck(), &mut *connection);
-    let mut step = Step::new(io, socket, side.address(bound_as.as_ref()));
+    let (was_socket_full, Connection { queue, side, bound_as, .. }) =
+        (connection.queue.is_socket_full(), &mut *connection);
+    let mut flush = Flush::new(io, socket, side.address(bound_as.as_ref()));
     queue.flush_payload(
         io,
         #[inline(always)]
-        |io, outgoing| step.send(io, outgoing),
+        |io, outgoing| flush.send(io, outgoing),
     )?;
-    step.progress.note(was_stuck, sending, connection);
+    flush.progress.note(was_socket_full, sending, connection);
     ends.touch(connection);
     let is_awaited =
-        connection.wants_room || connection.is_backed_up || connection.sent.blocked_since.is_some();
+        connection.wants_room || connection.holds_requests || connection.sent.blocked_since.is_some();
     if is_awaited || connection.queue.has_payload() {
         note_room(core, index);
     }
@@ -101,7 +101,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
 }
 
 /// The payload of one flush.
-struct Step<'a> {
+struct Flush<'a> {
     socket: SocketId,
     to: Option<&'a [u8]>,
     quota: Quota,
@@ -114,7 +114,7 @@ struct Progress {
     is_cut_short: bool,
 }
 
-impl<'a> Step<'a> {
+impl<'a> Flush<'a> {
     #[inline]
     fn new(io: &Io, socket: SocketId, to: Option<&'a [u8]>) -> Self {
         Self { socket, to, quota: io.shared.quota(), progress: Progress::default() }
@@ -137,8 +137,8 @@ impl<'a> Step<'a> {
 
 impl Progress {
     #[inline]
-    fn note(self, was_stuck: bool, sending: &mut Sending, connection: &mut Connection) {
-        if was_stuck && self.has_moved {
+    fn note(self, was_socket_full: bool, sending: &mut Sending, connection: &mut Connection) {
+        if was_socket_full && self.has_moved {
             sending.moved_at = None;
         }
         if self.is_cut_short {
@@ -173,11 +173,11 @@ fn flush_with_controls(
         moment: watch.moment(),
         is_paused,
     };
-    let (to, was_stuck, first_waiting) =
-        (side.address(bound_as.as_ref()), queue.is_stuck(), queue.first_serial());
-    let (mut step, head) = (Step::new(io, socket, to), &mut sending.head);
+    let (to, was_socket_full, first_waiting) =
+        (side.address(bound_as.as_ref()), queue.is_socket_full(), queue.first_serial());
+    let (mut flush, head) = (Flush::new(io, socket, to), &mut sending.head);
     queue.flush(deferred, io, |io, outgoing| match outgoing {
-        Outgoing::Payload(..) => step.send(io, outgoing),
+        Outgoing::Payload(..) => flush.send(io, outgoing),
         Outgoing::Release(cost) => {
             head.clear();
             Record::Release(cost).emit(head);
@@ -191,9 +191,9 @@ fn flush_with_controls(
             io.send(socket, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
         }
     })?;
-    // In a stuck queue a probe goes before the payload, and otherwise behind what can leave.
-    let behind_probe = if was_stuck { first_waiting } else { queue.first_serial() };
-    step.progress.note(was_stuck, sending, connection);
+    // After a full socket a probe goes before the payload, and otherwise behind what can leave.
+    let behind_probe = if was_socket_full { first_waiting } else { queue.first_serial() };
+    flush.progress.note(was_socket_full, sending, connection);
     note_controls(core, index, left, is_paused, behind_probe);
     note_room(core, index);
     if left.contains(Control::Grant) {
@@ -232,9 +232,9 @@ fn note_controls(
     if left.contains(Control::LastCall) {
         connection.ledger.announced = connection.ledger.accepted;
     }
-    let has_withheld = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
-    if has_withheld && !std::mem::replace(&mut connection.listed.withheld, true) {
-        sending.withheld.push(connection.id);
+    let owes_credit = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
+    if owes_credit && !std::mem::replace(&mut connection.listed.owed_credit, true) {
+        sending.owed_credit.push(connection.id);
     }
 }
 
@@ -245,14 +245,15 @@ fn note_room(core: &mut Core, index: ConnectionIx) {
     let Core { table, sending, clock, watch, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
     let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
-    if connection.queue.is_stuck() && !std::mem::replace(&mut connection.listed.stuck, true) {
-        sending.stuck.push(connection.id);
+    if connection.queue.is_socket_full() && !std::mem::replace(&mut connection.listed.full, true) {
+        sending.full.push(connection.id);
         sending.moved_at = None;
     }
-    sending.is_starved |= is_blocked;
+    sending.is_blocked |= is_blocked;
     connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
-    if (connection.wants_room || connection.is_backed_up) && connection.queue.is_writable() {
-        if connection.is_backed_up && (connection.partner.is_none() || connection.lane == Lane::Completion) {
+    if (connection.wants_room || connection.holds_requests) && connection.queue.is_writable() {
+        if connection.holds_requests && (connection.partner.is_none() || connection.lane == Lane::Completion)
+        {
             let_requests_pass(core, index);
         }
         emit_writable(core, index);
@@ -287,11 +288,11 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
 
 /// Lets the requests of a peer wait, because replies have filled the queue of this lane.
 #[cold]
-pub(crate) fn back_up(table: &mut Table, reply_lane: ConnectionIx) {
+pub(crate) fn hold_requests(table: &mut Table, reply_lane: ConnectionIx) {
     for lane in table.pair(reply_lane) {
         // Without credit, waiting requests would stop the reading of the whole listener.
         if let Some(connection) = table.get_mut(lane).filter(|it| it.has_credit()) {
-            connection.is_backed_up = true;
+            connection.holds_requests = true;
         }
     }
 }
@@ -300,8 +301,8 @@ pub(crate) fn back_up(table: &mut Table, reply_lane: ConnectionIx) {
 pub(crate) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane) {
-            connection.is_backed_up = false;
-            core.rotation.unstall(connection.account);
+            connection.holds_requests = false;
+            core.rotation.note_room(connection.account);
         }
     }
 }
@@ -411,7 +412,7 @@ impl ControlWriter<'_> {
             Control::Probe => Record::LivenessProbe(self.control.probe?).emit(out),
             Control::Grant => {
                 let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
-                let (handled, discarded) = self.ledger.fates.tell();
+                let (handled, discarded) = self.ledger.dispositions.tell();
                 self.ledger.owes_confirmation = false;
                 Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
             }
@@ -433,9 +434,9 @@ impl ControlWriter<'_> {
 }
 
 /// Sends a record that does not wait for a slot: a reject, or an extra probe. What can leave the queue goes
-/// first, unless the queue is stuck.
+/// first, unless the socket is full.
 pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
-    if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_stuck()) {
+    if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_socket_full()) {
         let _ = flush(core, index);
     }
     write_head(&mut core.sending, record);

@@ -11,14 +11,14 @@ use crate::state::Core;
 /// How often the engine looks, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a sender keeps credit that it does not use. It needs some round trips to get it again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IDLE_TIME: Duration = Duration::from_secs(5);
 /// Takes the place of both while the budget is short.
-const PATIENCE_WHEN_SHORT: Duration = Duration::from_millis(50);
+const IDLE_TIME_WHEN_SHORT: Duration = Duration::from_millis(50);
 
 /// Returns when [`ask_idle_senders`] has work.
 #[inline]
 pub(crate) fn credit_due_at(core: &Core) -> Option<ClockTime> {
-    let interval = || if core.receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { INTERVAL };
+    let interval = || if core.receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { INTERVAL };
     match &core.sending.grown {
         grown if grown.is_empty() => None,
         grown if grown.is_in_pass() => Some(core.watch.moment().now),
@@ -29,7 +29,7 @@ pub(crate) fn credit_due_at(core: &Core) -> Option<ClockTime> {
 /// Asks the next idle senders for their credit.
 pub(crate) fn ask_idle_senders(core: &mut Core) {
     let now = core.watch.moment().now;
-    let patience = if core.receiving.budget.is_short() { PATIENCE_WHEN_SHORT } else { PATIENCE };
+    let idle_time = if core.receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { IDLE_TIME };
     if !core.sending.grown.is_in_pass() {
         core.sending.grown.begin_pass();
         core.sending.reclaimed_at = now;
@@ -37,7 +37,7 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
     for _ in 0..SCANNED_MAX {
         let Some(id) = core.sending.grown.pop() else { return };
         let Some(connection) = core.table.find_mut(id).filter(|each| !each.has_ended()) else { continue };
-        if connection.window.is_reclaimable() && connection.window.reclaims(now, patience) {
+        if connection.window.is_reclaimable() && connection.window.reclaims(now, idle_time) {
             connection.queue.controls.insert(Control::Reclaim);
             egress::flush_soon(&mut core.sending, connection);
         }

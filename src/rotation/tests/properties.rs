@@ -167,7 +167,7 @@ impl Order {
 }
 
 fn is_ready(world: &World, socket: usize) -> bool {
-    world.rotation.socket(world.sockets[socket].key).is_some_and(|socket| socket.link.is_in())
+    world.rotation.socket(world.sockets[socket].key).is_some_and(|socket| socket.neighbours.is_in())
 }
 
 /// Runs the operations and checks the rotation after each. A piece has at most `piece` records.
@@ -233,7 +233,7 @@ impl World {
         loop {
             let socket = &self.rotation.sockets[at];
             order.push_back(socket.owner as usize);
-            at = socket.link.ends().1;
+            at = socket.neighbours.ends().1;
             if at == head {
                 return order;
             }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::rotation::ring::{Link, NONE};
+use crate::rotation::ring::{NONE, Neighbours};
 use crate::rotation::*;
 
 /// Nanoseconds that one attempt to receive takes.
@@ -246,7 +246,7 @@ impl World {
         self.sockets[self.peers[peer].socket].queue.len_of(peer)
     }
 
-    /// Returns whether the socket's socket served a peer out of turn since the last call.
+    /// Returns whether the socket served a peer out of turn since the last call.
     pub(super) fn left_order(&mut self, socket: usize) -> bool {
         std::mem::take(&mut self.sockets[socket].queue.left_order)
     }
@@ -459,23 +459,26 @@ impl<R> Rotation<R> {
         let mut ready = 0;
         for (key, socket) in self.sockets.iter() {
             let index = key.index();
-            assert_eq!(socket.link.is_in(), socket.wants_service(), "socket {index}");
-            ready += usize::from(socket.link.is_in());
+            assert_eq!(socket.neighbours.is_in(), socket.wants_service(), "socket {index}");
+            ready += usize::from(socket.neighbours.is_in());
             let mut load = Load::default();
             let (mut full, mut held) = (0, 0);
             for (_, peer) in self.peers.iter().filter(|(_, peer)| peer.socket == index) {
-                assert_eq!(peer.link.is_in(), peer.hold.is_some());
+                assert_eq!(peer.neighbours.is_in(), peer.hold.is_some());
                 assert_eq!(peer.hold.is_some(), peer.load().records > 0);
                 load.records += peer.load().records;
                 load.bytes += peer.load().bytes;
                 full += u32::from(self.hold_limits.reached(peer.load()));
-                held += usize::from(peer.link.is_in());
+                held += usize::from(peer.neighbours.is_in());
             }
             assert_eq!((socket.load, socket.full), (load, full));
-            assert_eq!(walk(&socket.held, |at| self.peers[at].link), held);
+            assert_eq!(walk(&socket.held, |at| self.peers[at].neighbours), held);
         }
         let rings = [&self.ready.work, &self.ready.answers];
-        assert_eq!(rings.map(|ring| walk(ring, |at| self.sockets[at].link)).iter().sum::<usize>(), ready);
+        assert_eq!(
+            rings.map(|ring| walk(ring, |at| self.sockets[at].neighbours)).iter().sum::<usize>(),
+            ready
+        );
         for (_, peer) in self.peers.iter() {
             assert!(self.sockets.at(peer.socket).is_some());
         }
@@ -483,13 +486,13 @@ impl<R> Rotation<R> {
 }
 
 /// Walks a ring both ways and counts its entries.
-fn walk(ring: &Ring, link: impl Fn(u32) -> Link) -> usize {
+fn walk(ring: &Ring, neighbours: impl Fn(u32) -> Neighbours) -> usize {
     let Some(head) = ring.head() else { return 0 };
     let (mut at, mut count) = (head, 0);
     loop {
-        let (_, next) = link(at).ends();
+        let (_, next) = neighbours(at).ends();
         assert_ne!(next, NONE);
-        assert_eq!(link(next).ends().0, at);
+        assert_eq!(neighbours(next).ends().0, at);
         count += 1;
         at = next;
         if at == head {

@@ -15,7 +15,7 @@ use crate::state::ids::ConnectionIx;
 #[derive(Debug, Default)]
 pub(crate) struct Loopback {
     /// The first node is served next.
-    nodes: VecDeque<Calls>,
+    nodes: VecDeque<OwnCalls>,
     replies: VecDeque<(ConnectionIx, Inbound)>,
     replied: u64,
     spares: Vec<Inbound>,
@@ -26,13 +26,13 @@ pub(crate) struct Loopback {
 
 /// The messages and requests of one node to itself.
 #[derive(Debug)]
-struct Calls {
+struct OwnCalls {
     owner: ConnectionIx,
     is_paused: bool,
     waiting: VecDeque<Inbound>,
 }
 
-impl Calls {
+impl OwnCalls {
     fn has_work(&self) -> bool {
         !self.is_paused && !self.waiting.is_empty()
     }
@@ -43,7 +43,7 @@ impl Loopback {
     pub(crate) fn set_node(&mut self, owner: ConnectionIx, is_paused: bool) {
         match self.nodes.iter_mut().find(|node| node.owner == owner) {
             Some(node) => node.is_paused = is_paused,
-            None => self.nodes.push_back(Calls { owner, is_paused, waiting: VecDeque::new() }),
+            None => self.nodes.push_back(OwnCalls { owner, is_paused, waiting: VecDeque::new() }),
         }
     }
 
@@ -54,7 +54,7 @@ impl Loopback {
     /// Returns whether a waiting record may be handled now.
     #[inline(always)]
     pub(crate) fn has_work(&self) -> bool {
-        !self.nodes.is_empty() && (!self.replies.is_empty() || self.nodes.iter().any(Calls::has_work))
+        !self.nodes.is_empty() && (!self.replies.is_empty() || self.nodes.iter().any(OwnCalls::has_work))
     }
 
     /// Returns how many messages and requests of a node wait.
@@ -82,7 +82,7 @@ impl Loopback {
     /// Removes the next record to handle, and returns it with its connection. The nodes take turns.
     pub(crate) fn next(&mut self, takes_calls: bool) -> Option<(ConnectionIx, Inbound)> {
         self.replies.pop_front().inspect(|_| self.replied += 1).or_else(|| {
-            let at = self.nodes.iter().position(Calls::has_work).filter(|_| takes_calls)?;
+            let at = self.nodes.iter().position(OwnCalls::has_work).filter(|_| takes_calls)?;
             self.nodes.rotate_left(at + 1);
             let node = self.nodes.back_mut()?;
             Some((node.owner, node.waiting.pop_front()?))

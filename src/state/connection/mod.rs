@@ -79,7 +79,7 @@ impl PendingControl {
 
 /// What decides about the calls of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
+pub(crate) struct CallState {
     /// Whether both ends have the extension for calls.
     pub(crate) is_extended: bool,
     /// Whether the host was warned of a probe that is still unanswered.
@@ -129,7 +129,7 @@ pub(crate) struct Connection {
     pub(crate) topology: TopologyIx,
     /// The socket that carries its records.
     pub(crate) socket: SocketIx,
-    /// Whether its lane is the application lane or the completion lane of a pair. ClientServer has only
+    /// Whether it is the application lane or the completion lane of a pair. ClientServer has only
     /// application lanes.
     pub(crate) lane: Lane,
     /// The connection on the other lane of its pair.
@@ -159,12 +159,12 @@ pub(crate) struct Connection {
     pub(crate) wants_room: bool,
     /// Whether replies have filled the queue to this peer, so that its further requests wait. Both lanes of a pair
     /// have the same value.
-    pub(crate) is_backed_up: bool,
+    pub(crate) holds_requests: bool,
     /// Only a connection with credit uses its window.
     pub(crate) window: Window,
     pub(crate) assembly: Option<Assembly>,
     pub(crate) ledger: Ledger,
-    pub(crate) calls: Calls,
+    pub(crate) calls: CallState,
     /// The run of a numbered publisher, from its first envelope on.
     pub(crate) run: Option<u64>,
     /// Whether its publisher has sent a beacon. A plain PUB socket sends none.
@@ -230,11 +230,11 @@ impl Connection {
             queue: SendQueue::default(),
             listed: Listed::default(),
             wants_room: false,
-            is_backed_up: false,
+            holds_requests: false,
             window: Window::new(),
             assembly: None,
             ledger: Ledger::default(),
-            calls: Calls::default(),
+            calls: CallState::default(),
             remote: None,
             is_ipc: false,
             run: None,
@@ -272,8 +272,8 @@ impl Connection {
 
     /// Returns whether this record is a request, or a piece of one, that must wait for a place for its reply.
     #[inline]
-    pub(crate) fn holds_back(&self, record: &Received<'_>) -> bool {
-        self.is_backed_up
+    pub(crate) fn must_hold(&self, record: &Received<'_>) -> bool {
+        self.holds_requests
             && match &self.assembly {
                 Some(assembly) => assembly.is_request,
                 None if record.head == PIECE_HEAD => record
@@ -342,7 +342,7 @@ impl Connection {
 
     /// Returns whether the peer could still get a confirmation that the host has deferred.
     pub(crate) fn awaits_confirmation(&self) -> bool {
-        self.ledger.fates.has_deferred() && self.stands()
+        self.ledger.dispositions.has_deferred() && self.stands()
     }
 
     /// Returns whether the peer is known to have read every message and reply that was sent.

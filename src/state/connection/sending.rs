@@ -36,21 +36,21 @@ pub(crate) struct Sending {
     pub(crate) open: Worklist<ConnectionIx>,
     /// Which list of writes the next step begins with.
     pub(crate) next_list: usize,
-    /// Connections whose queues found no slot.
-    pub(crate) stuck: Worklist<ConnectionId>,
-    /// When payload of a stuck queue last made progress. Progress sets this to `None`, and the next turn sets it
+    /// Connections whose sockets were full at the last flush.
+    pub(crate) full: Worklist<ConnectionId>,
+    /// When payload for a full socket last made progress. Progress sets this to `None`, and the next turn sets it
     /// to its own time.
     pub(crate) moved_at: Option<ClockTime>,
     /// When the queues must be flushed again while records are being received.
     pub(crate) flush_at: RealTime,
     /// Whether calls between turns wait for a flush. A turn is due then.
     pub(crate) is_deferred: bool,
-    /// Whether a flush has left payload behind since the engine last looked for grants.
-    pub(crate) is_starved: bool,
+    /// Whether payload has been blocked, for lack of credit or of a slot, since the engine last looked for grants.
+    pub(crate) is_blocked: bool,
     /// When a turn or a call between turns last looked for grants.
     pub(crate) looked_at: RealTime,
     /// Connections that get their credit when the host's pause ends.
-    pub(crate) withheld: Vec<ConnectionId>,
+    pub(crate) owed_credit: Vec<ConnectionId>,
     /// Connections whose senders have credit that they could give back.
     pub(crate) grown: Worklist<ConnectionId>,
     /// When the engine last looked for unused credit, and when for unused buffers.
@@ -79,8 +79,8 @@ pub(crate) struct Sending {
 #[expect(clippy::struct_excessive_bools, reason = "the lists are independent")]
 pub(crate) struct Listed {
     pub(crate) open: bool,
-    pub(crate) stuck: bool,
-    pub(crate) withheld: bool,
+    pub(crate) full: bool,
+    pub(crate) owed_credit: bool,
     pub(crate) grown: bool,
     /// On the list of `Ends`.
     pub(crate) touched: bool,

@@ -11,7 +11,7 @@ use crate::rng::Draws;
 /// A connection that its acceptor closes within this time counts as a failed attempt, so the waits keep growing.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// For this long after an orderly end, no wait exceeds this part of the longest one.
-const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(60);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
 const SUCCESSOR_PARTS: u32 = 10;
 
 /// The waits of one retrying connection.
@@ -54,7 +54,7 @@ impl Backoff {
 
     /// Keeps the waits short for a while, because the peer has ended in order.
     pub(crate) fn expect_successor(&mut self, now: ClockTime) {
-        self.successor_until = now.plus(SUCCESSOR_PATIENCE);
+        self.successor_until = now.plus(SUCCESSOR_TIMEOUT);
     }
 
     /// Returns when the next attempt is due. While a successor is likely, the waits stop growing at their cap, and

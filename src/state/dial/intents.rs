@@ -72,7 +72,7 @@ impl Intent {
 
     /// Returns whether a held hello may still wait for the physical close of the intent's last sockets.
     pub(crate) fn may_hold_hello(&self, now: ClockTime) -> bool {
-        now < self.last_end_at.plus(CLOSE_PATIENCE)
+        now < self.last_end_at.plus(CLOSE_TIMEOUT)
     }
 }
 
@@ -104,7 +104,7 @@ impl Outage {
 
 /// How long an attempt waits for the physical close of an earlier connection to the same endpoint or RID, in
 /// watched time. A held hello waits for such a close equally long, but in clock time.
-pub(crate) const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of an intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub(crate) enum IntentPhase {
 impl IntentPhase {
     /// Makes the state in which the next attempt is due at `retry`. `moment` is the current turn's.
     pub(crate) const fn waiting(retry: ClockTime, moment: &Moment) -> Self {
-        Self::Waiting { retry, give_up: moment.watched.plus(CLOSE_PATIENCE) }
+        Self::Waiting { retry, give_up: moment.watched.plus(CLOSE_TIMEOUT) }
     }
 }
 

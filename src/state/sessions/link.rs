@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::backlog::Backlog;
-use super::origin::{Claim, Limits, Origin};
+use super::group::{Claim, Group, Limits};
 use super::output::Output;
 use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
@@ -59,10 +59,10 @@ pub(crate) enum InputEnd {
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(crate) struct Link {
+pub(crate) struct SessionLink {
     /// There is one from the opening on, for as long as the input is frames.
     pub(crate) session: Option<Arc<Session>>,
-    pub(crate) origin: Key,
+    pub(crate) group: Key,
     pub(crate) limits: Arc<Limits>,
     pub(crate) remote: SocketAddr,
     /// How it counts for the address of `remote`.
@@ -88,7 +88,7 @@ pub(crate) struct Link {
     pub(crate) progress: Progress,
     /// What requests and their answers have cost since its queue last had room.
     pub(crate) overdraft: u32,
-    /// Its part of the origin's `queue_memory`.
+    /// Its part of the group's `queue_memory`.
     pub(crate) queue_memory: u64,
     /// Whether the budget was short when its queue began to wait.
     pub(crate) is_latecomer: bool,
@@ -105,7 +105,7 @@ pub(crate) struct Link {
     /// Since when the first frame of `input` waits for its end.
     pub(crate) unfinished_since: Option<WatchTime>,
     /// Since when the socket has taken nothing of `output`.
-    pub(crate) stuck_since: Option<WatchTime>,
+    pub(crate) full_since: Option<WatchTime>,
     /// When output last left that had waited for a strict budget.
     pub(crate) stepped_at: Option<ClockTime>,
     /// Set when its last frames are queued: how long it waits for the other end's close.
@@ -137,7 +137,7 @@ pub(crate) struct Link {
     pub(crate) is_unflushed: bool,
 }
 
-impl Link {
+impl SessionLink {
     /// Returns whether a drain has sent its closing notice, and the host still gets the messages that crossed it.
     #[inline]
     pub(crate) fn is_ending(&self) -> bool {
@@ -150,16 +150,16 @@ impl Link {
             || self.stage == Stage::Closing && self.output.is_empty() && self.input_end == InputEnd::Read
     }
 
-    /// Sets what its queue costs the budget of its origin.
-    pub(crate) fn charge(&mut self, origin: &mut Origin, memory: u64) {
+    /// Sets what its queue costs the budget of its group.
+    pub(crate) fn charge(&mut self, group: &mut Group, memory: u64) {
         let before = std::mem::replace(&mut self.queue_memory, memory);
         if before == 0 {
             self.is_latecomer =
-                origin.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
+                group.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
         }
-        origin.queue_memory = origin.queue_memory - before + memory;
+        group.queue_memory = group.queue_memory - before + memory;
         if self.is_latecomer {
-            origin.late_memory = origin.late_memory - before + memory;
+            group.late_memory = group.late_memory - before + memory;
         }
     }
 

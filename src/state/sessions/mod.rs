@@ -1,17 +1,17 @@
 //! All STREAM sessions of one engine, with their listeners and diallers. An idle session holds no buffer.
 
 mod backlog;
+mod group;
 mod latest;
 mod link;
-mod origin;
 mod output;
 mod progress;
 
 use std::collections::BTreeSet;
 
 pub(crate) use self::backlog::{Backlog, Fit};
-pub(crate) use self::link::{Awaited, InputEnd, Link, Stage};
-pub(crate) use self::origin::{Claim, Limits, Origin, Port, Role, SessionTotals};
+pub(crate) use self::group::{Claim, Group, Limits, Port, Role, SessionTotals};
+pub(crate) use self::link::{Awaited, InputEnd, SessionLink, Stage};
 pub(crate) use self::output::Output;
 pub(crate) use self::progress::{IN_FLIGHT_BYTES_MAX, Progress};
 use super::session_view::SessionId;
@@ -25,7 +25,7 @@ use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
 use crate::wire::HostState;
 
-/// The rotation knows a session by its index plus this number, and a ZeroMQ socket by a lower one.
+/// The rotation knows a session by its index plus this number, and a socket of the table by a lower one.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
 /// The most bytes of one read.
 pub(crate) const READ_BYTES: usize = 16 << 10;
@@ -35,8 +35,8 @@ const LINGERING_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    pub(crate) origins: Slots<Origin>,
-    pub(crate) links: Slots<Link>,
+    pub(crate) groups: Slots<Group>,
+    pub(crate) links: Slots<SessionLink>,
     /// How many of the links are closing.
     pub(crate) closing: usize,
     /// Sessions have a number of their own, so their requests and tokens are never taken for those of peers.
@@ -71,7 +71,7 @@ impl Sessions {
     pub(crate) fn new(config: &Config) -> Self {
         let engine = EngineNumber::next();
         Self {
-            origins: Slots::new(),
+            groups: Slots::new(),
             links: Slots::new(),
             closing: 0,
             engine,
@@ -93,7 +93,7 @@ impl Sessions {
 
     #[inline]
     pub(crate) fn is_unused(&self) -> bool {
-        self.origins.len() + self.links.len() == 0
+        self.groups.len() + self.links.len() == 0
     }
 
     pub(crate) fn reserve(&mut self, count: usize) {
@@ -104,8 +104,8 @@ impl Sessions {
     }
 
     /// Returns the listeners and diallers that the host has not removed.
-    pub(crate) fn registered(&self) -> impl Iterator<Item = (Key, &Origin)> {
-        self.origins.iter().filter(|(_, origin)| !origin.is_removed)
+    pub(crate) fn registered(&self) -> impl Iterator<Item = (Key, &Group)> {
+        self.groups.iter().filter(|(_, group)| !group.is_removed)
     }
 
     pub(crate) fn begin_scan(&mut self) {
@@ -120,11 +120,11 @@ impl Sessions {
 
     /// Returns an open session, with its listener or dialler.
     #[inline(always)]
-    pub(crate) fn open(&mut self, key: Key) -> Option<(&mut Link, &mut Origin)> {
+    pub(crate) fn open(&mut self, key: Key) -> Option<(&mut SessionLink, &mut Group)> {
         let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
-        // An origin outlives its open sessions.
-        let origin = self.origins.at_mut(link.origin.index())?;
-        Some((link, origin))
+        // A group outlives its open sessions.
+        let group = self.groups.at_mut(link.group.index())?;
+        Some((link, group))
     }
 
     /// Returns whether a session was accepted, its host or its listener leaves, and it has no closing notice yet.
@@ -134,13 +134,13 @@ impl Sessions {
             return false;
         }
         let link = self.links.get(key).filter(|link| link.lingers_until.is_none());
-        let origin = link.and_then(|link| self.origins.get(link.origin));
-        origin.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())
+        let group = link.and_then(|link| self.groups.get(link.group));
+        group.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())
     }
 
     /// Returns whether any listener has an open session.
     pub(crate) fn has_accepted(&self) -> bool {
-        self.origins.iter().any(|(_, origin)| origin.is_listener() && origin.open > 0)
+        self.groups.iter().any(|(_, group)| group.is_listener() && group.open > 0)
     }
 
     /// Moves a link on, and keeps the counts by stage.
@@ -153,7 +153,7 @@ impl Sessions {
             Stage::Closing => self.pings.remove(key.index()),
             _ => {}
         }
-        let Some(port) = self.origins.get_mut(link.origin).and_then(Origin::port) else { return };
+        let Some(port) = self.groups.get_mut(link.group).and_then(Group::port) else { return };
         match [before, stage].map(|each| matches!(each, Stage::Opening(_))) {
             [false, true] => port.openings.set(key.index(), key),
             [true, false] => port.openings.remove(key.index()),
@@ -166,12 +166,12 @@ impl Sessions {
     pub(crate) fn begin_closing(&mut self, key: Key) -> bool {
         let Some(link) = self.links.get_mut(key) else { return false };
         let (mut places, mut is_within_address) = (LINGERING_MAX, true);
-        if let Some(origin) = self.origins.get_mut(link.origin) {
+        if let Some(group) = self.groups.get_mut(link.group) {
             if link.stage == Stage::Open {
-                places += origin.limits.sessions_max.saturating_sub(origin.open) as usize;
+                places += group.limits.sessions_max.saturating_sub(group.open) as usize;
             }
             let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
-            if let Some((port, max)) = origin.port().zip(max) {
+            if let Some((port, max)) = group.port().zip(max) {
                 link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Leaving]);
                 port.addresses.release(link.remote.ip(), Claim::Admitted);
                 is_within_address = link.claim.is_some();
@@ -182,15 +182,15 @@ impl Sessions {
     }
 
     /// Takes a link that is not open out of every count.
-    pub(crate) fn remove(&mut self, key: Key) -> Option<Link> {
+    pub(crate) fn remove(&mut self, key: Key) -> Option<SessionLink> {
         self.set_stage(key, Stage::Closing);
         let mut link = self.links.remove(key)?;
         self.closing -= 1;
         self.limits.remove(key.index());
-        if let Some(origin) = self.origins.get_mut(link.origin) {
-            link.charge(origin, 0);
+        if let Some(group) = self.groups.get_mut(link.group) {
+            link.charge(group, 0);
 
-            if let Some((port, claim)) = origin.port().zip(link.claim) {
+            if let Some((port, claim)) = group.port().zip(link.claim) {
                 port.addresses.release(link.remote.ip(), claim);
             }
         }
@@ -203,11 +203,11 @@ impl Sessions {
     }
 
     /// Lets a dialler dial, or a listener open or close its port, at this time, unless a time is set already.
-    pub(crate) fn wake_origin(&mut self, key: Key, at: ClockTime) {
+    pub(crate) fn wake_group(&mut self, key: Key, at: ClockTime) {
         if self
-            .origins
+            .groups
             .get_mut(key)
-            .is_some_and(|origin| !origin.is_removed && !std::mem::replace(&mut origin.is_due, true))
+            .is_some_and(|group| !group.is_removed && !std::mem::replace(&mut group.is_due, true))
         {
             self.wakes.set(key.index(), (at, key));
         }

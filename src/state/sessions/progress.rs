@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::link::Link;
+use super::link::SessionLink;
 use crate::clock::WatchTime;
 
 /// No kernel holds more of one connection.
@@ -26,7 +26,7 @@ impl Progress {
     }
 }
 
-impl Link {
+impl SessionLink {
     /// Brings the estimate up to date. New output counts as written just now.
     pub(crate) fn count_progress(&mut self, now: WatchTime) {
         let (progress, end) = (&mut self.progress, self.output.end());
@@ -60,7 +60,7 @@ impl Link {
         let pong_time = time.max(limits.transit(self.output.ping_distance()) + limits.ping_interval);
         let reads = self.progress.pong_at.is_some_and(|at| now.since(at) < pong_time)
             && !limits.transit(self.progress.behind).is_zero();
-        self.stuck_since.is_some_and(|since| now.since(since) >= time) && !reads
+        self.full_since.is_some_and(|since| now.since(since) >= time) && !reads
     }
 
     /// Notes that the socket has taken the last frame.

@@ -306,7 +306,7 @@ pub(crate) struct Mesh {
     pub(crate) configuration: u64,
 }
 
-/// The sockets and addresses on which a mesh node listens: the application socket, then the completion socket.
+/// The sockets and addresses on which a mesh node listens: for application lanes, then for completion lanes.
 #[derive(Debug)]
 pub(crate) struct Listening {
     pub(crate) sockets: [SocketIx; 2],

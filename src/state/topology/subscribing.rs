@@ -12,12 +12,12 @@ use crate::state::peer::ConnectionId;
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
 /// A second path to a publisher takes over if the first has brought nothing for this watched time.
-const PATH_PATIENCE: Duration = Duration::from_secs(6);
+const PATH_TIMEOUT: Duration = Duration::from_secs(6);
 /// After this many counts, a change of filters has reached the publisher.
 const COUNTS_IN_DOUBT: u8 = 2;
 /// How many removed filters are remembered, and for how long, for topics whose first record is still on its way.
 const REMOVED_MAX: usize = 256;
-const REMOVED_PATIENCE: Duration = Duration::from_secs(10);
+const REMOVED_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Subscribing {
@@ -85,7 +85,7 @@ impl Subscribing {
             at
         });
         let run = &mut self.runs[at];
-        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_PATIENCE {
+        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
             return None;
         }
         (run.path, run.heard_at) = (path, now);
@@ -133,7 +133,7 @@ impl Subscribing {
         }
         let topic = topics[index as usize].get_or_insert_with(|| {
             let recent =
-                self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_PATIENCE);
+                self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_TIMEOUT);
             let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
             let excuses = removals.max((!self.filters.fit(name)).into());
             let name = Arc::<[u8]>::from(name);

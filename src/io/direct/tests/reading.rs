@@ -150,7 +150,7 @@ fn the_read_buffer_has_the_unused_bytes_of_the_stream_under_any_cuts_sizes_and_c
             let unused = reader.input.bytes();
             assert!(reader.bytes[reader.used..].starts_with(unused));
             assert_eq!(reader.input.is_empty(), unused.is_empty(), "an idle link keeps no buffer");
-            assert!(step < 10_000, "the input is stuck");
+            assert!(step < 10_000, "the input makes no progress");
             if reader.coming.is_empty() && reader.held.is_empty() {
                 break;
             }

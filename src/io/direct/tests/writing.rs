@@ -71,7 +71,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                             assert_eq!(refused, SendRefused::WouldBlock);
                             assert!(
                                 peer.wire.input().room == 0
-                                    || shared.is_strict() && !links.all[link].is_blocked()
+                                    || shared.is_strict() && !links.all[link].is_full()
                             );
                         }
                     }

@@ -35,7 +35,7 @@ fn the_file_descriptor_signals_a_backlog_only_once() {
     for _ in 0..100 {
         dealer.send("record", 0).unwrap();
     }
-    assert!(wakes(&mut poller, PATIENCE));
+    assert!(wakes(&mut poller, TIMEOUT));
     router.recv_msg(0).unwrap();
     router.recv_msg(0).unwrap();
     while wakes(&mut poller, Duration::from_millis(50)) {}
@@ -67,7 +67,7 @@ fn a_new_pipe_signals_its_reader_only_after_the_reader_found_it_empty() {
     assert_eq!(&reader.recv_msg(zmq::DONTWAIT).unwrap()[..], b"unheard");
     assert!(reader.recv_msg(zmq::DONTWAIT).is_err());
     writer.send("heard", 0).unwrap();
-    assert!(wakes(&mut poller, PATIENCE));
+    assert!(wakes(&mut poller, TIMEOUT));
 }
 
 #[test]

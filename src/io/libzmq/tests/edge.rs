@@ -14,7 +14,7 @@ fn reading_a_backlog_in_batches_of_64_loses_no_record() {
     while expected < 10_000 {
         // While the socket belongs to the test, the test reads on without waiting. Otherwise the file
         // descriptor must signal.
-        io.look(if ours { Some(Duration::ZERO) } else { Some(PATIENCE) }).unwrap();
+        io.look(if ours { Some(Duration::ZERO) } else { Some(TIMEOUT) }).unwrap();
         while let Some(socket) = io.next_readable() {
             ours |= socket == router;
         }
@@ -90,7 +90,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
     };
     for round in 0..100 {
         io.send(dealer, None, b"wake up", &[]).unwrap();
-        assert!(io.settle() || woke(PATIENCE), "round {round}");
+        assert!(io.settle() || woke(TIMEOUT), "round {round}");
         wait(io, "the record", |io| {
             while io.next_readable().is_some() {}
             (io.receive(router, &mut Inbound::default()) == Reading::Record).then_some(())
@@ -106,7 +106,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
     }
     assert_eq!(io.as_fd().as_raw_fd(), io.as_raw_fd());
     io.wake();
-    assert!(woke(PATIENCE));
-    io.look(Some(PATIENCE)).unwrap();
+    assert!(woke(TIMEOUT));
+    io.look(Some(TIMEOUT)).unwrap();
     assert!(io.next_readable().is_none() && !woke(Duration::from_millis(10)));
 }

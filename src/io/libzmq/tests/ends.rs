@@ -48,7 +48,7 @@ fn records_stay_readable_after_their_sender_has_disconnected() {
         io.send(dealer, None, b"last words", &[]).unwrap();
     }
     record_of(io, router);
-    io.close(dealer, Linger::For(PATIENCE));
+    io.close(dealer, Linger::For(TIMEOUT));
     await_disconnect(io, router);
     assert_eq!(unread(io, router), 99);
     wait(io, "the route to vanish", |io| {
@@ -62,7 +62,7 @@ fn records_stay_readable_after_their_sender_has_disconnected() {
         io.send(router, Some(&peer), b"last words", &[]).unwrap();
     }
     record_of(io, dealer);
-    io.close(router, Linger::For(PATIENCE));
+    io.close(router, Linger::For(TIMEOUT));
     await_disconnect(io, dealer);
     assert_eq!(unread(io, dealer), 99);
 }
@@ -231,7 +231,7 @@ fn one_step_reads_a_bounded_number_of_monitor_events() {
     let (mut accepted, mut gone, mut most, mut looks) = (0, 0, 0, 0);
     let clock = Clock::start();
     while accepted < STRANGERS || gone < STRANGERS {
-        assert!(clock.now().since(crate::clock::RealTime::START) < PATIENCE, "timed out");
+        assert!(clock.now().since(crate::clock::RealTime::START) < TIMEOUT, "timed out");
         io.poll(Some(Duration::from_millis(200))).unwrap();
         io.step();
         let mut heard = 0;

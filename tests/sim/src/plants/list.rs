@@ -66,8 +66,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "large-overtakes",
         file: "flow/queue.rs",
-        text: "let is_next = !self.has_payload() && ",
-        by: "let is_next = (PLANTED || !self.has_payload()) && ",
+        text: "!self.has_payload() && !self.is_socket_full",
+        by: "(PLANTED || !self.has_payload()) && !self.is_socket_full",
     },
     Plant {
         name: "large-overtakes",
@@ -79,15 +79,15 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "stolen-slot",
         file: "flow/queue.rs",
-        text: "let is_payload_first = !self.is_stuck && ",
-        by: "let is_payload_first = (PLANTED || !self.is_stuck) && ",
+        text: "let is_payload_first = !self.is_socket_full && ",
+        by: "let is_payload_first = (PLANTED || !self.is_socket_full) && ",
     },
     // The credit that a pause has withheld is never granted.
     Plant {
         name: "lost-grant",
         file: "protocol/transfer/credit.rs",
-        text: "connection.listed.withheld = false;\n            grant_soon(&mut core.sending, connection);",
-        by: "connection.listed.withheld = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
+        text: "connection.listed.owed_credit = false;\n            grant_soon(&mut core.sending, connection);",
+        by: "connection.listed.owed_credit = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
     },
     // The credit for the pieces of a large record never returns.
     Plant {
@@ -142,15 +142,15 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "unbounded-replies",
         file: "protocol/transfer/egress.rs",
-        text: "connection.is_backed_up = true;",
-        by: "connection.is_backed_up = !PLANTED;",
+        text: "connection.holds_requests = true;",
+        by: "connection.holds_requests = !PLANTED;",
     },
     // Requests go on waiting when their replies have left.
     Plant {
-        name: "stuck-requests",
+        name: "held-requests",
         file: "protocol/transfer/egress.rs",
-        text: "connection.is_backed_up = false;",
-        by: "connection.is_backed_up &= PLANTED;",
+        text: "connection.holds_requests = false;",
+        by: "connection.holds_requests &= PLANTED;",
     },
     // An idle sender is never asked for its credit.
     Plant {
@@ -245,8 +245,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-unread-hello",
         file: "io/direct/mod.rs",
-        text: "            link.owner = Some(owner);\n            self.links.attend(key.index());",
-        by: "link.owner = Some(owner); if !PLANTED { self.links.attend(key.index()); }",
+        text: "            link.owner = Some(owner);\n            self.links.schedule(key.index());",
+        by: "link.owner = Some(owner); if !PLANTED { self.links.schedule(key.index()); }",
     },
     // A filter that is added later never leaves.
     Plant {

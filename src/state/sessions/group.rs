@@ -1,4 +1,4 @@
-//! A listener or a dialler of sessions: its settings, its counts, and what it knows of its clients' addresses.
+//! A group of sessions, which is one listener or dialler: its settings, its counts, and what it knows of its clients' addresses.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -62,7 +62,7 @@ impl Limits {
 
 /// A listener or a dialler.
 #[derive(Debug)]
-pub(crate) struct Origin {
+pub(crate) struct Group {
     pub(crate) channel: ChannelName,
     pub(crate) scheme: Scheme,
     /// The address that it listens at, or dials.
@@ -70,7 +70,7 @@ pub(crate) struct Origin {
     pub(crate) role: Role,
     /// The settings for its next connections, if its scheme has TLS.
     pub(crate) tls: Option<Tls>,
-    /// Its links share them, because a closing link can outlive its origin.
+    /// Its links share them, because a closing link can outlive its group.
     pub(crate) limits: Arc<Limits>,
     /// Its sessions that are open.
     pub(crate) open: u32,
@@ -88,7 +88,7 @@ pub(crate) struct Origin {
     pub(crate) is_draining: bool,
 }
 
-impl Origin {
+impl Group {
     /// Returns the state that its sessions meet, if the host is in this one.
     #[inline]
     pub(crate) fn state(&self, host: HostState) -> HostState {

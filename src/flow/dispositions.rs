@@ -1,7 +1,7 @@
 //! What has become of a peer's one-way messages, and how much of that the peer may be told.
 //!
-//! A grant confirms the first messages of a connection, without a hole. So a message whose fate the host has deferred
-//! holds back the fates of all later ones.
+//! A grant confirms the first messages of a connection, without a hole. So a message whose disposition the host has deferred
+//! holds back the dispositions of all later ones.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,9 +11,9 @@ const GROUP: u64 = u64::BITS as u64;
 /// Room for so many groups stays when no message is deferred.
 const GROUPS_KEPT: usize = 256;
 
-/// The fates of the messages on one lane. They are numbered from 1.
+/// The dispositions of the messages on one lane. They are numbered from 1.
 #[derive(Debug, Default)]
-pub(crate) struct Fates {
+pub(crate) struct Dispositions {
     count: u64,
     /// The messages that the host never got.
     refused: u64,
@@ -46,7 +46,7 @@ impl Group {
     }
 }
 
-impl Fates {
+impl Dispositions {
     /// Counts the next message.
     #[inline]
     pub(crate) fn add(&mut self, is_handled: bool) {
@@ -64,7 +64,7 @@ impl Fates {
         self.fixed = self.count;
     }
 
-    /// Leaves the fate of the last message open, and returns its number. Returns `None` if it is too late for that.
+    /// Leaves the disposition of the last message open, and returns its number. Returns `None` if it is too late for that.
     #[inline]
     pub(crate) fn defer(&mut self) -> Option<u64> {
         let number = self.count;
@@ -78,7 +78,7 @@ impl Fates {
         })
     }
 
-    /// Decides the fate of a deferred message. Returns whether there is more to tell now.
+    /// Decides the disposition of a deferred message. Returns whether there is more to tell now.
     #[inline]
     pub(crate) fn settle(&mut self, number: u64, is_handled: bool) -> bool {
         if self.newest.contains(&number) {
@@ -183,84 +183,87 @@ mod tests {
     use super::*;
     use crate::model::with_seeds;
 
-    fn backlog(count: u64) -> Fates {
-        let mut fates = Fates::default();
+    fn backlog(count: u64) -> Dispositions {
+        let mut dispositions = Dispositions::default();
         for number in 1..=count {
-            fates.add(true);
-            assert_eq!(fates.defer(), Some(number));
+            dispositions.add(true);
+            assert_eq!(dispositions.defer(), Some(number));
         }
-        fates
+        dispositions
     }
 
     #[test]
     fn a_backlog_leaves_no_memory_behind() {
-        let mut fates = backlog(10_000);
-        assert!((1..=10_000).all(|number| fates.settle(number, true)));
-        assert_eq!(fates.known(), (10_000, 0));
-        assert_eq!(fates.groups.capacity(), 0);
+        let mut dispositions = backlog(10_000);
+        assert!((1..=10_000).all(|number| dispositions.settle(number, true)));
+        assert_eq!(dispositions.known(), (10_000, 0));
+        assert_eq!(dispositions.groups.capacity(), 0);
     }
 
     #[test]
     fn one_open_message_keeps_no_memory_for_the_settled_ones_behind_it() {
-        let mut fates = backlog(1);
+        let mut dispositions = backlog(1);
         for _ in 0..10_000 {
-            fates.add(false);
+            dispositions.add(false);
         }
-        assert!(fates.groups.capacity() <= 4 && fates.settle(1, true));
-        assert_eq!(fates.known(), (1, 10_000));
+        assert!(dispositions.groups.capacity() <= 4 && dispositions.settle(1, true));
+        assert_eq!(dispositions.known(), (1, 10_000));
     }
 
     #[test]
     fn a_confirmation_out_of_order_costs_about_the_same_among_500_000_as_among_50_000() {
         let [few, many] = [50_000, 500_000].map(|count| {
-            let mut fates = backlog(count);
+            let mut dispositions = backlog(count);
             // Steps by a prime near the golden section reach each number once, and scatter them evenly.
             let scattered = (0..count).map(|step| 1 + step * 309_011 % count);
-            let time = processor_time(|| scattered.for_each(|number| _ = fates.settle(number, true)));
-            assert!(fates.known() == (count, 0) && fates.groups.capacity() <= GROUPS_KEPT);
+            let time = processor_time(|| scattered.for_each(|number| _ = dispositions.settle(number, true)));
+            assert!(dispositions.known() == (count, 0) && dispositions.groups.capacity() <= GROUPS_KEPT);
             time / count as u32
         });
         assert!(many < 3 * few, "{many:?} and {few:?}");
     }
 
-    /// The model has a fate for each message, and the numbers of those that are open.
+    /// The model has a disposition for each message, and the numbers of those that are open.
     #[test]
-    fn a_grant_tells_exactly_the_fates_before_the_first_open_one() {
+    fn a_grant_tells_exactly_the_dispositions_before_the_first_open_one() {
         with_seeds(100, |dice, _| {
-            let (mut fates, mut told) = (Fates::default(), (0, 0));
+            let (mut dispositions, mut told) = (Dispositions::default(), (0, 0));
             let (mut handled, mut open) = (Vec::new(), BTreeSet::new());
             for _ in 0..60 {
                 let (step, is_handled) = (dice.below(7), dice.below(2) == 0);
                 for _ in 0..dice.pick(&[1, 1, 1, 2, 30, 64, 150]) {
                     if step < 3 {
-                        fates.add(is_handled || step > 0);
+                        dispositions.add(is_handled || step > 0);
                         handled.push(is_handled || step > 0);
                     }
                     match step {
                         1 | 2 => {
-                            assert_eq!(fates.defer(), Some(handled.len() as u64));
+                            assert_eq!(dispositions.defer(), Some(handled.len() as u64));
                             open.insert(handled.len() as u64);
                         }
-                        3 => fates
+                        3 => dispositions
                             .defer()
                             .into_iter()
                             .for_each(|it| assert!(handled[it as usize - 1] && open.insert(it))),
                         4 | 5 => {
                             let from = if step == 4 { 0 } else { dice.below(handled.len() + 1) as u64 };
                             let Some(&number) = open.range(from..).next() else { break };
-                            assert_eq!(fates.settle(number, is_handled), open.first() == Some(&number));
-                            assert!(!fates.settle(number, false) && open.remove(&number));
+                            assert_eq!(
+                                dispositions.settle(number, is_handled),
+                                open.first() == Some(&number)
+                            );
+                            assert!(!dispositions.settle(number, false) && open.remove(&number));
                             handled[number as usize - 1] = is_handled;
                         }
-                        6 => told = fates.tell(),
+                        6 => told = dispositions.tell(),
                         _ => {}
                     }
                 }
                 let known = &handled[..open.first().map_or(handled.len(), |first| *first as usize - 1)];
-                let count = |fate| known.iter().filter(|it| **it == fate).count() as u64;
-                assert_eq!(fates.known(), (count(true), count(false)));
+                let count = |disposition| known.iter().filter(|it| **it == disposition).count() as u64;
+                assert_eq!(dispositions.known(), (count(true), count(false)));
                 assert!(count(true) >= told.0 && count(false) >= told.1);
-                assert_eq!(fates.has_deferred(), !open.is_empty());
+                assert_eq!(dispositions.has_deferred(), !open.is_empty());
             }
         });
     }
