@@ -28,6 +28,11 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal
       - run: cargo +stable test --locked
+      - name: The same on the direct transport
+        run: cargo +stable test --locked --test engine --test process --test allocations
+        env:
+          TRANSPORT: direct
+      - run: cargo +stable test --locked -p wakeful-tokio
 
   lint:
     runs-on: ubuntu-24.04
