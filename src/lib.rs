@@ -41,7 +41,7 @@
 //! [`Engine::wait`] waits until the file descriptor is readable or the next turn is due. The engine needs
 //! nothing else from a host. A host with a fixed step calls [`Engine::turn_for`] once in each step.
 //!
-//! A turn never sleeps. It works in this order:
+//! A turn never waits for input. It works in this order, and if its budget runs out, the next turn continues there:
 //!
 //! 1. It reads the time of the turn from the clock, and polls the sockets once.
 //! 2. It handles new and ended connections, and authenticates clients that connect with a secret or keys.
@@ -97,15 +97,15 @@
 //!   which is 1 s. So the 15th turn after the last answer completes 15 s, and the verdict comes two turns
 //!   later, at 34 s.
 //! * **A flood from other peers hides no answer.** Before a verdict, the engine looks twice for an unread
-//!   answer on the peer's lane. If unwatched time lies between the two looks, it looks a third time. A look
-//!   may take many turns. It is complete when the engine has read the lane until empty, or has read from each
-//!   of the lane's connections that had input when the look began. If the engine holds records from the peer
+//!   answer on the peer's socket. If unwatched time lies between the two looks, it looks a third time. A look
+//!   may take many turns. It is complete when the engine has read the socket until empty, or has read from each
+//!   of the socket's connections that had input when the look began. If the engine holds records from the peer
 //!   that is to be judged, another rule applies: the look is complete when the engine has handled one of
 //!   these records. This is the case of a peer that still sends records but answers no probe.
 //! * **A flood from other peers keeps no dead peer alive.** A look reads at most four times from each
 //!   connection that has input, and at most 131,072 times in all. So each look delays a verdict at most by
 //!   the time that the host needs for four reads from each connection that has input. One read brings one
-//!   record or one pack.
+//!   record or one batch.
 //! * **Watched time shows that the host's thread ran, not that libzmq's I/O thread ran.** libzmq's I/O thread
 //!   carries the probes and answers. If that thread gets no processor time for 15 s while the host turns, the
 //!   engine can judge a healthy peer. The direct [`Transport`] has no such thread.
@@ -150,6 +150,7 @@
 //! ## Further documents
 //!
 //! * `docs/guide.md` begins the manual, and explains the words of these pages.
+//! * `docs/tuning.md` shows how to lower latency.
 //! * `docs/contract.md` states what the engine promises, and why. In these pages, `contract §n` names a section of
 //!   it.
 //! * `docs/WIRE.md` describes the protocol byte for byte. These pages call it `WIRE.md`.
@@ -259,6 +260,8 @@ mod manual {
     struct Security;
     #[doc = include_str!("../docs/transports.md")]
     struct Transports;
+    #[doc = include_str!("../docs/tuning.md")]
+    struct Tuning;
     #[doc = include_str!("../docs/sessions.md")]
     struct Sessions;
     #[doc = include_str!("../docs/settings.md")]
