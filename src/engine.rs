@@ -223,11 +223,16 @@ impl Engine {
         self.core.registered(end).is_ok()
     }
 
-    /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never sleeps. Call it
-    /// when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
+    /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never waits for input.
+    /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
     /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
-    /// `docs/loop.md` says how closely a turn keeps its budget.
+    /// `docs/loop.md` says how closely a turn keeps its budget. The 500 ms after which work is [overdue](Report::was_overdue)
+    /// count from the first turn that could have done it. A connection that has ended gets no further call, even while its
+    /// clean-up waits.
+    ///
+    /// A host that turns at a low fixed rate, although work is left, takes long for large jobs. If a publisher on libzmq turns
+    /// once a second, a subscriber with 600 filters finds it ready after 10 s, and one with 2,000 filters never does.
     #[inline]
     pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
         let begun = self.core.clock.now();
@@ -235,7 +240,7 @@ impl Engine {
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
-    /// a single turn takes at most 64 records from a peer. The call never sleeps, and runs at least one turn.
+    /// a single turn takes at most 64 records from a peer. The call never waits for input, and runs at least one turn.
     ///
     /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
     /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
@@ -596,8 +601,8 @@ impl Drop for Engine {
     /// a deadline. Time in which the process is held up does not use up that second.
     ///
     /// libzmq cannot be hurried. If a publisher's drain has begun to wait for a subscriber that reads nothing, its socket
-    /// stays until the deadline of that drain. The drop then starts a thread, which frees the socket and libzmq's threads
-    /// at that time and ends.
+    /// stays until the deadline of that drain. The drop then starts the thread `wakeful-linger`, which frees the socket and
+    /// libzmq's threads at that time and ends.
     fn drop(&mut self) {
         let core = self.core();
         let begun = core.clock.now();

@@ -240,6 +240,10 @@ impl EngineBuilder {
     /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes a few steps
     /// in each turn even if the budget is spent. `docs/loop.md` has the promise.
     ///
+    /// One write has about 64 KiB, with three exceptions. A probe or a beacon takes the rest of the record before it along. A
+    /// closing connection whose time is over writes all that its socket takes, and then gives its peer 200 ms to read that. And a
+    /// `publish` that would overflow the queue of a subscriber whose socket has room writes instead.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// let mut engine = wakeful::EngineBuilder::new().strict_budget(true).reserve_connections(500).build()?;
@@ -266,6 +270,9 @@ impl EngineBuilder {
 
     /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
     /// time is seen without the delay of a wake-up. The price is a busy CPU.
+    ///
+    /// On libzmq the spin yields the core after each poll, and on the direct transport only after 50 µs. While a single peer
+    /// sends, the direct transport reads that socket without polling, and polls the others every 10 µs.
     pub fn spin_time_max(mut self, time: Duration) -> Self {
         self.tuning.spin_time_max = time;
         self
