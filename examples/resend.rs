@@ -17,7 +17,7 @@ use wakeful::{ChannelName, Client, ConnectionId, Engine, EngineBuilder, Event, R
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const ORDERS: u64 = 30_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The orders that no server has confirmed.
 #[derive(Default)]
@@ -98,7 +98,7 @@ fn trade(engine: &mut Engine, channel: &ChannelName, victim: &mut Child) -> Resu
     let (mut log, mut ready, begun) =
         (Log { unsent: (0..ORDERS).collect(), ..Log::default() }, 0, Instant::now());
     while !(log.unsent.is_empty() && log.sent.is_empty()) {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             return Err("the servers do not answer".into());
         }
         engine.wait(Some(Duration::from_millis(100)))?;

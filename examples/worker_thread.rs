@@ -27,7 +27,7 @@ use wakeful::{
 };
 
 /// The longest wait for a reply, the wait for a ready server included.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const ENGINE: Token = Token(0);
 const CALLS: Token = Token(1);
 
@@ -52,7 +52,7 @@ impl Calls {
     /// Sends a request and blocks the calling thread until the request has ended.
     fn request(&self, text: &[u8]) -> Reply {
         let (reply, replied) = sync_channel(1);
-        let call = Call { text: text.to_vec(), end: Instant::now() + PATIENCE, reply };
+        let call = Call { text: text.to_vec(), end: Instant::now() + TIMEOUT, reply };
         self.sender.send(call).map_err(|_| "the engine is gone".to_owned())?;
         self.waker.wake().map_err(|error| error.to_string())?;
         replied.recv().map_err(|_| "the engine is gone".to_owned())?

@@ -42,10 +42,10 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
 /// The engine's part of a step.
 const BUDGET: Duration = Duration::from_millis(4);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "tcp://127.0.0.1:0";
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
-/// The gateway declines a join while so many wait for the accounts node: what that answers well within a client's patience.
+/// The gateway declines a join while so many wait for the accounts node: what that answers well within a client's time-out.
 const JOINING_MAX: usize = 256;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/game_gateway/index.html");
 
@@ -95,7 +95,7 @@ impl Flags {
             .input_budget_bytes(16 << 20)
             // Emscripten's clients ask for this one.
             .subprotocol("binary")
-            .login_time_max(PATIENCE)
+            .login_time_max(TIMEOUT)
             .idle_time_max(IDLE_TIME_MAX)
             .proxy_protocol(self.proxy_protocol)
             .tcp_health_checks(self.tcp_health_checks);
@@ -120,7 +120,7 @@ fn main() -> Result<()> {
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
     let begun = Instant::now();
     while !gateway.has_accounts {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             return Err("the accounts node does not answer".into());
         }
         engine.wait(Some(STEP))?;
@@ -148,7 +148,7 @@ fn main() -> Result<()> {
     }
 
     // A draining host makes no calls. So the front closes first, and the accounts node still gets each accepted join.
-    engine.drain_sessions(&front, Instant::now() + PATIENCE)?;
+    engine.drain_sessions(&front, Instant::now() + TIMEOUT)?;
     while !gateway.has_stopped {
         engine.wait(None)?;
         engine.turn(&mut gateway).polled()?;
@@ -181,7 +181,7 @@ impl Host for Gateway {
                 if packet.name() == "join" =>
             {
                 let asked = (self.joining.len() < JOINING_MAX)
-                    .then(|| outbox.request((&self.mesh, &self.accounts), &[packet.payload()], PATIENCE));
+                    .then(|| outbox.request((&self.mesh, &self.accounts), &[packet.payload()], TIMEOUT));
                 match asked {
                     Some(Ok(request)) => drop(self.joining.insert(request, (session.id(), token.claim()))),
                     None | Some(Err(_)) => drop(outbox.session_fail(token, "Unavailable", "try again later")),
@@ -205,7 +205,7 @@ impl Host for Gateway {
                     println!("closed {} {}", session.remote_address(), end.name());
                 }
             }
-            Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(Instant::now() + PATIENCE)),
+            Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(Instant::now() + TIMEOUT)),
             Event::Ready { .. } => self.has_accounts = true,
             Event::Stopped { .. } => self.has_stopped = true,
             _ => {}

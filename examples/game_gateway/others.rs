@@ -9,7 +9,7 @@ use wakeful::{
 };
 
 use crate::game::{ACCOUNTS_MAX, NAME_BYTES_MAX};
-use crate::{LOOPBACK, PATIENCE, Result};
+use crate::{LOOPBACK, Result, TIMEOUT};
 
 /// A bot moves once in so many states.
 const STATES_PER_MOVE: usize = 15;
@@ -49,7 +49,7 @@ pub fn start_bots(gateway: &BindEndpoint, bots: u8) -> Result<()> {
         Event::Session(SessionEvent::Opened { session, .. }) => {
             walks.insert(session.id(), (walks.len() % 4 + 3, walks.len() * STATES_PER_MOVE * 7));
             let join = Packet::new("join", session.channel().as_str().as_bytes());
-            let _ = outbox.session_request(session.id(), join, PATIENCE);
+            let _ = outbox.session_request(session.id(), join, TIMEOUT);
         }
         Event::Session(SessionEvent::Message { session, .. }) => {
             let Some((side, states)) = walks.get_mut(&session.id()) else { return };

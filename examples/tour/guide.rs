@@ -324,8 +324,8 @@ impl Guide {
                 progress = now + Duration::from_secs(3);
                 self.tell_progress();
             }
-            let patience = end.min(progress) - now;
-            let (who, line) = match self.lines.recv_timeout(patience.min(Duration::from_millis(200))) {
+            let time_limit = end.min(progress) - now;
+            let (who, line) = match self.lines.recv_timeout(time_limit.min(Duration::from_millis(200))) {
                 Ok(heard) => heard,
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => continue,
             };

@@ -240,7 +240,7 @@ pub(super) static FAMILIES: &[Family] = &[
         |all, emit| count(emit, all.snapshot.counters.failed_handshakes),
     ),
     engine(
-        counter("wakeful_evictions", "Accepted connections whose stalled handshake gave way to a newer one"),
+        counter("wakeful_evictions", "Accepted connections that gave way to a newer one in their handshake"),
         |all, emit| count(emit, all.snapshot.counters.evictions),
     ),
     engine(counter("wakeful_keys_refused", "Connection attempts whose key is not allowed"), |all, emit| {
@@ -344,7 +344,10 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| count(emit, row.totals.received.served),
     ),
     topology(
-        in_unit(counter("wakeful_received_bytes", "Bytes of handled records, including the heads"), "bytes"),
+        in_unit(
+            counter("wakeful_received_bytes", "Bytes of handled records, including their headers"),
+            "bytes",
+        ),
         connects,
         |row, emit| count(emit, row.totals.received.bytes),
     ),
@@ -378,7 +381,7 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| count(emit, row.totals.sent.records),
     ),
     topology(
-        in_unit(counter("wakeful_sent_bytes", "Bytes of accepted records, including their heads"), "bytes"),
+        in_unit(counter("wakeful_sent_bytes", "Bytes of accepted records, including their headers"), "bytes"),
         sends,
         |row, emit| count(emit, row.totals.sent.bytes),
     ),
@@ -422,7 +425,10 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     topology(
         in_unit(
-            counter("wakeful_blocked_seconds", "Time for which accepted records waited, over all lanes"),
+            counter(
+                "wakeful_blocked_seconds",
+                "Time for which accepted records waited, over all connections",
+            ),
             "seconds",
         ),
         asks,

@@ -496,7 +496,7 @@ typedef struct wakeful_counters {
     uint64_t unhandled;
     // Published records that did not leave for a subscriber, once for each. Only the direct transport counts this.
     uint64_t published_dropped;
-    // Accepted connections whose stalled handshake gave way to a newer one.
+    // Accepted connections that gave way to a newer one in their handshake.
     uint64_t evictions;
     // Turns that exceeded their budget, because work for peers had waited too long.
     uint64_t turns_overdue;

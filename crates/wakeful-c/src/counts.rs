@@ -73,7 +73,7 @@ pub struct wakeful_counters {
     pub unhandled: u64,
     /// Published records that did not leave for a subscriber, once for each. Only the direct transport counts this.
     pub published_dropped: u64,
-    /// Accepted connections whose stalled handshake gave way to a newer one.
+    /// Accepted connections that gave way to a newer one in their handshake.
     pub evictions: u64,
     /// Turns that exceeded their budget, because work for peers had waited too long.
     pub turns_overdue: u64,

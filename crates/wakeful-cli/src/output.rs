@@ -18,7 +18,7 @@ use crate::text::printable;
 const PIPE_BYTES: usize = if cfg!(target_os = "linux") { 4_096 } else { 512 };
 const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 /// How long a reader may take nothing after a signal.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why standard output takes no more.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ pub fn await_reader() {
     let (output, begun) = (io::stdout(), Instant::now());
     while *IS_PIPE
         && rustix::io::ioctl_fionread(&output).is_ok_and(|bytes| bytes > 0)
-        && begun.elapsed() < PATIENCE
+        && begun.elapsed() < TIMEOUT
         && signals::caught().is_none()
     {
         std::thread::sleep(Duration::from_micros(100).max(begun.elapsed() / 8));
@@ -105,7 +105,7 @@ fn write(
     mut bytes: &[u8],
     mut waiting: impl FnMut(),
 ) -> Result<(), Failed> {
-    let mut stuck_since = None;
+    let mut full_since = None;
     while !bytes.is_empty() {
         let written = if is_file {
             rustix::io::write(to, bytes)
@@ -116,13 +116,13 @@ fn write(
             }
         };
         match written.map_err(io::Error::from) {
-            Ok(count @ 1..) => (bytes, stuck_since) = (&bytes[count..], None),
+            Ok(count @ 1..) => (bytes, full_since) = (&bytes[count..], None),
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(Failed::Closed),
             Err(error) if !matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) => {
                 return Err(Failed::Io(error));
             }
             _ if signals::caught().is_none() => {}
-            _ if stuck_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE => {
+            _ if full_since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT => {
                 return Err(Failed::Unread);
             }
             _ => {}

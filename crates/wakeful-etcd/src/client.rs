@@ -21,7 +21,7 @@ pub(crate) struct Client {
     channel: Channel,
     login: Option<Login>,
     /// The limit of each call.
-    patience: Duration,
+    time_limit: Duration,
 }
 
 pub(crate) struct Watch(Call);
@@ -29,10 +29,10 @@ pub(crate) struct Watch(Call);
 /// Makes a call, and once more after a new login if the token has expired. The future of an async closure would not be `Send`.
 macro_rules! with_token {
     ($client:ident, $call:expr) => {
-        match within($client.patience, $call).await {
+        match within($client.time_limit, $call).await {
             Err(fault) if fault.needs_token() && $client.login.is_some() => {
                 $client.log_in().await?;
-                within($client.patience, $call).await
+                within($client.time_limit, $call).await
             }
             outcome => outcome,
         }
@@ -45,8 +45,8 @@ impl Client {
         tls: Option<TlsConnector>,
         options: &Options,
     ) -> Result<Self, Fault> {
-        let (login, patience) = (options.login.clone(), options.patience());
-        Ok(Self { channel: within(patience, Channel::connect(address, tls)).await?, login, patience })
+        let (login, time_limit) = (options.login.clone(), options.time_limit());
+        Ok(Self { channel: within(time_limit, Channel::connect(address, tls)).await?, login, time_limit })
     }
 
     /// Gets a token, if the host has a password. A token never moves to another connection: a restored etcd would wait
@@ -54,7 +54,7 @@ impl Client {
     pub(crate) async fn log_in(&mut self) -> Result<(), Fault> {
         let Some(login) = &self.login else { return Ok(()) };
         self.channel.token = None;
-        match within(self.patience, self.channel.unary("etcdserverpb.Auth/Authenticate", login)).await {
+        match within(self.time_limit, self.channel.unary("etcdserverpb.Auth/Authenticate", login)).await {
             Ok(LoginResponse { token }) => {
                 let token =
                     HeaderValue::try_from(token).map_err(|_| Fault::Unexpected("the token is no text"))?;

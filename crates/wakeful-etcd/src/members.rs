@@ -59,15 +59,15 @@ impl Members {
     }
 
     /// Returns the next address to try. It waits for the resolver only while none is known.
-    pub(crate) async fn next(&mut self, patience: Duration) -> Result<Address, (Member, Fault)> {
+    pub(crate) async fn next(&mut self, time_limit: Duration) -> Result<Address, (Member, Fault)> {
         self.refresh().unwrap_or_else(|panic| resume_unwind(panic));
         loop {
             if let Some(address) = self.rotate() {
                 return Ok(address);
             }
-            match timeout(patience, self.look_ups.join_next()).await {
+            match timeout(time_limit, self.look_ups.join_next()).await {
                 Ok(Some(Ok(answer))) => self.take(answer).unwrap_or_else(|panic| resume_unwind(panic)),
-                _ => return Err(self.why_none(patience)),
+                _ => return Err(self.why_none(time_limit)),
             }
         }
     }
@@ -128,10 +128,10 @@ impl Members {
         Ok(())
     }
 
-    fn why_none(&self, patience: Duration) -> (Member, Fault) {
+    fn why_none(&self, time_limit: Duration) -> (Member, Fault) {
         let (member, why) = match &self.failure {
             Some(failure) => failure.clone(),
-            None => (self.names[0].0.clone(), Fault::Silent(patience).to_string()),
+            None => (self.names[0].0.clone(), Fault::Silent(time_limit).to_string()),
         };
         (member, io::Error::other(format!("the name does not resolve: {why}")).into())
     }

@@ -126,7 +126,7 @@ impl Options {
     }
 
     /// Returns how long a call may take. etcd's proxy holds a renewal for up to half a second.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn time_limit(&self) -> Duration {
         self.step().clamp(Duration::from_secs(1), Duration::from_secs(10))
     }
 }

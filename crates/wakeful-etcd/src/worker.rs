@@ -103,7 +103,7 @@ impl Worker {
     async fn try_members(&mut self, mut pause: Duration) -> Infallible {
         loop {
             sleep(pause).await;
-            let (place, fault) = match self.members.next(self.options.patience()).await {
+            let (place, fault) = match self.members.next(self.options.time_limit()).await {
                 Ok(address) => {
                     let (address, client) = self.connect(address).await;
                     let Err(fault) = async { self.follow(client?).await }.await;

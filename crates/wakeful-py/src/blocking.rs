@@ -214,7 +214,7 @@ impl Engine {
                     Err(error) => error,
                 };
                 let wants_room = matches!(error, w::SendError::WouldBlock | w::SendError::TooManyRequests);
-                call.patience(state, error, &mut wait)
+                call.time_limit(state, error, &mut wait)
                     .map(|left| Err((wants_room, left, state.inbox.changes)))
             });
             let (wants_room, left, seen) = match tried?? {

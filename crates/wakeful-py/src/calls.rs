@@ -115,7 +115,7 @@ impl<'a, 'py> Call<'a, 'py> {
     }
 
     /// Returns how much longer a refused call may wait, or its exception. `None` is no limit.
-    pub(crate) fn patience(
+    pub(crate) fn time_limit(
         &self,
         state: &mut State,
         error: SendError,

@@ -8,7 +8,7 @@ use crate::logs::{self, Line};
 use crate::state::{Backlog, State, now};
 
 /// A close without a time-out gives up a backlog that has not moved for so long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// It looks at the backlog, at signals and at the other engines of the process so often.
 const SLICE: Duration = Duration::from_millis(10);
 
@@ -26,7 +26,7 @@ impl Linger {
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
         Self {
             timeout,
-            end: now() + timeout.unwrap_or(PATIENCE),
+            end: now() + timeout.unwrap_or(TIMEOUT),
             backlog: Backlog::default(),
             sessions: 0,
             untaken: 0,
@@ -42,7 +42,7 @@ impl Linger {
         let (backlog, may_wait) = (state.backlog(), self.timeout != Some(Duration::ZERO));
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
         if (backlog, sessions) != (self.backlog, self.sessions) && self.timeout.is_none() {
-            self.end = now() + PATIENCE;
+            self.end = now() + TIMEOUT;
         }
         (self.backlog, self.sessions) = (backlog, sessions);
         if (backlog, sessions) == Default::default() || now() >= self.end {

@@ -587,7 +587,7 @@ impl BaseEngine {
                 call.send(state)?.map(|()| None)
             };
             if let Err(error) = sent {
-                wait.seconds = call.patience(state, error, &mut wait)?.map(|left| left.as_secs_f64());
+                wait.seconds = call.time_limit(state, error, &mut wait)?.map(|left| left.as_secs_f64());
             }
             PyResult::Ok(sent)
         });

@@ -18,7 +18,7 @@ use crate::queue::Wakeups;
 
 /// A woken future must be polled within so many looks, which lie at least this far apart. Time alone would not do: after a
 /// thread was blocked, each task must get to run first.
-const PATIENCE: (u8, Duration) = (3, Duration::from_millis(10));
+const TIMEOUT: (u8, Duration) = (3, Duration::from_millis(10));
 
 /// The engine's queues have separate room for records up to this size, so those do not wait behind larger ones.
 const SMALL_BYTES_MAX: usize = 4096;
@@ -139,7 +139,7 @@ impl Lines {
     /// Makes a look due if the first of a line is woken, and holds up another.
     fn watch(&mut self, line: u64) {
         if self.due_at.is_none() && self.holds_up(line) {
-            self.due_at = Some(clock::now() + PATIENCE.1);
+            self.due_at = Some(clock::now() + TIMEOUT.1);
             self.driver.wake();
         }
     }
@@ -154,7 +154,7 @@ impl Lines {
         let (mut broken, mut woken) = (None, SmallVec::<[u64; 8]>::new());
         self.waiting.retain(|&Ticket { line, .. }, waiter| {
             waiter.woken = waiter.woken.map(|looks| looks + 1);
-            if waiter.woken >= Some(PATIENCE.0) {
+            if waiter.woken >= Some(TIMEOUT.0) {
                 broken = Some(line);
                 return false;
             }
@@ -166,7 +166,7 @@ impl Lines {
             }
             true
         });
-        self.due_at = woken.into_iter().any(|line| self.holds_up(line)).then(|| clock::now() + PATIENCE.1);
+        self.due_at = woken.into_iter().any(|line| self.holds_up(line)).then(|| clock::now() + TIMEOUT.1);
     }
 }
 

@@ -24,7 +24,7 @@ use crate::node::pace::Pace;
 use crate::node::registry::{Part, Registry};
 
 /// The time that a mesh node waits for a reply.
-const REPLY_PATIENCE: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Registers the role. Returns its host and the common flags.
 pub fn begin(
@@ -136,7 +136,7 @@ fn join(
     let message = flags.send.map(|Addressed { channel, text }| (channel, Sent::Message(text)));
     let request = flags
         .request
-        .map(|Addressed { channel, text }| (channel, Sent::Request { text, timeout: REPLY_PATIENCE }));
+        .map(|Addressed { channel, text }| (channel, Sent::Request { text, timeout: REPLY_TIMEOUT }));
     for (channel, what) in message.into_iter().chain(request) {
         let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
         node.sends.push(Sends::new(channel, what, pace).across(flags.mesh.clone()));
