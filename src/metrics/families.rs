@@ -1,137 +1,14 @@
 //! The list of all metrics, and how each is read.
 
-use super::{Metric, MetricKind, MetricValue, Metrics};
-use crate::collections::histogram::Histogram;
+use super::MetricValue;
+use super::family::{
+    Family, accepts, asks, connects, count, counter, dials, engine, every, expiry, gauge, histogram, in_unit,
+    kinds, number, requests, sends, sessions, spans, state_set, states, topology,
+};
 use crate::registration::Registration;
-use crate::snapshot::{Degraded, FlowStatus, SessionGroupStatus, TopologyState, TopologyStatus};
+use crate::snapshot::{Degraded, TopologyState};
 use crate::state::events::Pressure;
-use crate::state::stats::totals::Totals;
 use crate::wire::HostState;
-
-/// A metric, and how it is read.
-pub(super) struct Family {
-    pub(super) metric: Metric,
-    pub(super) read: Read,
-}
-
-/// Receives a sample: a label besides the labels of the topology, and the value.
-pub(super) type Emit<'e> = dyn FnMut(Option<(&'static str, &'static str)>, MetricValue<'_>) + 'e;
-
-pub(super) enum Read {
-    /// One sample for each listener and dialler of sessions.
-    Sessions(fn(&SessionGroupStatus, &mut Emit<'_>)),
-    /// A metric of the whole engine.
-    Engine(fn(&Metrics, &mut Emit<'_>)),
-    /// A metric of each topology for which `of` returns true.
-    Topology { of: fn(&Registration) -> bool, read: fn(&Row<'_>, &mut Emit<'_>) },
-}
-
-/// The data of one topology.
-pub(super) struct Row<'a> {
-    pub(super) status: &'a TopologyStatus,
-    pub(super) totals: &'a Totals,
-    pub(super) flow: &'a FlowStatus,
-}
-
-/// Defines a metric of the engine.
-const fn engine(metric: Metric, read: fn(&Metrics, &mut Emit<'_>)) -> Family {
-    Family { metric, read: Read::Engine(read) }
-}
-
-/// Defines a metric of topologies.
-const fn topology(
-    metric: Metric,
-    of: fn(&Registration) -> bool,
-    read: fn(&Row<'_>, &mut Emit<'_>),
-) -> Family {
-    Family { metric, read: Read::Topology { of, read } }
-}
-
-const fn sessions(metric: Metric, read: fn(&SessionGroupStatus, &mut Emit<'_>)) -> Family {
-    Family { metric, read: Read::Sessions(read) }
-}
-
-const fn counter(name: &'static str, help: &'static str) -> Metric {
-    Metric { name, help, unit: None, kind: MetricKind::Counter }
-}
-
-const fn gauge(name: &'static str, help: &'static str) -> Metric {
-    Metric { name, help, unit: None, kind: MetricKind::Gauge }
-}
-
-const fn state_set(name: &'static str, help: &'static str) -> Metric {
-    Metric { name, help, unit: None, kind: MetricKind::StateSet }
-}
-
-const fn in_unit(metric: Metric, unit: &'static str) -> Metric {
-    Metric { unit: Some(unit), ..metric }
-}
-
-const fn expiry(name: &'static str) -> Metric {
-    in_unit(gauge(name, "When its own certificate expires, in Unix time"), "seconds")
-}
-
-const fn spans(name: &'static str, help: &'static str) -> Metric {
-    Metric { name, help, unit: Some("seconds"), kind: MetricKind::Histogram }
-}
-
-// ---- The registrations that a metric applies to ----
-
-fn every(_: &Registration) -> bool {
-    true
-}
-
-/// Returns true for ends that have connections to peers or publishers.
-fn connects(end: &Registration) -> bool {
-    !matches!(end, Registration::Publisher(_))
-}
-
-fn dials(end: &Registration) -> bool {
-    matches!(end, Registration::Client(_) | Registration::MeshNode(_) | Registration::Subscriber(_))
-}
-
-fn accepts(end: &Registration) -> bool {
-    matches!(end, Registration::Server(_) | Registration::MeshNode(_))
-}
-
-/// Returns true for ends that exchange probes with their peers.
-fn asks(end: &Registration) -> bool {
-    matches!(end, Registration::Server(_) | Registration::Client(_) | Registration::MeshNode(_))
-}
-
-fn requests(end: &Registration) -> bool {
-    matches!(end, Registration::Client(_) | Registration::MeshNode(_))
-}
-
-fn sends(end: &Registration) -> bool {
-    !matches!(end, Registration::Subscriber(_))
-}
-
-// ---- Values ----
-
-fn count(emit: &mut Emit<'_>, count: u64) {
-    emit(None, MetricValue::Count(count));
-}
-
-fn number(emit: &mut Emit<'_>, number: usize) {
-    count(emit, number as u64);
-}
-
-/// Emits one sample for each kind.
-fn kinds(emit: &mut Emit<'_>, label: &'static str, kinds: impl IntoIterator<Item = (&'static str, u64)>) {
-    for (kind, count) in kinds {
-        emit(Some((label, kind)), MetricValue::Count(count));
-    }
-}
-
-/// Emits one sample for each state.
-fn states<T: PartialEq>(emit: &mut Emit<'_>, metric: &'static str, all: &[(T, &'static str)], now: &T) {
-    kinds(emit, metric, all.iter().map(|(state, name)| (*name, u64::from(state == now))));
-}
-
-fn histogram(emit: &mut Emit<'_>, of: &Histogram) {
-    emit(None, MetricValue::Spans { buckets: &of.cumulated(), count: of.count(), sum: of.sum() });
-}
 
 const HOST_STATE: &str = "wakeful_host_state";
 const HOST_STATES: [(HostState, &str); 6] = [

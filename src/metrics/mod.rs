@@ -3,6 +3,7 @@
 //! connection id (contract §9). So the number of series does not grow with the number of peers.
 
 mod families;
+mod family;
 mod take;
 mod text;
 
@@ -12,7 +13,8 @@ use crate::collections::histogram::Histogram;
 use crate::registration::Registration;
 use crate::snapshot::{FlowStatus, Snapshot};
 use crate::state::stats::totals::Totals;
-use families::{FAMILIES, Family, Read, Row};
+use families::FAMILIES;
+use family::{Family, Read, Row};
 
 /// The values of all metrics at one moment. They borrow nothing, so another thread can serve them.
 ///

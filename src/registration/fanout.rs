@@ -392,21 +392,12 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let socket = core.table.next_socket();
     let frame_bytes_max =
         if keys.is_some() || secret.is_some() { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
+    let (filters_queued, keeps_latest) = (filters_queued_max, queue.keeps_latest);
+    let kind = Listen::Pub { frames, filters_queued, filters_max, subscribers_max, keeps_latest };
+    let mechanism = Topology::mechanism_of_listener(keys.as_ref(), secret.is_some());
     let (id, bound) = core
         .io
-        .listen(
-            Listen::Pub {
-                frames,
-                filters_queued: filters_queued_max,
-                filters_max,
-                subscribers_max,
-                keeps_latest: queue.keeps_latest,
-            },
-            &bind,
-            socket.number(),
-            frame_bytes_max,
-            Topology::mechanism_of_listener(keys.as_ref(), secret.is_some()),
-        )
+        .listen(kind, &bind, socket.number(), frame_bytes_max, mechanism)
         .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
     let key = core.rotation.add_shared(socket.number());
     core.add_socket(

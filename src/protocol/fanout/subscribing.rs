@@ -100,7 +100,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         }
         (_, Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
         (_, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) => {
-            lifecycle::publisher_ready(core, index)
+            lifecycle::publisher_ready(core, index);
         }
         _ => {}
     }
