@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use wakeful::{Client, Completion, DeclineReason, Delivery, Engine, Event, Server};
-use wakeful_benchkit::engine::{PATIENCE, await_ready, channel, engine, offer, rid, step};
+use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, await_ready, channel, engine_of, offer, rid, step};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::{Child, end_with_parent, play_role, print_totals, say};
 use wakeful_benchkit::table::{figure, median, row, table, whole};
@@ -21,8 +21,13 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(1);
 
 fn main() {
-    play_role(|role| serve(role[0], role[1]));
-    table("rollout", &["", "result"], measure);
+    play_role(|role| serve(role[0], role[1], role[2]));
+    table("rollout", &["rolling restart", "direct", "libzmq"], || {
+        let [direct, libzmq] = TRANSPORTS.map(|(transport, _)| measure(transport));
+        for ((label, direct), (_, libzmq)) in direct.into_iter().zip(libzmq) {
+            row(label, [direct, libzmq]);
+        }
+    });
 }
 
 /// The number of messages, and the sum of their numbers, so that a duplicate cannot hide a loss.
@@ -40,11 +45,11 @@ impl Tally {
 }
 
 /// The whole life of a server process.
-fn serve(name: &str, bind: &str) {
+fn serve(name: &str, bind: &str, transport: &str) {
     end_with_parent();
     let must_leave = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, must_leave.clone()).unwrap();
-    let mut engine = engine();
+    let mut engine = engine_of(transport);
     engine.prepare().unwrap();
     let bound = engine.serve(Server::new(channel(), rid(name), bind.parse().unwrap())).unwrap();
     engine.resume().unwrap();
@@ -69,6 +74,7 @@ fn serve(name: &str, bind: &str) {
 /// The server processes with their endpoints, and the results of those that have ended.
 #[derive(Default)]
 struct Fleet {
+    transport: &'static str,
     servers: Vec<(Child, String)>,
     handled: Tally,
     exit_millis: Vec<f64>,
@@ -76,7 +82,7 @@ struct Fleet {
 
 impl Fleet {
     fn start(&mut self, number: usize, bind: &str) {
-        let mut child = Child::start(&[&format!("server-{}", number % SERVERS), bind]);
+        let mut child = Child::start(&[&format!("server-{}", number % SERVERS), bind, self.transport]);
         let endpoint = child.line("listening");
         self.servers.push((child, endpoint));
     }
@@ -138,9 +144,11 @@ impl Load {
     }
 }
 
-fn measure() {
+/// Returns the label and the cell of each row.
+fn measure(transport: &'static str) -> [(&'static str, String); 4] {
     let replacements = SERVERS * full_or(30, 1);
-    let (mut fleet, mut engine, mut load) = (Fleet::default(), engine(), Load::default());
+    let (mut fleet, mut engine, mut load) =
+        (Fleet { transport, ..Fleet::default() }, engine_of(transport), Load::default());
     (0..SERVERS).for_each(|number| fleet.start(number, "tcp://127.0.0.1:0"));
     let endpoints = fleet.servers.iter().map(|(_, endpoint)| endpoint.parse().unwrap());
     engine.connect(endpoints.fold(Client::new(channel(), rid("client")), Client::server)).unwrap();
@@ -164,15 +172,17 @@ fn measure() {
     });
 
     let lost = load.sent.count.saturating_sub(fleet.handled.count);
-    row("processes replaced", [format!("{replacements} in {} s", figure(seconds))]);
-    row(
-        "messages sent / unconfirmed / lost",
-        [[load.sent.count, load.unconfirmed, lost].map(whole).join(" / ")],
-    );
-    row(
-        "requests sent / answered / declined",
-        [[load.requests, load.answered, load.declined].map(whole).join(" / ")],
-    );
-    row("from SIGTERM to exit, median, ms", [figure(median(&fleet.exit_millis))]);
     assert_eq!(fleet.handled, load.sent, "every message is handled once");
+    [
+        ("processes replaced", format!("{replacements} in {} s", figure(seconds))),
+        (
+            "messages sent / unconfirmed / lost",
+            [load.sent.count, load.unconfirmed, lost].map(whole).join(" / "),
+        ),
+        (
+            "requests sent / answered / declined",
+            [load.requests, load.answered, load.declined].map(whole).join(" / "),
+        ),
+        ("from SIGTERM to exit, median, ms", figure(median(&fleet.exit_millis))),
+    ]
 }

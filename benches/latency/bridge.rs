@@ -20,16 +20,17 @@ pub const CONTEST: Contest = Contest {
     unit: "64 B",
     rounds: 5,
     columns: &[
-        Column("from", "DEALER to wakeful", &[&Hop::From]),
+        Column("from", "bridge to wakeful", &[&Hop::From]),
         Column("proxy", "zmq_proxy", &[&Hop::Proxy]),
-        Column("to", "wakeful to ROUTER", &[&Hop::To]),
-        Column("zmq", "no hop", &[&Raw::Plain]),
+        Column("to", "bridge from wakeful", &[&Hop::To]),
+        Column("zmq", "nothing in between", &[&Raw::Plain]),
     ],
+    versus: "proxy",
     rows: &[
         Row("trip", "round trip, p50, µs", Job::new(Traffic::Closed(1), 64), P50),
         Row("trip", "round trip, p99, µs", Job::new(Traffic::Closed(1), 64), P99),
-        Row("many", "32 requests at once, thousands a second", Job::new(Traffic::Closed(32), 64), Rate),
-        Row("stream", "messages, thousands a second", Job::new(Traffic::Bursts, 64), Rate),
+        Row("many", "32 requests at once, thousand a second", Job::new(Traffic::Closed(32), 64), Rate),
+        Row("stream", "messages, thousand a second", Job::new(Traffic::Bursts, 64), Rate),
     ],
 };
 

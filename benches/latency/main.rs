@@ -19,18 +19,21 @@ const fn at(rate: u32) -> Job {
 
 const LOAD: Contest = Contest {
     name: "load",
-    unit: "requests a second; µs",
+    unit: "round trip, µs",
     rounds: 5,
     columns: &[
-        Column("wakeful", "ClientServer", &[&Wakeful::ClientServer]),
+        Column("direct", "wakeful, direct", &[&Wakeful::Direct]),
+        Column("libzmq", "wakeful, libzmq", &[&Wakeful::Libzmq]),
         Column("zmq", "raw zmq", &[&Raw::Plain]),
-        Column("mesh", "RouteMesh", &[&Wakeful::RouteMesh]),
     ],
+    versus: "zmq",
     rows: &[
-        Row("5k", "5,000, p50", at(5_000), P50),
-        Row("5k", "5,000, p99", at(5_000), P99),
-        Row("20k", "20,000, p50", at(20_000), P50),
-        Row("20k", "20,000, p99", at(20_000), P99),
+        Row("1k", "1,000 requests a second, p50", at(1_000), P50),
+        Row("1k", "1,000 requests a second, p99", at(1_000), P99),
+        Row("10k", "10,000 requests a second, p50", at(10_000), P50),
+        Row("10k", "10,000 requests a second, p99", at(10_000), P99),
+        Row("100k", "100,000 requests a second, p50", at(100_000), P50),
+        Row("100k", "100,000 requests a second, p99", at(100_000), P99),
     ],
 };
 
@@ -39,13 +42,11 @@ fn main() {
     play_role(|role| {
         bridge::CONTEST.play(role);
         LOAD.play(role);
-        for contest in &sessions::CONTESTS {
-            contest.play(role);
-        }
+        sessions::CONTEST.play(role);
         trouble::play(role);
     });
     LOAD.print();
-    sessions::CONTESTS.iter().for_each(Contest::print);
+    sessions::CONTEST.print();
     trouble::print();
     bridge::CONTEST.print();
 }

@@ -10,39 +10,23 @@ use wakeful_benchkit::session::Session;
 use wakeful_benchkit::tcp::{Tcp, without_delay};
 
 const TRIP: Job = Job::new(Traffic::Closed(1), 64);
-const ROWS: &[Row] = &[
-    Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
-    Row("trip", "round trip p50", TRIP, P50),
-    Row("trip", "round trip p99", TRIP, P99),
-];
 
-pub const CONTESTS: [Contest; 2] = [
-    Contest {
-        name: "session-latency",
-        unit: "µs",
-        rounds: 5,
-        columns: &[
-            Column("session", "session", &[&Session("tcp")]),
-            Column("tcp", "plain TCP", &[&Tcp::Blocking]),
-            Column("polled", "TCP with a poller", &[&Tcp::Polled]),
-        ],
-        rows: ROWS,
-    },
-    Contest {
-        name: "websocket-latency",
-        unit: "µs",
-        rounds: 5,
-        columns: &[
-            Column("session", "session", &[&Session("ws")]),
-            Column("bare", "tungstenite", &[&Tungstenite(Tcp::Blocking)]),
-            Column("polled", "tungstenite with a poller", &[&Tungstenite(Tcp::Polled)]),
-        ],
-        rows: ROWS,
-    },
-];
+pub const CONTEST: Contest = Contest {
+    name: "sessions",
+    unit: "round trip of 64 B, µs",
+    rounds: 5,
+    columns: &[
+        Column("session", "session over TCP", &[&Session("tcp")]),
+        Column("tcp", "TCP with a poller", &[&Tcp::Polled]),
+        Column("websocket", "session over WebSocket", &[&Session("ws")]),
+        Column("tungstenite", "tungstenite with a poller", &[&Tungstenite]),
+    ],
+    versus: "tcp",
+    rows: &[Row("trip", "p50", TRIP, P50), Row("trip", "p99", TRIP, P99)],
+};
 
-/// Binary messages over a socket that waits as this one does.
-struct Tungstenite(Tcp);
+/// Binary messages over a socket that waits in a poller.
+struct Tungstenite;
 
 /// tungstenite zeroes its whole read buffer before each read, so the default of 128 KiB is slower.
 fn config() -> Option<tungstenite::protocol::WebSocketConfig> {
@@ -59,7 +43,7 @@ impl Library for Tungstenite {
         announce([listener.local_addr().unwrap().to_string()]);
         let stream = without_delay(listener.accept().unwrap().0);
         let mut socket = tungstenite::accept_with_config(stream, config()).unwrap();
-        let mut wait = self.0.waiter(job, socket.get_ref());
+        let mut wait = Tcp::Polled.waiter(job, socket.get_ref());
         while let Ok(message) = socket.read() {
             socket.send(message).unwrap();
             wait();
@@ -74,7 +58,7 @@ impl Library for Tungstenite {
         let stream = without_delay(TcpStream::connect(endpoint).unwrap());
         let (mut socket, _) =
             tungstenite::client::client_with_config(format!("ws://{endpoint}"), stream, config()).unwrap();
-        let (payload, mut wait) = (Bytes::from(job.payload()), self.0.waiter(job, socket.get_ref()));
+        let (payload, mut wait) = (Bytes::from(job.payload()), Tcp::Polled.waiter(job, socket.get_ref()));
         while trips.due().is_some() {
             socket.send(Message::Binary(payload.clone())).unwrap();
             wait();

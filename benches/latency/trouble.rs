@@ -82,7 +82,10 @@ fn forward(open_max: usize, back_end: &str) {
 
 pub fn print() {
     table("hung", &["one of three servers hangs", "requests", "failed", "% failed"], || {
-        let ways = [("default", Balancing::RoundRobin), ("`FewestPending`", Balancing::FewestPending)];
+        let ways = [
+            ("round robin, the default", Balancing::RoundRobin),
+            ("`FewestPending`", Balancing::FewestPending),
+        ];
         for (label, run) in ways.map(|(label, balancing)| (label, thread::spawn(move || hang(balancing)))) {
             let Tally { due, answered, .. } = run.join().unwrap();
             let failed = due - answered;
@@ -90,24 +93,24 @@ pub fn print() {
         }
     });
     let head = [
-        "twice the capacity",
+        "requests at twice the capacity",
         "answered in time",
         "declined",
         "timed out",
-        "`WouldBlock`",
-        "answered / capacity",
+        "refused with `WouldBlock`",
+        "answered ÷ capacity",
     ];
     table("overload", &head, || {
         for (setting, label) in [
             ("", "default"),
             ("skip", "`skip_expired_requests`"),
-            ("both", "and `request_wait_max` of 50 ms"),
+            ("both", "the same, and a `request_wait_max` of 50 ms"),
         ] {
             let (mut engine, _server) = connect(1, setting, Balancing::RoundRobin);
             overload(label, &mut engine, &[]);
         }
         for (open_max, label) in
-            [("1000000", "a gateway in front"), ("50", "which declines beyond 50 open requests")]
+            [("1000000", "a gateway in front"), ("50", "a gateway that declines beyond 50 open requests")]
         {
             let mut server = Child::start(&["trouble", ""]);
             let mut gateway = Child::start(&["gateway", open_max, &server.line("listening")]);

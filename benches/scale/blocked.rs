@@ -4,8 +4,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, Event, FlowStatus, Pressure};
-use wakeful_benchkit::engine::{await_ready, builder, channel, dial, listen, step};
+use wakeful::{Config, Engine, Event, FlowStatus, Pressure, Transport};
+use wakeful_benchkit::engine::{await_ready, channel, dial, listen, step, transport};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::system::resident_kib;
@@ -16,9 +16,9 @@ const SENDERS_A_PROCESS: usize = 100;
 const WINDOW_MIN: u64 = 64 << 10;
 
 /// Returns a row of the table `blocked`.
-pub fn receive(count: usize, budget_mib: u64) -> [f64; 4] {
-    let mut engine =
-        Engine::builder(Config::default()).window_budget_bytes(budget_mib << 20).build().unwrap();
+pub fn receive(count: usize, budget_mib: u64, transport_name: &str) -> [f64; 4] {
+    let builder = Engine::builder(Config::default()).transport(transport(transport_name));
+    let mut engine = builder.window_budget_bytes(budget_mib << 20).build().unwrap();
     // No record arrives until the memory of the idle connections is known.
     engine.set_pressure(Pressure::Paused);
     let (endpoint, each) = (listen(&mut engine), count.min(SENDERS_A_PROCESS));
@@ -56,7 +56,8 @@ fn run(engine: &mut Engine, millis: u64) {
 pub fn send(count: usize, endpoint: &str) {
     let client = |number| {
         // Short queues keep the memory of a thousand senders small.
-        let mut engine = builder(Config { queue_frames_max: 16, ..Config::default() }).build().unwrap();
+        let config = Config { queue_frames_max: 16, ..Config::default() };
+        let mut engine = Engine::builder(config).transport(Transport::Libzmq).build().unwrap();
         dial(&mut engine, &format!("sender-{}-{number}", std::process::id()), endpoint);
         engine
     };

@@ -18,9 +18,8 @@ const UNDER_WAY_MAX: usize = 100;
 /// The first token of a connection. Lower tokens belong to listeners.
 const FIRST_CONNECTION: usize = 1 << 20;
 
-/// Clients with credit also answer the notice of a drain, one every 100 µs, and close when the server has stopped.
-pub fn dial(count: usize, endpoint: &str, has_credit: bool) -> ! {
-    Crowd { has_credit, ..Crowd::new() }.dial(endpoint.trim_start_matches("tcp://").parse().unwrap(), count)
+pub fn dial(count: usize, endpoint: &str) -> ! {
+    Crowd::new().dial(endpoint.trim_start_matches("tcp://").parse().unwrap(), count)
 }
 
 pub fn serve(count: usize) -> ! {
@@ -31,10 +30,8 @@ struct Crowd {
     poll: Poll,
     connections: Vec<Option<Connection>>,
     ready: usize,
-    has_credit: bool,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct Connection {
     stream: TcpStream,
     rid: String,
@@ -46,12 +43,11 @@ struct Connection {
     /// True once the server's READY has arrived. libzmq would drop an earlier hello.
     open: bool,
     ready: bool,
-    has_credit: bool,
 }
 
 impl Crowd {
     fn new() -> Self {
-        Self { poll: Poll::new().unwrap(), connections: Vec::new(), ready: 0, has_credit: false }
+        Self { poll: Poll::new().unwrap(), connections: Vec::new(), ready: 0 }
     }
 
     fn dial(mut self, server: SocketAddr, count: usize) -> ! {
@@ -127,7 +123,6 @@ impl Crowd {
             greeted,
             open,
             ready,
-            has_credit: self.has_credit,
         }));
     }
 
@@ -186,7 +181,7 @@ impl Connection {
                 self.answer(&body);
             } else if !self.open && self.endpoint.is_none() {
                 self.open = true;
-                frame(&mut self.output, &wire::hello(CHANNEL, &self.rid, self.has_credit));
+                frame(&mut self.output, &wire::hello(CHANNEL, &self.rid));
             }
         }
     }
@@ -199,13 +194,6 @@ impl Connection {
             (wire::ADMIT, None) => frame(&mut self.output, &wire::probe(1)),
             (wire::PROBE, _) => frame(&mut self.output, &wire::ack(head)),
             (wire::ACK, None) => self.ready = true,
-            (wire::UPDATE, None) if self.has_credit => {
-                std::thread::sleep(Duration::from_micros(100));
-                match wire::last_call(head) {
-                    Some(answer) => frame(&mut self.output, &answer),
-                    None => drop(self.stream.shutdown(std::net::Shutdown::Both)),
-                }
-            }
             _ => {}
         }
     }

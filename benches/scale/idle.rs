@@ -3,8 +3,8 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, SessionEvent, Snapshot, host_fn};
-use wakeful_benchkit::engine::{await_events, await_ready, channel, engine, engine_of, listen, rid, step};
+use wakeful::{CHECK_INTERVAL, Client, Event, Metrics, SessionDialler, SessionEvent, Snapshot, host_fn};
+use wakeful_benchkit::engine::{PATIENCE, await_events, channel, engine, engine_of, listen, rid, step};
 use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::session;
@@ -13,7 +13,7 @@ use wakeful_benchkit::table::median;
 
 /// Returns a row of the table `idle`. Clients share one ROUTER, and each server has a socket of its own.
 pub fn rest(count: usize, kind: &str) -> [f64; 5] {
-    let mut engine = engine_of(kind);
+    let mut engine = if kind.starts_with("sessions") { engine() } else { engine_of(kind) };
     let empty = resident_kib("self");
     let _crowd = if kind.starts_with("servers") {
         let mut crowd = Child::start(&["servers", &count.to_string(), ""]);
@@ -58,23 +58,17 @@ fn seconds(calls: u32, mut call: impl FnMut()) -> f64 {
     median(&(0..rounds(9)).map(round).collect::<Vec<_>>())
 }
 
-/// Returns the row of the table `churn`. In each cycle all clients connect, and then end with their process.
-pub fn churn(count: usize) -> [f64; 4] {
+/// Opens so many sessions, which only answer the listener's pings.
+pub fn dial_sessions(count: usize, endpoint: &str) -> ! {
+    const HOUR: Duration = Duration::from_secs(3_600);
     let mut engine = engine();
-    let endpoint = listen(&mut engine);
-    let (mut opened, mut ended) = (Vec::new(), Vec::new());
-    let [early, late] = [(); 2].map(|()| {
-        for _ in 0..full_or(10, 1) {
-            let (begin, crowd) = (Instant::now(), Child::start(&["clients", &count.to_string(), &endpoint]));
-            await_ready(&mut engine, count);
-            opened.push(count as f64 / begin.elapsed().as_secs_f64());
-            let begin = Instant::now();
-            drop(crowd);
-            await_events(&mut engine, count, |event| matches!(event, Event::Lost { .. }));
-            ended.push(count as f64 / begin.elapsed().as_secs_f64());
-        }
-        resident_kib("self") as f64 / 1024.0
-    });
-    assert!(engine.snapshot().connections.is_empty());
-    [median(&opened), median(&ended), early, late]
+    for number in 0..count {
+        let dialler =
+            SessionDialler::new(format!("player-{number}").parse().unwrap(), endpoint.parse().unwrap());
+        engine.dial_session(dialler.heartbeat(HOUR, 2 * HOUR)).unwrap();
+        session::await_opened(&mut engine, 1);
+    }
+    loop {
+        step(&mut engine, PATIENCE, |_, _| {});
+    }
 }

@@ -2,11 +2,8 @@
 
 pub const HELLO: u8 = 1;
 pub const ADMIT: u8 = 2;
-pub const UPDATE: u8 = 4;
 pub const PROBE: u8 = 5;
 pub const ACK: u8 = 6;
-const LAST_CALL: u8 = 11;
-const STOPPED: u8 = 4;
 
 /// Builds a head: magic, major version, command, no flags, and the body.
 pub fn head(command: u8, body: &[u8]) -> Vec<u8> {
@@ -27,21 +24,12 @@ pub fn ack(probe: &[u8]) -> Vec<u8> {
     head(ACK, &probe[5..])
 }
 
-pub fn hello(channel: &str, rid: &str, has_credit: bool) -> Vec<u8> {
+pub fn hello(channel: &str, rid: &str) -> Vec<u8> {
     // Topology ClientServer, application lane, role client, state serving. Then no endpoints, no size limit,
-    // no memberships, and at most the extension for credit.
+    // no memberships, and no extensions.
     let mut bytes = admission(HELLO, 1, channel, rid, 1);
-    let extensions: &[u8] = if has_credit { &[2, 0, 0, 0, 8, 0, 1, 0, 0, 0, 1, 0, 0] } else { &[] };
-    bytes.extend([0; 2 + 2 + 4 + 2]);
-    bytes.extend((extensions.len() as u32).to_be_bytes());
-    bytes.extend(extensions);
+    bytes.extend([0; 2 + 2 + 4 + 2 + 4]);
     bytes
-}
-
-/// Builds the answer of a client that has sent nothing to an update, unless its state is `stopped`.
-pub fn last_call(update: &[u8]) -> Option<Vec<u8>> {
-    let revision = after_names(update) + 8;
-    (update[8] != STOPPED).then(|| head(LAST_CALL, &[&update[revision..revision + 8], &[0; 8]].concat()))
 }
 
 /// Returns the position of the generation in an admission.

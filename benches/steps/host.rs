@@ -24,7 +24,6 @@ pub struct Row {
     pub label: String,
     /// The microseconds of each call.
     pub calls: Vec<f64>,
-    pub events: usize,
 }
 
 #[derive(Default)]
@@ -53,7 +52,7 @@ impl Stepper {
         let builder = builder.strict_budget(is_strict).reserve_connections(full_or(5_000, 5));
         let builder = match kind {
             Kind::Direct => builder.transport(Transport::Direct),
-            Kind::Libzmq => builder,
+            Kind::Libzmq => builder.transport(Transport::Libzmq),
             Kind::Tls => {
                 builder.transport(Transport::Direct).tls(USUAL.1.shown().authorities(&USUAL.0.pem).unwrap())
             }
@@ -139,10 +138,10 @@ impl Stepper {
         self.until(|_| child.named("seen").len() > before);
     }
 
-    /// Makes a row of the calls in `scene`, and of the steps until no work is left. `scene` returns its number of events.
-    pub fn row(&mut self, label: impl Into<String>, scene: impl FnOnce(&mut Self) -> usize) {
+    /// Makes a row of the calls in `scene`, and of the steps until no work is left.
+    pub fn row(&mut self, label: impl Into<String>, scene: impl FnOnce(&mut Self)) {
         self.calls = Vec::with_capacity(100_000);
-        let events = scene(self);
+        scene(self);
         self.until(|it| !it.step());
         let (label, calls) = (label.into(), std::mem::take(&mut self.calls));
         if flag("--long-calls") {
@@ -155,6 +154,6 @@ impl Stepper {
                 long[..long.len().min(30)].join(", ")
             );
         }
-        self.rows.push(Row { label, calls, events });
+        self.rows.push(Row { label, calls });
     }
 }

@@ -26,28 +26,23 @@ pub fn clients(host: &mut Stepper) {
     let _child = start_clients(host, "clients", count);
     host.row(format!("{} clients connect at once", whole(count)), |host| {
         host.until(|it| it.seen.ready == count);
-        count
     });
-    host.row("`set_weight`", |host| {
+    host.row("`set_weight` tells all of them", |host| {
         assert!(host.call(|engine| engine.set_weight(&channel, Weight::new(7).unwrap())));
-        count
     });
     sleep(full_or(Duration::from_secs(6), Duration::ZERO));
-    host.row("the host was 6 s late once", |host| {
+    host.row("the host resumes after a stall of 6 s", |host| {
         host.pass(full_or(Duration::from_secs(1), Duration::ZERO));
-        count
     });
     let mut metrics = host.engine.metrics();
-    host.row("`metrics_into`", |host| {
+    host.row("`metrics_into` covers all of them", |host| {
         host.call(|engine| engine.metrics_into(&mut metrics));
-        1
     });
 
     assert_eq!(host.seen.lost, 0);
-    host.row("the host drains", |host| {
+    host.row("the host drains all of them", |host| {
         host.call(|engine| engine.drain(Instant::now() + PATIENCE)).unwrap();
         host.until(|it| it.seen.is_stopped);
-        count
     });
 }
 
@@ -56,9 +51,8 @@ pub fn killed(host: &mut Stepper) {
     let child = start_clients(host, "clients", count);
     host.until(|it| it.seen.ready == count);
     drop(child);
-    host.row("all clients are killed", |host| {
+    host.row(format!("{} clients are killed at once", whole(count)), |host| {
         host.until(|it| it.seen.lost == count);
-        count
     });
 }
 
@@ -83,9 +77,8 @@ pub fn requests(host: &mut Stepper) {
         });
     });
     drop(child);
-    host.row(format!("four servers die with {} requests", whole(count)), |host| {
+    host.row(format!("four servers die with {} requests open", whole(count)), |host| {
         host.until(|it| it.seen.completed == count);
-        count
     });
 }
 
@@ -97,16 +90,14 @@ pub fn list(host: &mut Stepper) {
         host.until(|it| it.seen.ready == count);
         host.call(|engine| engine.set_server_endpoints(&channel, &endpoints[..1])).unwrap();
         host.until(|it| it.seen.lost == count - 1);
-        count
     });
 }
 
 pub fn large(host: &mut Stepper) {
     let child = start_clients(host, "large", 1);
-    host.row(format!("records of {} MiB arrive", large_bytes() >> 20), |host| {
+    host.row(format!("messages of {} MiB arrive", large_bytes() >> 20), |host| {
         host.until(|it| it.seen.messages >= 4);
         child.signal(Signal::STOP);
-        host.seen.messages
     });
 }
 
@@ -114,12 +105,10 @@ pub fn flood(host: &mut Stepper) {
     let count = full_or(50, 2);
     let child = start_clients(host, "flooders", count);
     host.until(|it| it.seen.ready == count && it.seen.messages > 0);
-    host.row(format!("{count} clients flood with 64 B"), |host| {
-        let before = host.seen.messages;
+    host.row(format!("{count} clients flood with messages of 64 B"), |host| {
         host.pass(full_or(Duration::from_secs(3), Duration::from_millis(20)));
         child.signal(Signal::STOP);
         host.until(|it| !it.step());
-        host.seen.messages - before
     });
 }
 
@@ -137,13 +126,12 @@ fn start_subscribers(host: &mut Stepper, count: usize) -> Child {
 pub fn publish(host: &mut Stepper) {
     let (count, records, channel) = (full_or(1_000, 3), full_or(20, 1), channel());
     let mut child = start_subscribers(host, count);
-    host.row(format!("one record is published to {} subscribers", whole(count)), |host| {
+    host.row(format!("one message is published to {} subscribers", whole(count)), |host| {
         for _ in 0..records {
             host.until_seen(&mut child, count, |it| {
                 it.call(|engine| engine.publish(&channel, b"price", &[&[7; 100]])).unwrap();
             });
         }
-        count * records
     });
 }
 
@@ -160,6 +148,5 @@ pub fn catch_up(host: &mut Stepper) {
             }
             signals(Signal::CONT);
         });
-        count * records
     });
 }

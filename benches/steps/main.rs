@@ -1,13 +1,9 @@
 //! Does a turn keep its budget, whatever the peers do?
 //!
 //! The host steps at 1 kHz and calls `turn_for(200 µs)` with a handler that only counts. Each call is timed in the
-//! processor time of its thread. `--scenes A,B` chooses scenes, and `--budgets strict` or `loose` one half of the columns.
+//! processor time of its thread. `--scenes A,B` chooses scenes, and `--hosts A,B` columns.
 //! The full run needs 16,000 file descriptors.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::cast_precision_loss,
-    reason = "a bench measures time and divides it"
-)]
+#![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 
 mod host;
 mod links;
@@ -37,40 +33,41 @@ const SCENES: [Scene; 10] = [
     ("readers", false, sessions::catch_up),
 ];
 
+/// A key, a transport, and whether the budget is strict.
+const HOSTS: [(&str, Kind, bool); 4] = [
+    ("direct", Kind::Direct, true),
+    ("libzmq", Kind::Libzmq, true),
+    ("tls", Kind::Tls, true),
+    ("loose", Kind::Direct, false),
+];
+
 fn main() {
     allow_many_descriptors();
     play_role(peers::play);
     let head = [
-        "µs; processor time for each event",
-        "99.9 %",
-        "longest",
-        "processor",
-        "not strict: longest",
-        "processor",
+        "processor time of one call, µs",
+        "direct, p99.9",
+        "direct, longest",
+        "libzmq, p99.9",
+        "libzmq, longest",
+        "direct with TLS, p99.9",
+        "direct with TLS, longest",
+        "direct without `strict_budget`, longest",
     ];
-    for (name, kind) in
-        [("steps-direct", Kind::Direct), ("steps-libzmq", Kind::Libzmq), ("steps-tls", Kind::Tls)]
-    {
-        table(name, &head, || {
-            for (key, has_libzmq, scene) in SCENES {
-                if is_chosen("--scenes", key) && (has_libzmq || kind != Kind::Libzmq) {
-                    print(kind, scene);
-                }
-            }
-        });
-    }
+    table("budget", &head, || {
+        SCENES.into_iter().filter(|scene| is_chosen("--scenes", scene.0)).for_each(print)
+    });
 }
 
-fn print(kind: Kind, scene: fn(&mut Stepper)) {
-    let play = |is_strict| {
-        let mut stepper = Stepper::new(kind, is_strict);
-        scene(&mut stepper);
-        stepper.rows
-    };
-    let mut runs: [Vec<Vec<Row>>; 2] = Default::default();
+fn print((_, has_libzmq, scene): Scene) {
+    let mut runs: [Vec<Vec<Row>>; HOSTS.len()] = Default::default();
     for _ in 0..rounds(1) {
-        for (at, key) in ["strict", "loose"].into_iter().enumerate() {
-            runs[at].extend(is_chosen("--budgets", key).then(|| play(at == 0)));
+        for (runs, (key, kind, is_strict)) in runs.iter_mut().zip(HOSTS) {
+            if is_chosen("--hosts", key) && (has_libzmq || kind != Kind::Libzmq) {
+                let mut stepper = Stepper::new(kind, is_strict);
+                scene(&mut stepper);
+                runs.push(stepper.rows);
+            }
         }
     }
     let Some(first) = runs.iter().flatten().next() else { return };
@@ -79,17 +76,9 @@ fn print(kind: Kind, scene: fn(&mut Stepper)) {
             let values: Vec<f64> = runs.iter().map(|rows| of(&rows[at])).collect();
             if values.is_empty() { String::new() } else { figure(median(&values)) }
         };
-        let [strict, loose] = &runs;
-        row(
-            label,
-            [
-                cell(strict, Row::nearly_all),
-                cell(strict, Row::longest),
-                cell(strict, Row::for_each_event),
-                cell(loose, Row::longest),
-                cell(loose, Row::for_each_event),
-            ],
-        );
+        let [strict @ .., loose] = &runs;
+        let cells = strict.iter().flat_map(|runs| [cell(runs, Row::nearly_all), cell(runs, Row::longest)]);
+        row(label, cells.chain([cell(loose, Row::longest)]));
     }
 }
 
@@ -102,9 +91,5 @@ impl Row {
 
     fn longest(&self) -> f64 {
         percentile(&self.calls, 100)
-    }
-
-    fn for_each_event(&self) -> f64 {
-        self.calls.iter().sum::<f64>() / self.events as f64
     }
 }

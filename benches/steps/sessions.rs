@@ -31,21 +31,18 @@ pub fn crowd(host: &mut Stepper) {
     let seconds = full_or(3, 0);
     host.row(format!("{} sessions only answer pings", whole(count)), |host| {
         host.pass(Duration::from_secs(seconds));
-        count * seconds.max(1) as usize
     });
     let sessions = host.seen.sessions.clone();
-    host.row("one `push_many` to all sessions", |host| {
+    host.row("one `push_many` goes to all of them", |host| {
         host.until_seen(&mut child, count, |it| {
             let packet = Packet::new("state", &[7; 100]);
             assert_eq!(it.call(|engine| engine.push_many(sessions.iter().copied(), packet)), Ok(count));
         });
-        count
     });
     assert_eq!(host.seen.lost, 0);
     drop(child);
-    host.row("all sessions are killed", |host| {
+    host.row("all of them are killed at once", |host| {
         host.until(|it| it.seen.lost == count);
-        count
     });
 }
 
@@ -70,9 +67,8 @@ pub fn catch_up(host: &mut Stepper) {
         );
         host.engine.flush();
     }
-    host.row(format!("{} sessions begin to read again", whole(count)), |host| {
+    host.row(format!("{} blocked sessions begin to read again", whole(count)), |host| {
         signals(Signal::CONT);
         host.until_said(&mut child, "seen");
-        count * packets
     });
 }

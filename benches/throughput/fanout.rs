@@ -23,14 +23,13 @@ fn lap() -> u64 {
 
 pub fn print() {
     let head = [
-        "thousand a second to each",
+        "thousand messages a second to each subscriber",
         "numbered, direct",
         "classic, direct",
         "numbered, libzmq",
         "classic, libzmq",
         "raw PUB/SUB",
-        "numbered, direct / raw",
-        "classic, direct / raw",
+        "classic, direct ÷ raw PUB/SUB",
     ];
     table("fanout", &head, || {
         for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
@@ -39,12 +38,14 @@ pub fn print() {
                     continue;
                 }
                 let rates: [_; 5] = alternate(rounds(5), |column| {
-                    let kind = ["numbered-direct", "classic-direct", "numbered", "classic", "raw"][column];
+                    let kind =
+                        ["numbered-direct", "classic-direct", "numbered-libzmq", "classic-libzmq", "raw"]
+                            [column];
                     Child::start(&["publisher", kind, topics, count]).numbers::<1>("rate")[0] / 1e3
                 });
                 let cells = rates.iter().map(|rates| figure(median(rates)));
-                let ratios = rates[..2].iter().map(|ours| ratios(ours, &rates[4]));
-                row(&format!("{label} to {count}"), cells.chain(ratios));
+                let ratios = [ratios(&rates[1], &rates[4])];
+                row(&format!("{label}, {count} subscribed"), cells.chain(ratios));
             }
         }
     });
@@ -129,7 +130,7 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
             confirmed += lap;
         }
     };
-    let span = Duration::from_millis(option("--millis").unwrap_or(full_or(1_000, 1)));
+    let span = Duration::from_millis(option("--millis").unwrap_or(full_or(500, 1)));
     run(span / 3);
     run(span)
 }

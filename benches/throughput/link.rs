@@ -19,10 +19,10 @@ const TICK: Duration = Duration::from_millis(5);
 pub fn print() {
     let head = [
         "100 Mbit/s, round trip 50 ms",
-        "filled in the first second, %",
-        "in the next two, %",
-        "with payload, %",
-        "window, KiB",
+        "link used in the first second, %",
+        "link used afterwards, %",
+        "link used by payload, %",
+        "final window, KiB",
     ];
     table("link", &head, || {
         let sizes = [("64 B", 64), ("1 KiB", 1 << 10), ("64 KiB", 64 << 10)];

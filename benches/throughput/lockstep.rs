@@ -9,7 +9,7 @@ use wakeful::{
     ChannelName, Config, Engine, Event, IoError, Packet, SessionDialler, SessionEvent, SessionId, Transport,
     host_fn,
 };
-use wakeful_benchkit::engine::{PATIENCE, builder, channel, dial, listen, step};
+use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, channel, dial, listen, step, transport};
 use wakeful_benchkit::options::{full_or, option};
 use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
@@ -51,7 +51,7 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(work: Work) -> Self {
+    fn new(work: Work, transport: Transport) -> Self {
         // Under valgrind the default time caps would end shares early.
         let config = Config {
             share_time_max: Duration::from_millis(10),
@@ -59,8 +59,13 @@ impl Pair {
             seed: Some(1),
             ..Config::default()
         };
-        let [mut client, mut server] = [config.clone(), config]
-            .map(|config| builder(config).deferred_flush(work == Work::Deferred).build().unwrap());
+        let [mut client, mut server] = [config.clone(), config].map(|config| {
+            Engine::builder(config)
+                .transport(transport)
+                .deferred_flush(work == Work::Deferred)
+                .build()
+                .unwrap()
+        });
         if matches!(work, Work::Session | Work::Pushes) {
             let endpoint = session::listen(&mut server, "tcp").parse().unwrap();
             client.dial_session(SessionDialler::new(channel(), endpoint)).unwrap();
@@ -80,7 +85,7 @@ impl Pair {
             }
             assert!(begin.elapsed() < PATIENCE, "the pair is not ready in time");
         }
-        let settle = (client.transport() == Transport::Libzmq)
+        let settle = (transport == Transport::Libzmq)
             .then(|| Duration::from_micros(option("--settle-micros").unwrap_or(200)));
         Self { client, server, channel: channel(), sessions, settle }
     }
@@ -160,20 +165,25 @@ fn turn(engine: &mut Engine, count: &mut usize) -> Result<(), IoError> {
 /// Runs the steps that `.ci/budgets` counts, and prints the number of messages, round trips or turns.
 pub fn run(name: &str, steps: usize) {
     let work = WORKS.iter().find(|it| it.1 == name).unwrap_or_else(|| panic!("no such work: {name}")).0;
-    let mut pair = Pair::new(work);
+    let mut pair =
+        Pair::new(work, option::<String>("--transport").as_deref().map_or(Transport::Direct, transport));
     println!("{}", (0..steps).map(|_| pair.step(work)).sum::<usize>());
     // The work of closing depends on timing.
     std::mem::forget(pair);
 }
 
 pub fn print_allocations() {
-    table("allocations", &["64 B, both ends together", "counted", "Rust allocations"], || {
+    let head = ["64 B, both ends together", "how many", "allocations, direct", "allocations, libzmq"];
+    table("allocations", &head, || {
         for (work, _, label) in WORKS {
-            let (mut pair, mut count, steps) = (Pair::new(work), 0, full_or(500, 5));
-            let mut run = || count = (0..steps).map(|_| pair.step(work)).sum::<usize>();
-            run();
-            let allocations = allocation_counter::measure(run).count_total;
-            row(label, [whole(count), whole(allocations)]);
+            let (mut count, steps) = (0, full_or(500, 5));
+            let [direct, libzmq] = TRANSPORTS.map(|(_, transport)| {
+                let mut pair = Pair::new(work, transport);
+                let mut run = || count = (0..steps).map(|_| pair.step(work)).sum::<usize>();
+                run();
+                allocation_counter::measure(run).count_total
+            });
+            row(label, [whole(count), whole(direct), whole(libzmq)]);
         }
     });
 }

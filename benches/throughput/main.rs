@@ -17,13 +17,16 @@ use wakeful_benchkit::job::Traffic::{Bursts, Closed};
 use wakeful_benchkit::options::{flag, option};
 use wakeful_benchkit::process::play_role;
 
-const CLIENT_SERVER: Column = Column("client-server", "ClientServer", &[&Wakeful::ClientServer]);
-
-const TOPOLOGIES: Contest = Contest {
-    name: "topologies",
+/// Needs a build of libzmq with CURVE, so it runs only with `--curve`.
+const CURVE: Contest = Contest {
+    name: "curve",
     unit: "thousand a second",
     rounds: 5,
-    columns: &[Column("mesh", "RouteMesh", &[&Wakeful::RouteMesh]), CLIENT_SERVER],
+    columns: &[
+        Column("curve", "CURVE", &[&Wakeful::Curve]),
+        Column("plain", "no encryption", &[&Wakeful::Libzmq]),
+    ],
+    versus: "plain",
     rows: &[
         Row("256", "messages of 256 B", Job::new(Bursts, 256), Rate),
         Row("16k", "messages of 16 KiB", Job::new(Bursts, 16 << 10), Rate),
@@ -31,15 +34,8 @@ const TOPOLOGIES: Contest = Contest {
     ],
 };
 
-const CURVE: Contest = Contest {
-    name: "curve",
-    columns: &[Column("curve", "CURVE", &[&Wakeful::Curve]), CLIENT_SERVER],
-    ..TOPOLOGIES
-};
-
 fn main() {
     play_role(|role| {
-        TOPOLOGIES.play(role);
         CURVE.play(role);
         fanout::play(role);
     });
@@ -50,7 +46,6 @@ fn main() {
         assert_eq!(zmq::has("curve"), Some(true), "this build of libzmq has no CURVE");
         return CURVE.print();
     }
-    TOPOLOGIES.print();
     link::print();
     fanout::print();
     lockstep::print_allocations();

@@ -7,7 +7,7 @@ use wakeful_benchkit::engine::{self, PATIENCE, await_ready, channel, step};
 use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::{Child, commands, say, say_numbers};
 use wakeful_benchkit::system::{allow_many_descriptors, give_way};
-use wakeful_benchkit::table::{figure, median, percentile, row, table};
+use wakeful_benchkit::table::{figure, median, percentile, row, table, whole};
 use wakeful_testkit::tls::{USUAL, anonymous_dialler};
 
 use super::{Secured, connect, split, with_authority};
@@ -100,8 +100,9 @@ fn measure(is_for_sessions: bool) -> [f64; 4] {
 
 pub fn print() {
     allow_many_descriptors();
-    let unit = format!("{} handshakes; ms", clients());
-    table("tls-crowd", &[&unit, "all done", "longest turn", "round trip, p50", "longest round trip"], || {
+    let unit = format!("{} handshakes at once", whole(clients()));
+    let head = [&unit, "all done, ms", "longest turn, ms", "round trip p50, ms", "longest round trip, ms"];
+    table("tls-crowd", &head, || {
         for (label, is_for_sessions) in [("server", false), ("session listener", true)] {
             let runs: Vec<_> = (0..rounds(5)).map(|_| measure(is_for_sessions)).collect();
             let column = |at: usize| figure(median(&runs.iter().map(|run| run[at]).collect::<Vec<_>>()));

@@ -21,18 +21,18 @@ const TRIP: Job = Job::new(Traffic::Closed(1), 64);
 
 const TLS: Contest = Contest {
     name: "tls",
-    unit: "µs; thousand records a second",
+    unit: "under TLS",
     rounds: 5,
     columns: &[
-        Column("wakeful", "wakeful", &[&Secured(None), &Secured(Some(16 << 20))]),
+        Column("wakeful", "wakeful, direct", &[&Secured(None), &Secured(Some(16 << 20))]),
         Column("rustls", "bare rustls", &[&Bare(0, Tcp::Blocking), &Bare(256 << 10, Tcp::Blocking)]),
         Column("polled", "rustls with a poller", &[&Bare(0, Tcp::Polled)]),
     ],
+    versus: "rustls",
     rows: &[
-        Row("trip", "round trip, two cores", TRIP, P50),
-        Row("pinned", "round trip, one core", Job { is_pinned: true, ..TRIP }, P50),
-        Row("1k", "1 KiB", Job::new(Traffic::Bursts, 1 << 10), Rate),
-        Row("64k", "64 KiB", Job::new(Traffic::Bursts, 64 << 10), Rate),
+        Row("trip", "round trip p50, µs", TRIP, P50),
+        Row("1k", "1 KiB, thousand messages a second", Job::new(Traffic::Bursts, 1 << 10), Rate),
+        Row("64k", "64 KiB, thousand messages a second", Job::new(Traffic::Bursts, 64 << 10), Rate),
     ],
 };
 

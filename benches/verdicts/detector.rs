@@ -2,20 +2,29 @@
 
 use std::str::FromStr;
 
+use wakeful::Transport;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detector {
-    Wakeful,
+    Wakeful(Transport),
     Libzmq,
     LastSeen,
     Phi,
 }
 
-pub const DETECTORS: [Detector; 4] = [Detector::Wakeful, Detector::Libzmq, Detector::LastSeen, Detector::Phi];
+pub const DETECTORS: [Detector; 5] = [
+    Detector::Wakeful(Transport::Direct),
+    Detector::Wakeful(Transport::Libzmq),
+    Detector::Libzmq,
+    Detector::LastSeen,
+    Detector::Phi,
+];
 
 impl Detector {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Wakeful => "wakeful",
+            Self::Wakeful(Transport::Direct) => "wakeful-direct",
+            Self::Wakeful(_) => "wakeful-libzmq",
             Self::Libzmq => "libzmq",
             Self::LastSeen => "last-seen",
             Self::Phi => "phi",

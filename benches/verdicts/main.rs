@@ -2,7 +2,7 @@
 //! happens to one of them, to the path, or to the observer itself. Four ways to detect a dead peer run in the
 //! same scenes:
 //!
-//! * `wakeful`: the engine, as server and as clients.
+//! * `wakeful`: the engine, as server and as clients, on each transport.
 //! * `libzmq`: the heartbeats of libzmq on both ends, with an interval of 5 s and a time-out of 15 s. A
 //!   disconnect is a verdict, unless the peer caused it.
 //! * `last seen`: a timer over a ROUTER. A peer is dead if nothing came from it for 15 s of clock time.
@@ -16,7 +16,8 @@
 //! `cargo bench --bench verdicts` takes two minutes. Its options:
 //! * `-- --only TEXT`: runs only scenes with this text in their name
 //! * `--ttl`: the heartbeats of libzmq also have a time-to-live of 15 s
-//! * `--soak MINUTES`: runs a server for this time, while clients come and go, flood, freeze and die
+//! * `--soak MINUTES`: runs a server for this time, while clients come and go, flood, freeze and die. It uses
+//!   the direct transport, unless `--transport libzmq` is given.
 //!
 //! Under `cargo test` two scenes run, for a moment each.
 #![expect(
@@ -167,7 +168,14 @@ fn main() {
         scenes.take(full_or(SCENES.len(), 2)).partition(|scene| scene.event.is_a_flood());
     table(
         "verdicts",
-        &["what happens", "wakeful", "libzmq's heartbeats", "last-seen timer", "phi accrual"],
+        &[
+            "what happens",
+            "wakeful, direct",
+            "wakeful, libzmq",
+            "libzmq's heartbeats",
+            "last-seen timer",
+            "phi accrual",
+        ],
         || {
             play_side_by_side(&floods);
             play_side_by_side(&waiting);

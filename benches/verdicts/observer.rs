@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Config, Event, LostReason, Outbox, Rid, Server};
-use wakeful_benchkit::engine::{CHANNEL, builder};
+use wakeful::{ChannelName, EngineBuilder, Event, LostReason, Outbox, Rid, Server, Transport};
+use wakeful_benchkit::engine::CHANNEL;
 use wakeful_benchkit::process::{commands, print_totals, say};
 use wakeful_benchkit::system::spin;
 
@@ -25,7 +25,7 @@ pub fn run(detector: Detector, cost: u64) {
     let began = Instant::now();
     let cost = Duration::from_micros(cost);
     let received = match detector {
-        Detector::Wakeful => engine(&commands(), cost),
+        Detector::Wakeful(transport) => engine(transport, &commands(), cost),
         _ => bare(detector, &commands(), cost),
     };
     say(&format!("lived {}", began.elapsed().as_millis()));
@@ -44,8 +44,8 @@ fn is_over(commands: &Receiver<String>) -> bool {
     }
 }
 
-fn engine(commands: &Receiver<String>, cost: Duration) -> BTreeMap<String, u64> {
-    let mut engine = builder(Config::default()).build().unwrap();
+fn engine(transport: Transport, commands: &Receiver<String>, cost: Duration) -> BTreeMap<String, u64> {
+    let mut engine = EngineBuilder::new().transport(transport).build().unwrap();
     let bind = "tcp://127.0.0.1:0".parse().unwrap();
     let server = Server::new(ChannelName::new(CHANNEL).unwrap(), Rid::new("observer").unwrap(), bind);
     say(&format!("listening {}", engine.serve(server).unwrap()));
@@ -112,7 +112,7 @@ impl Bare {
                 .filter(|(_, phi)| phi.is_dead(seconds))
                 .map(|(name, _)| name.clone())
                 .collect(),
-            Detector::Libzmq | Detector::Wakeful => Vec::new(),
+            Detector::Libzmq | Detector::Wakeful(_) => Vec::new(),
         };
         for name in &dead {
             self.declare(name);

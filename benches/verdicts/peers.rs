@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Client, Config, Event, Outbox, Rid};
-use wakeful_benchkit::engine::{CHANNEL, builder};
+use wakeful::{ChannelName, Client, EngineBuilder, Event, Outbox, Rid, Transport};
+use wakeful_benchkit::engine::CHANNEL;
 use wakeful_benchkit::options::flag;
 use wakeful_benchkit::process::{commands, print_totals, say};
 
@@ -25,7 +25,7 @@ pub fn run(detector: Detector, endpoint: &str, names: &[&str], rate: u32, bytes:
     let sent: BTreeMap<String, u64> = thread::scope(|scope| {
         let each = names.iter().map(|name| {
             let run = move || match detector {
-                Detector::Wakeful => engine(endpoint, name, rate, bytes),
+                Detector::Wakeful(transport) => engine(transport, endpoint, name, rate, bytes),
                 _ => bare(detector, endpoint, name, rate, bytes),
             };
             ((*name).to_owned(), scope.spawn(run))
@@ -81,9 +81,9 @@ fn record(number: u64, bytes: usize) -> Vec<u8> {
     record
 }
 
-fn engine(endpoint: &str, name: &str, rate: u32, bytes: usize) -> u64 {
+fn engine(transport: Transport, endpoint: &str, name: &str, rate: u32, bytes: usize) -> u64 {
     let channel = ChannelName::new(CHANNEL).unwrap();
-    let mut engine = builder(Config::default()).build().unwrap();
+    let mut engine = EngineBuilder::new().transport(transport).build().unwrap();
     let client = Client::new(channel.clone(), Rid::new(name).unwrap()).server(endpoint.parse().unwrap());
     engine.connect(client).unwrap();
     let (mut pace, mut sent) = (Pace::new(rate), 0);

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use wakeful_benchkit::options::option;
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::system::resident_kib;
 
@@ -24,19 +25,20 @@ fn usage(server: &Child) -> [u64; 3] {
 
 /// Runs for this time and prints what the server used in each tenth of it.
 pub fn run(span: Duration) {
-    let mut server = Child::start(&["observer", "wakeful", "0"]);
+    let detector = format!("wakeful-{}", option("--transport").unwrap_or("direct".to_owned()));
+    let mut server = Child::start(&["observer", &detector, "0"]);
     let endpoint = server.line("listening");
-    let steady = Child::start(&["peers", "wakeful", &endpoint, "steady-1,steady-2", "600", "64"]);
+    let steady = Child::start(&["peers", &detector, &endpoint, "steady-1,steady-2", "600", "64"]);
     let cycles = (span.as_secs() / CYCLE.as_secs()).max(1) as usize;
     let mut used = Vec::new();
     for cycle in 0..cycles {
         let began = Instant::now();
         let start = |kind: &str, rate: &str| {
             let names: Vec<String> = (0..20).map(|number| format!("{kind}-{number}")).collect();
-            Child::start(&["peers", "wakeful", &endpoint, &names.join(","), rate, "256"])
+            Child::start(&["peers", &detector, &endpoint, &names.join(","), rate, "256"])
         };
         let (calm, frozen) = (start("calm", "3000"), start("frozen", "3000"));
-        let flooder = Child::start(&["peers", "wakeful", &endpoint, "flooder", "0", "64"]);
+        let flooder = Child::start(&["peers", &detector, &endpoint, "flooder", "0", "64"]);
         thread::sleep(CYCLE / 8);
         frozen.signal(Signal::STOP);
         thread::sleep((CYCLE * 7 / 8).saturating_sub(began.elapsed()));

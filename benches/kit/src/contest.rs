@@ -25,14 +25,15 @@ pub enum Show {
 }
 
 /// The results of one run, in the order of [`Show`].
-type Run = [f64; 3];
+pub type Run = [f64; 3];
 
 pub struct Contest<'a> {
     pub name: &'a str,
     pub unit: &'a str,
     pub rounds: usize,
-    /// A last column is added, with the ratio of the first to the second.
     pub columns: &'a [Column<'a>],
+    /// The key of a column. A last column is added, with the ratio of the first to this one.
+    pub versus: &'a str,
     pub rows: &'a [Row<'a>],
 }
 
@@ -44,20 +45,7 @@ impl Contest<'_> {
             return;
         }
         let [row, column, setting] = [row, column, setting].map(|index| index.parse::<usize>().unwrap());
-        let (job, library) = (self.rows[row].2, self.columns[column].2[setting]);
-        end_with_parent();
-        if job.is_pinned {
-            pin();
-        }
-        if end == "flooder" {
-            give_way();
-        }
-        match end {
-            "server" => library.serve(job, Sink::new(job)),
-            "asker" => library.ask(job, endpoint, &mut Trips::new(job)),
-            "quiet" => library.stream(job, endpoint, Source::quiet(job)),
-            _ => library.stream(job, endpoint, Source::busy(job)),
-        }
+        play_end(self.rows[row].2, self.columns[column].2[setting], end, endpoint);
     }
 
     pub fn print(&self) {
@@ -65,7 +53,8 @@ impl Contest<'_> {
         let columns: Vec<usize> = (0..self.columns.len()).filter(is_wanted).collect();
         let mut head = vec![self.unit];
         head.extend(columns.iter().map(|&column| self.columns[column].1));
-        let ratio = head.get(1..3).map(|pair| pair.join(" / "));
+        let versus = (1..columns.len()).find(|&at| self.columns[columns[at]].0 == self.versus);
+        let ratio = versus.map(|at| format!("{} ÷ {}", head[1], head[1 + at]));
         head.extend(ratio.as_deref());
         table(self.name, &head, || {
             let (mut measured, mut runs) = (None, Vec::new());
@@ -78,7 +67,7 @@ impl Contest<'_> {
                 }
                 let values: Vec<_> = columns.iter().map(|&column| best(&runs, column, show)).collect();
                 let cells = values.iter().map(|values| values.as_deref().map(median).map(figure));
-                let ratio = values.get(..2).map(|pair| Some(ratios(pair[0].as_ref()?, pair[1].as_ref()?)));
+                let ratio = versus.map(|at| Some(ratios(values[0].as_ref()?, values[at].as_ref()?)));
                 row(label, cells.chain(ratio).map(Option::unwrap_or_default));
             }
         });
@@ -114,7 +103,25 @@ struct Entrant {
     runs: Vec<Run>,
 }
 
-fn run(job: Job, start: impl Fn(&str, &str) -> Child) -> Run {
+/// Plays one end of a job, in a process that [`run`] has started.
+pub fn play_end(job: Job, library: &dyn Library, end: &str, endpoint: &str) {
+    end_with_parent();
+    if job.is_pinned {
+        pin(0);
+    }
+    if end == "flooder" {
+        give_way();
+    }
+    match end {
+        "server" => library.serve(job, Sink::new(job)),
+        "asker" => library.ask(job, endpoint, &mut Trips::new(job)),
+        "quiet" => library.stream(job, endpoint, Source::quiet(job)),
+        _ => library.stream(job, endpoint, Source::busy(job)),
+    }
+}
+
+/// Runs a job once. `start` gets the name of an end and an endpoint, and starts a process that calls [`play_end`].
+pub fn run(job: Job, start: impl Fn(&str, &str) -> Child) -> Run {
     let mut server = start("server", "");
     let endpoints = server.line("listening");
     let (first, last) = endpoints.split_once(' ').unwrap_or((&endpoints, &endpoints));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     BindEndpoint, ChannelName, Client, Completion, Config, Endpoint, Engine, EngineBuilder, Event, KeyPair,
-    Lanes, MeshName, MeshNode, Outbox, Rid, SendError, Server, Target, Transport, host_fn,
+    Outbox, Rid, SendError, Server, Target, Transport, host_fn,
 };
 
 use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
@@ -18,22 +18,24 @@ pub fn engine() -> Engine {
     builder(Config::default()).build().unwrap()
 }
 
-/// Returns a builder for the transport of this run: libzmq, or the direct one with `--transport direct`.
+/// Both transports, with their names in tables and on the command line.
+pub const TRANSPORTS: [(&str, Transport); 2] = [("direct", Transport::Direct), ("libzmq", Transport::Libzmq)];
+
+/// Returns a builder for the transport of this run: the direct one, or libzmq with `--transport libzmq`.
 pub fn builder(config: Config) -> EngineBuilder {
-    Engine::builder(config).transport(match option::<String>("--transport").as_deref() {
-        None | Some("libzmq") => Transport::Libzmq,
-        Some("direct") => Transport::Direct,
-        Some(other) => panic!("--transport does not accept the value {other}"),
-    })
+    let name = option::<String>("--transport");
+    Engine::builder(config).transport(name.as_deref().map_or(Transport::Direct, transport))
 }
 
-/// Returns an engine on the direct transport if `kind` says so, and otherwise the usual one.
-pub fn engine_of(kind: &str) -> Engine {
-    if kind.contains("direct") {
-        builder(Config::default()).transport(Transport::Direct).build().unwrap()
-    } else {
-        engine()
-    }
+/// Returns the transport that a text names.
+pub fn transport(text: &str) -> Transport {
+    let named = TRANSPORTS.into_iter().find(|(name, _)| text.contains(name));
+    named.unwrap_or_else(|| panic!("{text} names no transport")).1
+}
+
+/// Returns an engine on the transport that a text names.
+pub fn engine_of(text: &str) -> Engine {
+    EngineBuilder::new().transport(transport(text)).build().unwrap()
 }
 
 pub fn channel() -> ChannelName {
@@ -92,17 +94,15 @@ pub fn offer<T>(count: usize, mut call: impl FnMut() -> Result<T, SendError>) ->
     (0..count).take_while(is_accepted).count()
 }
 
-/// Two engines with the default settings.
+/// A client and a server with the default settings, whatever the transport of the run is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Wakeful {
-    ClientServer,
-    RouteMesh,
-    /// ClientServer under keys.
-    Curve,
-    /// ClientServer on the direct transport, whatever the transport of the run is.
     Direct,
-    /// The same with windows of 16 MiB, for large records.
+    /// The direct transport with windows of 16 MiB, for large records.
     DirectWide,
+    Libzmq,
+    /// libzmq under keys.
+    Curve,
 }
 
 /// ZeroMQ's documentation prints this pair as an example.
@@ -113,59 +113,35 @@ fn keys() -> KeyPair {
     }
 }
 
-/// The names of the server's socket with a given number.
-struct Names {
-    channel: ChannelName,
-    mesh: MeshName,
-    server: Rid,
-}
-
-impl Names {
-    fn of(socket: usize) -> Self {
-        let name = [CHANNEL, "quiet"][socket];
-        Self {
-            channel: ChannelName::new(name).unwrap(),
-            mesh: MeshName::new(name).unwrap(),
-            server: rid("server"),
-        }
-    }
+/// Returns the channel of the server's socket with this number.
+fn channel_of(socket: usize) -> ChannelName {
+    ChannelName::new([CHANNEL, "quiet"][socket]).unwrap()
 }
 
 impl Wakeful {
     fn engine(self, job: Job) -> Engine {
-        let builder = builder(Config::default()).deferred_flush(job.is_deferred);
+        let builder = EngineBuilder::new().deferred_flush(job.is_deferred);
         match self {
             Self::Direct => builder.transport(Transport::Direct),
             Self::DirectWide => builder.transport(Transport::Direct).window_bytes_max(16 << 20),
-            _ => builder,
+            Self::Libzmq | Self::Curve => builder.transport(Transport::Libzmq),
         }
         .spin_time_max(if job.spins { Duration::from_millis(100) } else { Duration::ZERO })
         .build()
         .unwrap()
     }
 
-    fn listen(self, job: Job, engine: &mut Engine, names: Names) -> BindEndpoint {
-        if self == Self::RouteMesh {
-            let lanes = Lanes { application: any_port(), completion: any_port() };
-            let node = MeshNode::new(names.mesh, names.server).listen(lanes);
-            return engine.join(node).unwrap().unwrap().application;
-        }
-        let server = Server::new(names.channel, names.server, job.bind().parse().unwrap());
+    fn listen(self, job: Job, engine: &mut Engine, channel: ChannelName) -> BindEndpoint {
+        let server = Server::new(channel, rid("server"), job.bind().parse().unwrap());
         engine.serve(if self == Self::Curve { server.keys(keys()) } else { server }).unwrap()
     }
 
-    fn dial<'n>(self, job: Job, names: &'n Names, endpoint: &str) -> (Engine, Target<'n>) {
+    fn dial(self, job: Job, channel: &ChannelName, endpoint: &str) -> Engine {
         let (mut engine, endpoint): (_, Endpoint) = (self.engine(job), endpoint.parse().unwrap());
-        let target = if self == Self::RouteMesh {
-            engine.join(MeshNode::new(names.mesh.clone(), own_rid()).peer(endpoint)).unwrap();
-            (&names.mesh, &names.server).into()
-        } else {
-            let endpoint = if self == Self::Curve { endpoint.with_key(keys().public) } else { endpoint };
-            engine.connect(Client::new(names.channel.clone(), own_rid()).server(endpoint)).unwrap();
-            (&names.channel).into()
-        };
+        let endpoint = if self == Self::Curve { endpoint.with_key(keys().public) } else { endpoint };
+        engine.connect(Client::new(channel.clone(), own_rid()).server(endpoint)).unwrap();
         await_ready(&mut engine, 1);
-        (engine, target)
+        engine
     }
 }
 
@@ -185,21 +161,19 @@ impl Library for Wakeful {
     fn serve(&self, job: Job, sink: Sink) {
         let mut engine = self.engine(job);
         announce(
-            (0..job.sockets()).map(|socket| self.listen(job, &mut engine, Names::of(socket)).to_string()),
+            (0..job.sockets()).map(|socket| self.listen(job, &mut engine, channel_of(socket)).to_string()),
         );
         serve(&mut engine, sink);
     }
 
     fn stream(&self, job: Job, endpoint: &str, source: Source) {
-        let names = Names::of(if source.pause.is_some() { job.sockets() - 1 } else { 0 });
-        let (mut engine, target) = self.dial(job, &names, endpoint);
-        stream(&mut engine, target, job, source);
+        let channel = channel_of(if source.pause.is_some() { job.sockets() - 1 } else { 0 });
+        stream(&mut self.dial(job, &channel, endpoint), (&channel).into(), job, source);
     }
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
-        let names = Names::of(0);
-        let (mut engine, target) = self.dial(job, &names, endpoint);
-        ask(&mut engine, target, job, trips);
+        let channel = channel();
+        ask(&mut self.dial(job, &channel, endpoint), (&channel).into(), job, trips);
     }
 }
 
@@ -240,7 +214,7 @@ pub fn ask(engine: &mut Engine, target: Target<'_>, job: Job, trips: &mut Trips)
             let mut outbox = engine.outbox();
             unsent -= offer(unsent, || outbox.request(target, &[&payload], PATIENCE));
         }
-        step(engine, if trips.may_sleep() { PATIENCE } else { Duration::ZERO }, |event, _| {
+        step(engine, PATIENCE, |event, _| {
             if let Event::Completed { outcome, .. } = event {
                 assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
                 trips.replied();

@@ -53,7 +53,8 @@ pub enum Traffic {
     Singles,
     /// This many requests are in flight.
     Closed(usize),
-    /// This many requests are due each second, even if replies are missing.
+    /// This many requests are due each second, even if replies are missing. One that becomes due while the asker
+    /// waits for a reply leaves after that reply, and the wait counts.
     Open(u32),
     /// Bursts beside a quiet peer. With two sockets, the quiet peer has its own.
     Flood { flooders: usize, sockets: usize },
@@ -91,7 +92,7 @@ impl Job {
             is_ipc: false,
             own_work: Duration::ZERO,
             is_deferred: false,
-            millis: 1_000,
+            millis: 500,
         }
     }
 
@@ -275,6 +276,12 @@ impl Trips {
         if let Some(world) = self.world.as_mut().filter(|_| self.pending.is_empty()) {
             world.advance();
         }
+        if let (Some((_, next)), Traffic::Open(_), true) =
+            (self.schedule, self.traffic, self.pending.is_empty())
+        {
+            // A sleep is too coarse for these intervals. With nothing in flight, no other thread needs the processor.
+            spin(next.saturating_duration_since(Instant::now()));
+        }
         let (now, before) = (Instant::now(), self.pending.len());
         match (&mut self.schedule, self.traffic) {
             (Some((since, _)), _) if now >= *since + self.span && !self.times.is_empty() => {
@@ -292,11 +299,6 @@ impl Trips {
             _ => self.pending.resize(1, now),
         }
         Some(self.pending.len() - before)
-    }
-
-    /// A sleep is too coarse for the intervals of an open load, so its client polls.
-    pub fn may_sleep(&self) -> bool {
-        matches!(self.traffic, Traffic::Closed(_))
     }
 
     pub fn in_flight(&self) -> usize {

@@ -1,4 +1,4 @@
-//! Bare libzmq: a DEALER and a ROUTER, the sockets of ClientServer, with no head and no liveness.
+//! Bare libzmq: a DEALER and a ROUTER, the sockets of ClientServer, with no header and no liveness.
 
 use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 
@@ -83,7 +83,7 @@ impl Library for Raw {
         let (dealer, payload, mut reply) = (self.dial(endpoint), job.payload(), zmq::Message::new());
         while let Some(count) = trips.due() {
             (0..count).for_each(|_| dealer.send(&payload[..], 0).unwrap());
-            let mut flags = if trips.may_sleep() { 0 } else { zmq::DONTWAIT };
+            let mut flags = 0;
             while trips.in_flight() > 0 && dealer.recv(&mut reply, flags).is_ok() {
                 trips.replied();
                 flags = zmq::DONTWAIT;

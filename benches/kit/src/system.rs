@@ -52,14 +52,16 @@ impl World {
     }
 }
 
-/// Confines this thread, and those that it starts, to the first allowed processor. Only Linux does so.
-pub fn pin() {
+/// Confines this thread, and those that it starts, to one of the allowed processors. Only Linux does so.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "nothing is pinned"))]
+pub fn pin(number: usize) {
     #[cfg(target_os = "linux")]
     {
         use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-        let (allowed, mut first) = (sched_getaffinity(None).unwrap(), CpuSet::new());
-        first.set((0..CpuSet::MAX_CPU).find(|&processor| allowed.is_set(processor)).unwrap());
-        sched_setaffinity(None, &first).unwrap();
+        let (allowed, mut one) = (sched_getaffinity(None).unwrap(), CpuSet::new());
+        let processors = (0..CpuSet::MAX_CPU).filter(|&processor| allowed.is_set(processor));
+        one.set(processors.cycle().nth(number).unwrap());
+        sched_setaffinity(None, &one).unwrap();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Prints tables in Markdown. `benches/run` copies each to the marker of the same name in PERF.md.
+//! Prints tables in Markdown. `benches/run` copies each to the marker of the same name in the manual.
 
 use crate::options::is_chosen;
 

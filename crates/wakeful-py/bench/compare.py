@@ -233,8 +233,8 @@ def table(rounds: int, seconds: float) -> None:
             for form in forms[number % len(forms) :] + forms[: number % len(forms)]:
                 runs[form, job].append(measure(form, job, seconds))
     print("<!-- table python -->")
-    print(f"| median (min to max) of {rounds} runs | round trip of 64 B, µs | / pyzmq ", end="")
-    print("| messages of 64 B, millions a second | / pyzmq |\n|---|---:|---:|---:|---:|")
+    print(f"| median (min to max) of {rounds} runs | round trip of 64 B, µs | round trip ÷ pyzmq's ", end="")
+    print("| messages of 64 B, millions a second | rate ÷ pyzmq's |\n|---|---:|---:|---:|---:|")
     for form, base in FORMS.items():
         cells = [form]
         for job in BATCH:

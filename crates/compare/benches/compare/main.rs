@@ -22,7 +22,7 @@ use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectWide]);
-const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::ClientServer]);
+const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::Libzmq]);
 const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&layer::WakefulTokio]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
@@ -40,32 +40,31 @@ const fn flood(sockets: usize) -> Job {
 const CONTESTS: [Contest; 2] = [
     Contest {
         name: "peers-throughput",
-        unit: "thousand records a second",
+        unit: "thousand messages a second",
         rounds: 5,
-        columns: &[DIRECT, OMQ, TOKIO, WAKEFUL, ZMQ, BATCHED, ZENOH, TCP],
+        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, BATCHED, OMQ, ZENOH, TCP],
+        versus: "omq",
         rows: &[
-            Row("64", "64 B", Job::new(Bursts, 64), Rate),
+            Row("64", "64 B, in batches", Job::new(Bursts, 64), Rate),
             Row("single", "64 B, one call each", Job::new(Singles, 64), Rate),
             Row(
                 "deferred",
-                "64 B, one call each, deferred",
+                "64 B, one call each, `deferred_flush`",
                 Job { is_deferred: true, ..Job::new(Singles, 64) },
                 Rate,
             ),
-            Row("1k", "1 KiB", Job::new(Bursts, 1 << 10), Rate),
-            Row("4k", "4 KiB", Job::new(Bursts, 4 << 10), Rate),
+            Row("1k", "1 KiB, in batches", Job::new(Bursts, 1 << 10), Rate),
             Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
             Row("1m", "1 MiB", Job::new(Bursts, 1 << 20), Rate),
-            Row("flood", "64 B, 1 µs handler", flood(1), Rate),
         ],
     },
     Contest {
         name: "peers-latency",
         unit: "µs",
         rounds: 5,
-        columns: &[DIRECT, OMQ, TOKIO, WAKEFUL, ZMQ, ZENOH, TCP, POLLED],
+        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH, TCP, POLLED],
+        versus: "omq",
         rows: &[
-            Row("pinned", "round trip p50, one core", Job { is_pinned: true, ..TRIP }, P50),
             Row("trip", "round trip p50", TRIP, P50),
             Row("trip", "round trip p99", TRIP, P99),
             Row("spin", "round trip p50, both spin", Job { spins: true, ..TRIP }, P50),
@@ -77,8 +76,8 @@ const CONTESTS: [Contest; 2] = [
                 Job { is_pinned: true, own_work: Duration::from_millis(5), ..TRIP },
                 P50,
             ),
-            Row("flood", "quiet peer p99, shared socket", flood(1), P99),
-            Row("flood-apart", "quiet peer p99, own socket", flood(2), P99),
+            Row("flood", "quiet peer's delay p99, shared socket", flood(1), P99),
+            Row("flood-apart", "quiet peer's delay p99, own socket", flood(2), P99),
         ],
     },
 ];
