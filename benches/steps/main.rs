@@ -55,7 +55,7 @@ fn main() {
         "direct without `strict_budget`, longest",
     ];
     table("budget", &head, || {
-        SCENES.into_iter().filter(|scene| is_chosen("--scenes", scene.0)).for_each(print)
+        SCENES.into_iter().filter(|scene| is_chosen("--scenes", scene.0)).for_each(print);
     });
 }
 
