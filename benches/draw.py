@@ -11,7 +11,7 @@ Bar = tuple[str, str]
 
 OURS, THEIRS, BUDGET = "#d55e00", "#7a93a8", "#444444"
 # In pixels. No viewer reports the width of a text, so CHARACTER is a generous guess at that of one character.
-WIDTH, MARGIN, PANEL, LINE, CHARACTER = 900, 10, 296, 20, 7.0
+WIDTH, MARGIN, PANEL, LINE, CHARACTER = 900, 10, 296, 21, 7.0
 # A bar is cut if it is this many times as long as the next one.
 OUTLIER = 4
 
@@ -34,8 +34,8 @@ def text(x: float, y: float, words: str, style: str = "") -> str:
     return f'<text x="{x:.0f}" y="{y:.0f}"{style}>{html.escape(words.replace("`", ""))}</text>'
 
 
-def panel(left: float, top: float, titles: list[str], bars: list[Bar], line: int = LINE) -> list[str]:
-    """Draws a title, its further lines, and bars on a linear scale of their own. Names and figures stay beside the bars."""
+def panel(left: float, top: float, titles: list[str], bars: list[Bar]) -> list[str]:
+    """Draws some lines of title, and bars on a linear scale of their own. Names and figures stand beside the bars."""
     parts = [text(left, top, titles[0], ' font-weight="bold"')]
     parts += [text(left, top + 16 * at, title, ' fill="#555555"') for at, title in enumerate(titles[1:], 1)]
     x = left + CHARACTER * max(len(name) for name, _ in bars)
@@ -43,7 +43,7 @@ def panel(left: float, top: float, titles: list[str], bars: list[Bar], line: int
     *_, second, first = sorted([0.0, *(number(cell) for _, cell in bars)])
     full = 1.3 * second if first > OUTLIER * second > 0 else first
     for at, (name, cell) in enumerate(bars, 1):
-        y, width = top + 16 * (len(titles) - 1) + line * at, room * min(number(cell) / (full or 1), 1)
+        y, width = top + 16 * (len(titles) - 1) + LINE * at, room * min(number(cell) / (full or 1), 1)
         colour = BUDGET if name == "the budget" else OURS if re.match("wakeful|direct|libzmq", name) else THEIRS
         parts.append(text(x - 6, y, name, ' text-anchor="end"'))
         parts.append(f'<rect x="{x:.0f}" y="{y - 11:.0f}" width="{width:.1f}" height="14" fill="{colour}"/>')
@@ -76,8 +76,8 @@ def headline(flood: dict[str, str], trip: dict[str, str], rate: dict[str, str]) 
     turns = [("the budget", "200"), *(bar for bar in bars_of(flood) if re.match("(direct|libzmq),", bar[0]))]
     panels = [
         (["A turn while 50 clients flood", "µs of processor time, with strict_budget", "less is better"], turns),
-        (["Round trip of 64 B", "µs, median, over TCP on loopback", "less is better"], bars_of(trip)),
+        (["Round trip of 64 B", "µs, median, on loopback", "less is better"], bars_of(trip)),
         (["Million messages of 64 B a second", "one call each, wakeful with deferred_flush", "more is better"],
          bars_of(rate)),
     ]
-    return picture(210, [part for at, it in enumerate(panels) for part in panel(MARGIN + at * PANEL, 26, *it, 27)])
+    return picture(220, [part for at, it in enumerate(panels) for part in panel(MARGIN + at * PANEL, 26, *it)])

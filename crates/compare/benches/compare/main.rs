@@ -1,11 +1,14 @@
-//! How does wakeful compare with raw libzmq, omq-tokio, zenoh and plain TCP?
+//! How does wakeful compare with raw libzmq, omq-tokio, zenoh, Aeron and plain TCP?
 //!
 //! ```sh
 //! cargo bench --manifest-path crates/compare/Cargo.toml -- --rows 64,trip --peers direct,omq --rounds 9
 //! ```
 //!
-//! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run.
+//! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run. Aeron's
+//! column is empty without `--features aeron`.
 
+#[cfg(feature = "aeron")]
+mod aeron;
 mod layer;
 mod omq;
 mod zenoh;
@@ -28,6 +31,10 @@ const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
 const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh]);
+#[cfg(feature = "aeron")]
+const AERON: Column = Column("aeron", "Aeron", &[&aeron::Aeron::Default, &aeron::Aeron::Wide]);
+#[cfg(not(feature = "aeron"))]
+const AERON: Column = Column("aeron", "Aeron", &[]);
 const TCP: Column = Column("tcp", "plain TCP", &[&tcp::Tcp::Blocking]);
 const POLLED: Column = Column("polled", "TCP with a poller", &[&tcp::Tcp::Polled]);
 
@@ -42,7 +49,7 @@ const CONTESTS: [Contest; 2] = [
         name: "peers-throughput",
         unit: "thousand messages a second",
         rounds: 5,
-        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, BATCHED, OMQ, ZENOH, TCP],
+        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, BATCHED, OMQ, ZENOH, AERON, TCP],
         versus: "omq",
         rows: &[
             Row("64", "64 B, in batches", Job::new(Bursts, 64), Rate),
@@ -62,7 +69,7 @@ const CONTESTS: [Contest; 2] = [
         name: "peers-latency",
         unit: "µs",
         rounds: 5,
-        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH, TCP, POLLED],
+        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH, AERON, TCP, POLLED],
         versus: "omq",
         rows: &[
             Row("trip", "round trip p50", TRIP, P50),
