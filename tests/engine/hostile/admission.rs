@@ -314,6 +314,28 @@ fn a_client_that_takes_over_a_routing_id_does_not_prevent_the_loss_of_its_earlie
     });
 }
 
+/// The pause keeps the lost connection in the table, so only the count of frames can tell the two clients apart.
+#[test]
+fn the_route_of_a_lost_connection_brings_at_most_twice_the_frames_of_its_queue() {
+    transport::only_libzmq("only there a client can choose a route");
+    let mut scene = ExposedServer::with(Config { queue_frames_max: 16, ..seeded() }, |server| server);
+    let read = |scene: &ExposedServer| {
+        let seen = scene.snapshot();
+        (seen.connections.iter().map(|it| it.unhandled).sum::<u64>(), seen.counters.unadmitted)
+    };
+    let first = first_twin(&mut scene);
+    scene.server.engine.outbox().set_pressure(Pressure::Paused);
+    first.message("last");
+    scene.until("its message is held", |scene| read(scene) == (1, 0));
+    drop(first);
+    scene.until("the first is half-closed", |scene| scene.server.ready_peers() == 1);
+    scene.settle();
+    let second = twin(&scene);
+    (0..100).for_each(|_| second.message("of another client"));
+    scene.until("all are read", |scene| matches!(read(scene), (held, dropped) if held + dropped == 101));
+    assert_eq!(read(&scene), (1 + 2 * 16, 100 - 2 * 16));
+}
+
 #[test]
 fn a_held_connection_may_send_nothing_until_the_old_connection_has_ended() {
     let mut scene = ExposedServer::new();
