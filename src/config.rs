@@ -198,7 +198,7 @@ impl Tuning {
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }
 
-    /// Returns the ceiling of a lane's window. `own` is the setting of its registration.
+    /// Returns the ceiling of a connection's window. `own` is the setting of its registration.
     pub(crate) fn window_ceiling(&self, own: Option<u32>, is_ipc: bool) -> u32 {
         own.or(self.window_bytes_max).unwrap_or(if is_ipc { WINDOW_IPC_DEFAULT } else { WINDOW_TCP_DEFAULT })
     }

@@ -19,7 +19,7 @@
 //! let mut host = host_fn(|event, outbox| {
 //!     if let Event::Request { token, parts, .. } = event {
 //!         if let Err(refused) = outbox.reply(token, &parts.slices()) {
-//!             // For example, the queue to the caller is full. The engine now tries to decline the request.
+//!             // For example, the reply is too large. The engine now tries to decline the request.
 //!             // If that finds no room either, the caller waits for its time-out. To answer later instead,
 //!             // keep `refused.token.claim()`.
 //!             eprintln!("the reply was not sent: {refused}");

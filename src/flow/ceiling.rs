@@ -1,6 +1,6 @@
-//! Notices that the ceiling of a window sets the rate of its lane, and not the link, the handler or the sender.
+//! Notices that the ceiling of a window sets the rate of its connection, and not the link, the handler or the sender.
 //!
-//! Such a lane carries about one window in each cycle. A cycle is a round trip on the idle link, or the step of a
+//! Such a connection carries about one window in each cycle. A cycle is a round trip on the idle link, or the step of a
 //! host that turns at a fixed rate.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::clock::{ClockTime, nanos};
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// The ceiling must limit the lane in this many periods in a row.
+/// The ceiling must limit the connection in this many periods in a row.
 const PERIODS: u8 = 2;
 /// The shortest time between two turns that is a step of the host.
 const STEP_MIN: Duration = Duration::from_millis(2);
@@ -34,7 +34,7 @@ impl Steps {
     }
 }
 
-/// What a lane has carried since its start, and the count of the host's steps.
+/// What a connection has carried since its start, and the count of the host's steps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Carried {
     pub(super) cost: u64,
@@ -56,7 +56,7 @@ impl CeilingWatch {
     }
 
     /// Notes a grant. `round_trip` is the shortest one of the connection. Returns whether the ceiling has limited
-    /// the lane for long enough.
+    /// the connection for long enough.
     pub(super) fn note(&mut self, now: ClockTime, carried: Carried, size: u64, round_trip: Duration) -> bool {
         let (began, before) = self.began;
         let (took, cost, frames) =

@@ -3,7 +3,7 @@
 use crate::wire::HEAD_BYTES_MAX;
 use crate::wire::credit::{CLOSING_ALLOWANCE, Grant, WINDOW_MIN};
 
-/// The credit of one lane. All numbers are costs since the start of the connection.
+/// The credit of one connection. All numbers are costs since the start of the connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Credit {
     sent: u64,

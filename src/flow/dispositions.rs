@@ -11,7 +11,7 @@ const GROUP: u64 = u64::BITS as u64;
 /// Room for so many groups stays when no message is deferred.
 const GROUPS_KEPT: usize = 256;
 
-/// The dispositions of the messages on one lane. They are numbered from 1.
+/// The dispositions of the messages on one connection. They are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Dispositions {
     count: u64,

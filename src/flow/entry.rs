@@ -43,7 +43,7 @@ pub(super) struct Entry {
     at: usize,
     /// The records that have not left.
     pub(super) records: u32,
-    /// How many records the lane had accepted with the first one of this entry.
+    /// How many records the connection had accepted with the first one of this entry.
     pub(super) serial: u64,
     pub(super) load: Load,
     pub(super) is_pack: bool,

@@ -1,4 +1,4 @@
-//! Counts the application records of one lane in both directions, so that each end knows what arrived.
+//! Counts the application records of one connection in both directions, so that each end knows what arrived.
 
 use std::collections::VecDeque;
 
@@ -63,7 +63,7 @@ impl Confirmed {
     }
 }
 
-/// The counts of one lane since the start of the connection.
+/// The counts of one connection since its start.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Application records that this engine accepted for sending, and the one-way messages among them.

@@ -1,4 +1,4 @@
-//! Flow control for one lane of a connection: the send queue with its credit, the receive window, the assembly
+//! Flow control for one connection: the send queue with its credit, the receive window, the assembly
 //! of large records, and the count of what the peer has confirmed. This module knows no socket, no other
 //! connection and no clock.
 

@@ -1,4 +1,4 @@
-//! The send queue of one lane: everything that the engine has accepted and the transport has not taken. A
+//! The send queue of one connection: everything that the engine has accepted and the transport has not taken. A
 //! *slot* is a free place in the transport's own queue.
 //!
 //! Payload leaves in the order in which it was accepted, as far as credit and slots allow. Control records need
@@ -31,7 +31,7 @@ const REPLY_BYTES_FACTOR: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TransportLost;
 
-/// The send queue of one lane. See the [module](self).
+/// The send queue of one connection. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     pub(crate) controls: Controls,
@@ -234,7 +234,7 @@ impl SendQueue {
         Some(&mut last.bytes)
     }
 
-    /// Does the same with `write`, and also begins a pack in an empty queue. `serial` counts the records of the lane.
+    /// Does the same with `write`, and also begins a pack in an empty queue. `serial` counts the records of the connection.
     #[inline(always)]
     pub(crate) fn pack(
         &mut self,

@@ -26,7 +26,7 @@ pub(crate) enum Overrun {
     Budget,
 }
 
-/// The window of one lane. `limit`, `received`, `consumed` and `due` are costs since the start of the
+/// The window of one connection. `limit`, `received`, `consumed` and `due` are costs since the start of the
 /// connection.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
@@ -53,7 +53,7 @@ pub(crate) struct Window {
     /// The costs that return out of order: the charges of frames, and released credit.
     overhead: u64,
     at_ceiling: Option<CeilingWatch>,
-    /// Whether the ceiling has limited the lane for seconds.
+    /// Whether the ceiling has limited the connection for seconds.
     pub(crate) is_limited: bool,
 }
 
@@ -149,7 +149,7 @@ impl Window {
         self.epoch = (moment.now, self.consumed);
     }
 
-    /// Notes that a grant has left. Returns true once, when the ceiling has limited the lane for seconds.
+    /// Notes that a grant has left. Returns true once, when the ceiling has limited the connection for seconds.
     pub(crate) fn watch_ceiling(&mut self, now: ClockTime, round_trip: Duration, steps: u64) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;

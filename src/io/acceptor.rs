@@ -22,7 +22,7 @@ const BURST_MAX: u8 = 15;
 /// Linux reports the network error of a waiting connection as an error of `accept`, and the next one may be sound. So a
 /// listener rests only after so many in a row.
 const FAILURES_MAX: u8 = 64;
-/// The poller tokens of these sockets. Those of both transports lie below, and those of sessions above.
+/// The poller tokens of listening sockets. Those of links and of libzmq lie below, and those of sessions above.
 const FIRST_TOKEN: usize = 1 << (usize::BITS - 3);
 
 /// The listener that a socket belongs to.

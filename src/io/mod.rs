@@ -3,8 +3,7 @@
 //! or the rotation. The caller knows what a routing id or a file descriptor stands for.
 //!
 //! Where the two transports differ, one has nothing to report or to do, or the caller asks for a capability such as TLS.
-//! The main
-//! difference: behind a listener of libzmq all connections share its socket, and none can be closed. A listener of the
+//! The main difference: behind a listener of libzmq all connections share its socket, and none can be closed. A listener of the
 //! direct transport hands out a socket for each, as an [`Arrival`].
 //!
 //! **Input.** Sockets are edge-triggered: they report a change only once. So:

@@ -14,7 +14,7 @@ pub(crate) use super::stream::{Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 
-/// The poller tokens of these sockets. Those of both transports lie below, and the few others above.
+/// The poller tokens of sessions. Those of links, libzmq and listeners lie below, and the few others above.
 const FIRST_TOKEN: usize = 1 << (usize::BITS - 2);
 
 /// What the poller reports of a socket. The number is the one that the socket was opened with.

@@ -538,7 +538,7 @@ impl Io {
         self.own().is_none_or(|sockets| sockets.is_trusted(socket, tls))
     }
 
-    /// Closes the accepted connections without a socket whose peers are no longer trusted. Returns how many of them were
+    /// Closes the accepted connections that were not handed out yet, and whose peers are no longer trusted. Returns how many of them were
     /// subscribers.
     pub(crate) fn close_untrusted(&mut self) -> usize {
         let Sockets::Direct(sockets) = &mut self.sockets else { return 0 };

@@ -15,7 +15,7 @@ use crate::logs::About;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
-use crate::state::connection::ending::{Closing, ConfirmedClose, End, Ending, HalfClosed, Remains};
+use crate::state::connection::ending::{ConfirmedClose, End, Ending, HalfClosed, Remains, Sweep};
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
@@ -245,7 +245,7 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
     }
     let Some(connection) = core.table.get_mut(index) else { return false };
     let Some(peer) = connection.peer.clone() else { return false };
-    if !connection.is_admitted() {
+    if !connection.awaits_readiness() {
         connection.enter(Phase::Admitted { has_opened: false });
         core.table.bind_rid(index, peer.rid());
         core.emit(HostEvent::Admitted(peer));
@@ -270,7 +270,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(peer) = connection.peer.clone() else { return };
-    let is_new = !connection.is_admitted();
+    let is_new = !connection.awaits_readiness();
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
     let (key, id) = core.liveness.begin(index.number(), &moment);
@@ -319,7 +319,7 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
                 end_as(core, head, LostReason::Transport, Failure::Unreachable);
             }
         }
-        Phase::Ending(Ending::HalfClosed(_) | Ending::Closing(_)) => {}
+        Phase::Ending(Ending::HalfClosed(_) | Ending::AwaitingSweep(_)) => {}
         Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord | Phase::AwaitingCompletion
             if is_dialled =>
         {
@@ -354,7 +354,7 @@ pub(super) fn set_close(connection: &mut Connection, close: Option<ConfirmedClos
     }
 }
 
-/// Enters a stage in which nothing is sent any more. So no drain may go on waiting for a confirmation to this peer.
+/// Enters a stage in which no confirmation can reach the peer any more. So no drain may go on waiting for one.
 fn enter_end(topologies: &mut Topologies, connection: &mut Connection, ending: Ending) {
     topologies.get_mut(connection.topology).deferring -= usize::from(connection.awaits_confirmation());
     connection.enter(Phase::Ending(ending));
@@ -414,10 +414,10 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         let Some(each) = each else { continue };
         egress::flush_before_end(core, each);
         let Some(connection) = core.table.get_mut(each) else { continue };
-        if connection.closing().is_none() {
+        if !connection.awaits_sweep() {
             core.ends.forget(connection);
-            let closing = Closing { end, linger, remains: connection.remains() };
-            enter_end(&mut core.topologies, connection, Ending::Closing(closing));
+            let sweep = Sweep { end, linger, remains: connection.remains() };
+            enter_end(&mut core.topologies, connection, Ending::AwaitingSweep(sweep));
             core.ends.closing.push_back(connection.id.index());
         }
     }
@@ -445,8 +445,8 @@ pub(crate) fn end_locally(core: &mut Core, index: ConnectionIx, reason: LostReas
 /// attempt.
 pub(crate) fn suppress_failure(table: &mut Table, index: ConnectionIx) {
     let Some(connection) = table.get_mut(index) else { return };
-    if let Some(&closing @ Closing { end: End::Failed(_), .. }) = connection.closing() {
-        connection.enter(Phase::Ending(Ending::Closing(Closing { end: End::Unadmitted, ..closing })));
+    if let Some(&sweep @ Sweep { end: End::Failed(_), .. }) = connection.sweep() {
+        connection.enter(Phase::Ending(Ending::AwaitingSweep(Sweep { end: End::Unadmitted, ..sweep })));
     }
 }
 

@@ -474,7 +474,7 @@ pub(crate) fn set_endpoints(
         IntentPhase::Connected { connection } => core.table.get(connection).is_some_and(|connection| {
             use Failure::{Refused, Unexpected};
             let not_required = RejectReason::NotRequired;
-            matches!(connection.end(), Some(End::Failed(Refused(why) | Unexpected(why))) if why == not_required)
+            matches!(connection.outcome(), Some(End::Failed(Refused(why) | Unexpected(why))) if why == not_required)
         }),
         _ => false,
     }

@@ -115,9 +115,8 @@ pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), Regis
 /// Ends every connection that the present settings would not let in. Returns how many peers, publishers,
 /// subscribers and sessions that were.
 pub(crate) fn close_untrusted(core: &mut Core) -> usize {
-    let is_checked = |connection: &Connection| {
-        !matches!(connection.side, Side::Loopback) && connection.closing().is_none()
-    };
+    let is_checked =
+        |connection: &Connection| !matches!(connection.side, Side::Loopback) && !connection.awaits_sweep();
     let untrusted = core.table.iter().filter(|(_, it)| is_checked(it) && !is_trusted(core, it));
     let untrusted: Vec<_> = untrusted.map(|(index, _)| core.table.application_lane_of(index)).collect();
     let mut count = core.io.close_untrusted() + securing::close_untrusted(core);

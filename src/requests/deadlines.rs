@@ -54,7 +54,7 @@ impl StatusNanos {
 /// A request as it arrived.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked {
-    /// Its number among the records of its lane.
+    /// Its number among the records of its connection.
     pub(crate) record: u64,
     pub(crate) arrived: ClockTime,
     pub(crate) deadline: Option<ClockTime>,

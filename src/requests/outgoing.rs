@@ -31,7 +31,7 @@ impl RequestId {
     }
 }
 
-/// The place of a request among the records of its lane.
+/// The place of a request among the records of its connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Place {
     /// Among all accepted records.
@@ -75,7 +75,7 @@ impl Requests {
         self.begin_at(owner, deadline, Place::default())
     }
 
-    /// Does the same, and notes as which record of its lane the request was accepted.
+    /// Does the same, and notes as which record of its connection the request was accepted.
     #[inline(always)]
     pub(crate) fn begin_at(
         &mut self,

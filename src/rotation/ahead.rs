@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::serve::{Round, Serving};
+use super::serve::{Running, Serving};
 use super::{AccountKey, Rotation, SocketKey};
 use crate::clock::{ClockTime, RealTime};
 
@@ -15,7 +15,7 @@ pub(crate) struct Pass(u64);
 /// When the rotation ends whose time a pass has borrowed.
 #[derive(Debug)]
 #[must_use = "the rotation has no time left until it is resumed"]
-pub(crate) struct RestOfRound(RealTime);
+pub(crate) struct RestOfRotation(RealTime);
 
 impl<R> Rotation<R> {
     /// Sets whether credit bounds the hold of this peer.
@@ -30,13 +30,13 @@ impl<R> Rotation<R> {
     }
 
     /// Begins a pass before the first socket of a rotation is served. It may take half of the time.
-    pub(crate) fn begin_ahead_of(&mut self, _: &Round) -> (Pass, RestOfRound) {
+    pub(crate) fn begin_ahead_of(&mut self, _: &Running) -> (Pass, RestOfRotation) {
         let (now, end) = (self.now(), self.turn_end);
-        (self.begin_ahead(now, now.plus(end.since(now) / 2)), RestOfRound(end))
+        (self.begin_ahead(now, now.plus(end.since(now) / 2)), RestOfRotation(end))
     }
 
     /// Gives the rotation the rest of its time. It serves at least one socket.
-    pub(crate) fn resume_round(&mut self, RestOfRound(end): RestOfRound) {
+    pub(crate) fn resume_rotation(&mut self, RestOfRotation(end): RestOfRotation) {
         self.turn_end = end.max(self.now().plus(Duration::from_nanos(1)));
     }
 

@@ -27,11 +27,14 @@
 //!
 //! | token | from | allows | used up by |
 //! |---|---|---|---|
-//! | [`Round`] | `begin_until` | `next_socket` | |
+//! | [`Running`] | `begin_until` | `next_socket` | |
 //! | [`ServedSocket`] | `next_socket` | `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
 //! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
 //! | [`Pass`] | `begin_ahead` | `next_ahead` | |
+//!
+//! Two rules are left to the caller. It must use up each `Loan` and `Offered`: the compiler cannot tell if one is dropped. And it
+//! ends each read and each held piece with `done`, with `step` between the records of a pack, so that the caps see the time.
 
 mod ahead;
 mod caps;
@@ -54,7 +57,7 @@ pub(crate) use self::{
     },
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer, Offered, Round, ServedSocket},
+    serve::{Held, Offer, Offered, Running, ServedSocket},
     socket::{Input, LookMark, Looked},
 };
 #[cfg(test)]

@@ -138,9 +138,9 @@ mod tests {
         }
         let (mut now, mut served) = (RealTime::START, [0; 2]);
         for _ in 0..1_000 {
-            let round = rotation.begin(now);
+            let running = rotation.begin(now);
             let mut sockets = Vec::new();
-            while let Some(socket) = rotation.next_socket(&round) {
+            while let Some(socket) = rotation.next_socket(&running) {
                 assert!(!sockets.contains(&socket.owner), "one share a turn");
                 sockets.push(socket.owner);
                 let (ring, account) = accounts[socket.owner as usize];

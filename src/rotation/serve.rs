@@ -17,7 +17,7 @@ const PARTS_MAX: u8 = 16;
 
 /// A rotation that has begun.
 #[derive(Debug)]
-pub(crate) struct Round(());
+pub(crate) struct Running(());
 
 /// A socket whose service has begun.
 #[derive(Debug)]
@@ -160,19 +160,19 @@ pub(crate) struct Offered {
 }
 
 impl<R> Rotation<R> {
-    /// Begins the turn's only rotation. Its time starts `now`, and ends at `end` at the latest. It serves at least one socket.
+    /// Begins a rotation; a turn has one. Its time starts `now`, and ends at `end` at the latest. It serves at least one socket.
     #[inline]
-    pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Round {
+    pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         (self.number, self.reads_min) = (self.number + 1, 0);
         self.meter.begin(now);
         let now = self.meter.now();
         self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
         (self.serving, self.metered) = (None, None);
-        Round(())
+        Running(())
     }
 
     /// Does the same for the whole time of a turn.
-    pub(crate) fn begin(&mut self, now: RealTime) -> Round {
+    pub(crate) fn begin(&mut self, now: RealTime) -> Running {
         self.begin_until(now, now.plus_nanos(u64::MAX))
     }
 
@@ -182,7 +182,7 @@ impl<R> Rotation<R> {
     /// The socket moves to the tail of the ready set before it is served. So the next rotation starts right
     /// after it, whatever happens meanwhile.
     #[inline(always)]
-    pub(crate) fn next_socket(&mut self, _: &Round) -> Option<ServedSocket> {
+    pub(crate) fn next_socket(&mut self, _: &Running) -> Option<ServedSocket> {
         self.serving = None;
         let (index, now) = (self.next_ready()?, self.meter.now());
         let (key, socket) = self.sockets.entry_at(index)?;
@@ -297,8 +297,8 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Returns whether one more record may be read from the socket being served. That changes only when a step is
-    /// [done](Self::done), or the socket is found empty.
+    /// Returns whether one more record may be read from the socket being served. Each attempt ends with
+    /// [`done`](Self::done).
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
         self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())

@@ -596,8 +596,8 @@ fn a_paused_socket_handles_a_probe_even_if_its_peer_has_had_its_share() {
     let [slow, other] = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
     rotation.pause(socket, HoldLimits { records: 10, bytes: 1 << 20 });
     rotation.mark(socket);
-    let round = rotation.begin(now(0));
-    let served = rotation.next_socket(&round).unwrap();
+    let running = rotation.begin(now(0));
+    let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none());
     for (peer, at) in [(slow, 1_000), (other, 1_001)] {
         assert!(rotation.may_read());

@@ -263,7 +263,7 @@ fn intent_state(table: &Table, intent: &Intent) -> RouteState {
         IntentPhase::Connected { connection } | IntentPhase::Covered { connection } => {
             match table.get(connection) {
                 Some(connection) if connection.is_in_use() => RouteState::Ready,
-                Some(connection) if connection.is_admitted() => RouteState::Admitted,
+                Some(connection) if connection.awaits_readiness() => RouteState::Admitted,
                 Some(connection) if connection.ready_at.is_some() => RouteState::Reconnecting,
                 _ => on_its_way,
             }

@@ -242,7 +242,7 @@ impl Core {
     pub(crate) fn linger_of(&self, connection: &Connection) -> Linger {
         match self.state_in(connection.topology) {
             HostState::Stopped => self.orderly_linger(),
-            _ => connection.closing().map_or(Linger::None, |closing| closing.linger),
+            _ => connection.sweep().map_or(Linger::None, |sweep| sweep.linger),
         }
     }
 
@@ -339,7 +339,7 @@ impl Core {
         let is_ending = |connection: &Connection| {
             // A connection that was taken off a list still serves its peer, and may be taken back.
             let has_stopped = connection.confirmed_close().is_some_and(|it| it.reason != LostReason::Retired);
-            (connection.closing().is_some() || has_stopped) && connection.intent().is_some_and(leads_there)
+            (connection.awaits_sweep() || has_stopped) && connection.intent().is_some_and(leads_there)
         };
         let Ends { closing, confirming, .. } = &self.ends;
         let ending = closing.iter().copied().chain(confirming.all().map(ConnectionId::index));

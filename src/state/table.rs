@@ -45,7 +45,8 @@ pub(crate) enum Attached {
     Dialled { connection: ConnectionIx },
     /// One peer whose connection that listening socket accepted, and gave a socket of its own.
     Accepted { connection: ConnectionIx, listener: SocketIx },
-    /// A socket that accepts connections. On libzmq they all stay behind it, and have routes.
+    /// A socket that accepts connections. On libzmq they all stay behind it, and have routes. On the direct
+    /// transport each gets its own socket, so `routes` stays empty.
     Listener { topology: TopologyIx, routes: Box<Routes> },
     /// The subscribers of our publisher. They send no records.
     Publisher,

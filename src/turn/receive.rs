@@ -12,7 +12,7 @@ use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, Round, ServedSocket};
+use crate::rotation::{COUNT_CAP, Held, Load, RotationEnd, Running, ServedSocket};
 use crate::state::Core;
 use crate::state::connection::is_same_head;
 use crate::state::ids::{ConnectionIx, SocketIx};
@@ -48,15 +48,15 @@ pub(super) fn run<H: Host + ?Sized>(
 ) -> RotationEnd {
     // The caps use the real clock, even if the host sets the time of the turn. They limit how long the
     // handling really takes.
-    let round = core.rotation.begin_until(now, end);
+    let running = core.rotation.begin_until(now, end);
     let mut has_own_left = false;
     if core.loopback.yields || core.loopback.has_work() {
         has_own_left = serve_loopback(core, end, host);
     }
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
-        read_first(core, &round);
+        read_first(core, &running);
     }
-    while let Some(service) = core.rotation.next_socket(&round) {
+    while let Some(service) = core.rotation.next_socket(&running) {
         intake::delay_flush(core);
         match service.owner.checked_sub(FIRST_OWNER) {
             Some(session) => super::sessions::serve(core, session, host),
@@ -95,10 +95,10 @@ fn note_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket
 
 /// Reads ahead before any handler runs, after a [`LONG_GAP`].
 #[cold]
-fn read_first(core: &mut Core, round: &Round) {
-    let (pass, rest) = core.rotation.begin_ahead_of(round);
+fn read_first(core: &mut Core, running: &Running) {
+    let (pass, rest) = core.rotation.begin_ahead_of(running);
     while intake::read_next_ahead(core, &pass) {}
-    core.rotation.resume_round(rest);
+    core.rotation.resume_rotation(rest);
 }
 
 /// Handles records that mesh nodes of this engine sent to themselves, within the caps of one connection.

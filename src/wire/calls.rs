@@ -26,7 +26,7 @@ pub(crate) fn time_left(millis: u32) -> Option<u64> {
     (millis != u32::MAX).then(|| u64::from(millis) * 1_000_000)
 }
 
-/// Says that a caller has given up the request that was this record of its lane, counted from 1.
+/// Says that a caller has given up the request that was this record of its connection, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GivenUp(u64);
 

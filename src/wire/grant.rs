@@ -2,7 +2,7 @@
 
 use super::bytes::{DecodeError, Reader};
 
-/// A receiver's account of one lane. Every number counts from the start of the connection, so a grant replaces
+/// A receiver's account of one connection. Every number counts from the start of the connection, so a grant replaces
 /// all earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Grant {

@@ -44,7 +44,7 @@ fn dial_with(
     dealer
 }
 
-// This is why a context gets its authenticator before its first lane under keys listens.
+// This is why a context gets its authenticator before its first socket under keys listens.
 #[test]
 #[ignore = "needs a libzmq with CURVE"]
 fn without_an_authenticator_every_client_is_admitted() {

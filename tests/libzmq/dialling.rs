@@ -15,7 +15,7 @@ fn immediate(context: &Context) -> Watched {
     dealer
 }
 
-// This is why the engine sends nothing but a hello on a dialled lane before the lane is admitted.
+// This is why the engine sends nothing but a hello on a dialled socket before the socket is admitted.
 #[test]
 fn a_dealer_at_a_closed_port_accepts_records_and_loses_them() {
     let context = Context::new();
@@ -72,7 +72,7 @@ fn without_immediate_a_record_sent_before_the_handshake_arrives_after_it() {
     router.await_event(ACCEPTED);
 }
 
-// This is why the engine sends nothing on a lane after DISCONNECTED. libzmq would accept the records and lose
+// This is why the engine sends nothing on a socket after DISCONNECTED. libzmq would accept the records and lose
 // them.
 #[test]
 fn without_immediate_a_dealer_whose_peer_is_gone_accepts_records_and_loses_them() {

@@ -66,7 +66,7 @@ fn survivors(interval: i32, immediate: bool) -> usize {
     std::iter::from_fn(|| recv(&dealer)).count()
 }
 
-// The engine relies on this to drain a dialled lane after its end.
+// The engine relies on this to drain a dialled socket after its end.
 #[test]
 fn with_the_longest_reconnect_interval_unread_records_survive_the_end() {
     assert_eq!(survivors(i32::MAX, false), 100);

@@ -140,7 +140,7 @@ fn records_are_readable_after_disconnected() {
     }
 }
 
-// Because of this, the engine learns of the end of a connection behind a full lane only by reading the lane.
+// Because of this, the engine learns of the end of a connection behind a full socket only by reading the socket.
 #[test]
 fn with_a_full_receive_queue_disconnected_waits_until_the_backlog_is_read() {
     let context = Context::new();

@@ -13,7 +13,7 @@ const MARK: i32 = 100;
 /// A record so large that the kernel's buffers hold only a few of them.
 const RECORD: &[&[u8]] = &[&[0; 16_384]];
 
-// WouldBlock on a ClientServer lane relies on this. And SNDHWM and RCVHWM limit the memory for one peer.
+// WouldBlock on a ClientServer socket relies on this. And SNDHWM and RCVHWM limit the memory for one peer.
 #[test]
 fn a_dealer_returns_eagain_after_both_high_water_marks_and_few_records_more() {
     let context = Context::new();

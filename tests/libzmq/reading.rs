@@ -12,7 +12,7 @@ fn leave(dealer: zmq::Socket, listener: &Watched) {
     listener.await_event(SocketEvent::DISCONNECTED);
 }
 
-// This is why the rotation reads ZMQ_EVENTS before each lane: otherwise a quiet peer would be served late.
+// This is why the rotation reads ZMQ_EVENTS before each socket: otherwise a quiet peer would be served late.
 #[test]
 fn reading_zmq_events_adds_a_newly_filled_pipe_to_the_fair_queue() {
     let context = Context::new();

@@ -58,7 +58,7 @@ fn a_dialling_router_reaches_the_listener_by_its_set_id_after_handshake_and_zmq_
     }
 }
 
-// The engine relies on this: two dialled lanes in one process never meet, though their listeners share an id.
+// The engine relies on this: two dialled sockets in one process never meet, though their listeners share an id.
 #[test]
 fn diallers_reach_their_own_listeners_though_all_listeners_share_one_id() {
     let context = Context::new();

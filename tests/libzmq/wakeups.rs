@@ -17,7 +17,7 @@ fn pair(context: &Context) -> (Socket, Socket, Vec<u8>) {
     (router, dealer, id)
 }
 
-// This is why the poller treats a new lane, and a lane that reached its cap, as readable without an edge.
+// This is why the poller treats a new socket, and a socket that reached its cap, as readable without an edge.
 #[test]
 fn the_file_descriptor_falls_silent_while_records_are_still_unread() {
     let context = Context::new();
@@ -56,7 +56,7 @@ fn reading_zmq_events_consumes_the_edge_and_shows_the_true_state() {
     assert!(!router.get_events().unwrap().contains(POLLIN), "nothing is left");
 }
 
-// This is why the engine never counts records to learn that a lane is empty. It relies on EAGAIN or on
+// This is why the engine never counts records to learn that a socket is empty. It relies on EAGAIN or on
 // ZMQ_EVENTS.
 #[test]
 fn a_reader_that_stops_at_the_last_record_gets_no_edge_for_the_next() {
@@ -91,7 +91,7 @@ fn a_send_consumes_the_edge_while_input_waits() {
     assert_eq!(await_record(&router)[1], b"record");
 }
 
-// The poller relies on this: after EAGAIN it may ignore a lane until the lane's file descriptor signals.
+// The poller relies on this: after EAGAIN it may ignore a socket until the socket's file descriptor signals.
 #[test]
 fn after_a_read_until_eagain_every_later_record_signals_the_file_descriptor() {
     let context = Context::new();

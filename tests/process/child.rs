@@ -160,7 +160,7 @@ pub fn blocks(work: impl FnOnce()) -> bool {
 /// libzmq was built with eventfd, as in most system packages.
 ///
 /// * A socket has one mailbox.
-/// * A lane has three: its own, its monitor's and the monitor reader's.
+/// * A socket has three: its own, its monitor's and the monitor reader's.
 /// * A context has three, for its threads, and 2 more descriptors.
 pub fn per_mailbox() -> usize {
     let context = zmq::Context::new();

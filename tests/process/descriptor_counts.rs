@@ -1,5 +1,5 @@
 //! Checks how many file descriptors each part of an engine takes, as `Config` and the guide state. A host can
-//! plan with these numbers: 2 for the engine, 8 for a context, 7 for a listening or dialled lane, and 1 for
+//! plan with these numbers: 2 for the engine, 8 for a context, 7 for a listening or dialled socket, and 1 for
 //! an accepted connection.
 
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Two scenes in which floods keep a host busy, over real sockets. Each peer has its own lane, and each flood has arrived
+//! Two scenes in which floods keep a host busy, over real sockets. Each peer has its own socket, and each flood has arrived
 //! before the host turns. `src/engine/tests.rs` runs the scenes with the engine's caps. It also runs them without the
 //! caps, and shows that then only the flooder is served.
 

@@ -1,5 +1,5 @@
-//! The direct transport: the engine speaks ZMTP on its own sockets, without a thread. Each dialled or accepted socket is
-//! a *link*, together with its buffers. This module must not know libzmq.
+//! The direct transport: the engine speaks ZMTP on its own sockets, without a thread. A *link* is a dialled or accepted
+//! stream with its buffers. This module must not know libzmq.
 //!
 //! The caller reads the records of open links. All other work happens in small steps that the caller takes as its budget
 //! allows: accepting, handshakes, filters, writes that had to wait, and the ends of closed links.

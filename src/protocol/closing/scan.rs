@@ -74,7 +74,7 @@ fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
         .map(|intent| core.table.intent(intent))
         .is_some_and(|intent| intent.phase == IntentPhase::Retired && intent.connection == Some(index))
         && connection.confirmed_close().is_none()
-        && connection.closing().is_none();
+        && !connection.awaits_sweep();
     let opens = core.host.handlers == Handlers::Prepared && connection.waits_for_host();
     let has_changed = notices::follow(core, index);
     if is_retired {
@@ -96,7 +96,7 @@ pub(crate) fn let_finish(core: &mut Core, index: ConnectionIx) {
 /// Begins to close a connection of a topology that has stopped, or removes it if its listener is about to close.
 fn stop(core: &mut Core, index: ConnectionIx, stopping: Stopping, requests_max: usize) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
-    let (awaits_sweep, Stopping { reason, until, .. }) = (connection.closing().is_some(), stopping);
+    let (awaits_sweep, Stopping { reason, until, .. }) = (connection.awaits_sweep(), stopping);
     if stopping.is_confirmed {
         let is_left = connection.is_accepted() && !awaits_sweep;
         if is_left {

@@ -35,7 +35,7 @@ const _: () = assert!(
 /// The end of a connection can admit a held hello, whose connection may end at once.
 pub(crate) fn sweep(core: &mut Core) {
     let Some(&index) = core.ends.closing.front() else { return };
-    let is_closing = core.table.get(index).is_some_and(|it| it.closing().is_some());
+    let is_closing = core.table.get(index).is_some_and(Connection::awaits_sweep);
     let has_many =
         core.requests.count(index.number()) as usize + core.replies.count(index.number()) > ITEMS_PER_STEP;
     if is_closing && has_many {
@@ -48,7 +48,7 @@ pub(crate) fn sweep(core: &mut Core) {
 
 fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let Some(how) = connection.end() else { return };
+    let Some(how) = connection.outcome() else { return };
     let waiting_hello = connection.waiting_hello.take();
     let peer = connection.peer.clone();
     let (topology, delivery, confirmed) =

@@ -56,7 +56,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     let moment = core.watch.moment();
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
-    if connection.closing().is_some() {
+    if connection.awaits_sweep() {
         match orphaned_run(&core.table, index) {
             Some(run) => report_late(core, index, run, received),
             None => core.stats.counters.unadmitted += 1,

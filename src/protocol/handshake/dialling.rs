@@ -100,7 +100,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     let moment = core.watch.moment();
     let ended = core.table.get(connection);
     let was_ready = ended.is_some_and(|ended| ended.ready_at.is_some());
-    let was_admitted = ended.is_some_and(|ended| matches!(ended.end(), Some(End::Lost(_))));
+    let was_admitted = ended.is_some_and(|ended| matches!(ended.outcome(), Some(End::Lost(_))));
     let has_left_in_order = ended.is_some_and(Connection::has_left_in_order);
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
@@ -129,7 +129,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
 pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get(ended) else { return };
-    let Some(End::Lost(_)) = connection.end() else { return };
+    let Some(End::Lost(_)) = connection.outcome() else { return };
     let (topology, Some(endpoint)) = (connection.topology, connection.advertised().cloned()) else { return };
     for (intent, entry) in core.table.intents_mut() {
         let is_doubtful = entry.topology == topology

@@ -14,7 +14,7 @@ use crate::name::{ChannelName, Rid};
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::credit;
 use crate::state::Core;
-use crate::state::connection::ending::{Closing, End, Ending};
+use crate::state::connection::ending::{End, Ending, Sweep};
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, Serves};
@@ -294,8 +294,9 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     if let Some(other) = rid.and_then(|rid| core.table.by_rid(topology, &rid)) {
         match core.table.get(other).map(Connection::phase) {
             Some(Phase::AwaitingCompletion) => replace(core, other),
-            Some(Phase::Ending(Ending::Closing(Closing {
-                end: End::Unadmitted | End::Failed(_), ..
+            Some(Phase::Ending(Ending::AwaitingSweep(Sweep {
+                end: End::Unadmitted | End::Failed(_),
+                ..
             })))
             | None => {}
             Some(_) => return dialling::cover(core, application, other),

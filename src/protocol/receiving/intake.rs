@@ -2,9 +2,9 @@
 //! credit, and then handled or held.
 //!
 //! Reading and handling are separate because probes and ACKs travel in the same stream as the records for the host. If the engine
-//! read only as fast as its host handles, a slow handler would make a healthy peer look silent. So a peer with credit is always
-//! read: its window bounds what must be held, and its control records act at once. Nothing bounds a peer without credit, so
-//! its records keep their order, and a full hold stops the reading.
+//! read only as fast as its host handles, a slow handler would make a healthy peer look silent. So the engine reads ahead
+//! for a peer with credit: its window bounds what must be held, and its control records act at once. Nothing bounds a peer
+//! without credit, so its full hold stops the reading of its socket. On libzmq that stops all peers of the listener.
 
 use std::time::Duration;
 
@@ -206,7 +206,6 @@ pub(crate) fn look_for_grants(core: &mut Core) {
     core.sending.looked_at = now;
     flushing::flush_full(core);
     mark_readable(core);
-    // Shares count by rotation. Without a new one, a peer whose share the last turn has used up could not be read.
     core.rotation.begin(now);
     read_ahead(core, now, now.plus(core.config.share_time_max));
     // The next turn must not report these records as its own.

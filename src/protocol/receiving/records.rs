@@ -147,7 +147,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
     let (phase, topology) = (connection.phase(), connection.topology);
     let bytes_max = core.topologies.get(topology).bytes_max as usize;
     let parsed = Record::parse(received.head, received.parts.len());
-    if let Phase::Ending(ending @ (Ending::Closing(_) | Ending::Fenced)) = phase {
+    if let Phase::Ending(ending @ (Ending::AwaitingSweep(_) | Ending::Fenced)) = phase {
         let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
         count_unadmitted(core, received.head);
         // After a stop, a reject could overtake the update that says so on the other lane of a pair.
@@ -395,13 +395,13 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
     true
 }
 
-/// Handles a record on a lane that is admitted but not ready. If the lane waits only for this host's
+/// Handles a record on a connection that is admitted but not ready. If it waits only for this host's
 /// handlers, `established` handles the record. Otherwise the first probe makes the connection ready. A
 /// reject, or an update that says `stopped`, ends the connection. Any other record is a protocol error.
 fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
     let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
     match record {
-        Record::LivenessProbe(_) if connection.is_admitted() => {
+        Record::LivenessProbe(_) if connection.awaits_readiness() => {
             // A dialler sends its first probe only when its handlers are prepared. Its update follows later.
             // But a dialler that has served before prepares again, or its next update follows at once.
             let is_first = connection.is_accepted() && !connection.has_opened();

@@ -33,7 +33,7 @@ pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
     Ok(())
 }
 
-/// Puts a lane under credit if this engine and the peer's greeting both offer it.
+/// Puts a connection under credit if this engine and the peer's greeting both offer it.
 pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
     let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -54,7 +54,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
         if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
-    // A dialler's hello leaves before it is known whether the lane has credit. If the hello has not granted the first
+    // A dialler's hello leaves before it is known whether the connection has credit. If the hello has not granted the first
     // window, a pause that has ended since then could not grant it.
     if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.owed_credit {
         grant_soon(&mut core.sending, connection);

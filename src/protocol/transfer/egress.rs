@@ -286,7 +286,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Lets the requests of a peer wait, because replies have filled the queue of this lane.
+/// Lets the requests of a peer wait, because replies have filled the queue of this connection.
 #[cold]
 pub(crate) fn hold_requests(table: &mut Table, reply_lane: ConnectionIx) {
     for lane in table.pair(reply_lane) {
@@ -307,7 +307,7 @@ pub(crate) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Notifies the host if it waits for room on this lane.
+/// Notifies the host if it waits for room on this connection.
 pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
     if core.table.get_mut(index).is_some_and(|connection| std::mem::take(&mut connection.wants_room)) {
         let owner = core.table.get(core.table.application_lane_of(index));
@@ -317,7 +317,7 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether the host's pause applies to this lane.
+/// Returns whether the host's pause applies to this connection.
 #[inline]
 pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
     core.is_paused(connection.topology) && connection.lane == Lane::Application
@@ -383,7 +383,7 @@ fn may_update(core: &Core, connection: &Connection) -> bool {
     }
 }
 
-/// All that the control records of one lane are made of.
+/// All that the control records of one connection are made of.
 struct ControlWriter<'a> {
     topology: &'a mut Topology,
     greeting: Announce,

@@ -19,8 +19,8 @@ fn reading() -> (Rotation<u32>, SocketKey, [AccountKey; 2]) {
     let socket = rotation.add_shared(0);
     let peers = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
     rotation.mark(socket);
-    let round = rotation.begin(now(0));
-    let served = rotation.next_socket(&round).unwrap();
+    let running = rotation.begin(now(0));
+    let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     (rotation, socket, peers)
 }
@@ -40,8 +40,8 @@ fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
     rotation.hold_piece(offered, 0, Load { records: 10, bytes: 70 }).unwrap();
     rotation.done(|| now(0));
     rotation.resume(socket);
-    let round = rotation.begin(now(0));
-    let served = rotation.next_socket(&round).unwrap();
+    let running = rotation.begin(now(0));
+    let served = rotation.next_socket(&running).unwrap();
     let held = rotation.next_held(&served).unwrap();
     assert_eq!(held.bytes, 7);
     rotation.step(|| now(40));
@@ -55,16 +55,16 @@ fn after_a_pause_the_socket_that_was_served_only_during_the_pause_comes_first() 
     let [first, second] = [1, 2].map(|owner| rotation.add_shared(owner));
     rotation.mark(first);
     rotation.mark(second);
-    let round = rotation.begin(now(0));
-    assert_eq!(rotation.next_socket(&round).unwrap().socket, first);
+    let running = rotation.begin(now(0));
+    assert_eq!(rotation.next_socket(&running).unwrap().socket, first);
     rotation.pause(first, PAUSE);
     rotation.pause(second, PAUSE);
-    assert_eq!(rotation.next_socket(&round).unwrap().socket, second);
+    assert_eq!(rotation.next_socket(&running).unwrap().socket, second);
     rotation.resume(first);
     rotation.resume(second);
     rotation.begin_with_longest_wait();
-    let round = rotation.begin(now(0));
-    assert_eq!(rotation.next_socket(&round).unwrap().socket, second);
+    let running = rotation.begin(now(0));
+    assert_eq!(rotation.next_socket(&running).unwrap().socket, second);
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn a_look_is_complete_if_the_last_held_record_of_an_empty_socket_used_up_the_tur
     rotation.emptied();
     rotation.done(|| now(0));
     rotation.resume(socket);
-    let round = rotation.begin(now(0));
-    let served = rotation.next_socket(&round).unwrap();
+    let running = rotation.begin(now(0));
+    let served = rotation.next_socket(&running).unwrap();
     let held = rotation.next_held(&served).unwrap();
     rotation.finish(held.loan);
     rotation.done(|| now(200));
@@ -417,9 +417,9 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     let peer = world.dedicated();
     world.send(peer, 2, 10, 100);
     let rotation = &mut world.rotation;
-    let round = rotation.begin(now(0));
+    let running = rotation.begin(now(0));
     rotation.charge_nobody(Load::default(), now(5_000));
-    let served = rotation.next_socket(&round).unwrap();
+    let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     assert_eq!(rotation.offer(world.peers[peer].key, 10, true), Offer::Deliver);
     rotation.done(|| now(5_001));

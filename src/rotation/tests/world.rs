@@ -375,8 +375,8 @@ impl World {
     pub(super) fn turn_with(&mut self, deeds: &mut VecDeque<(u32, Deed)>) -> Vec<Served> {
         let mut turn = Vec::new();
         self.rotation.take_report();
-        let round = self.rotation.begin(Self::now(self.clock));
-        while let Some(service) = self.rotation.next_socket(&round) {
+        let running = self.rotation.begin(Self::now(self.clock));
+        while let Some(service) = self.rotation.next_socket(&running) {
             let socket = service.owner as usize;
             assert_eq!(service.socket, self.sockets[socket].key);
             let mut served = Served { socket, handled: Vec::new(), began: self.clock, ended: 0 };

@@ -9,20 +9,20 @@ use crate::rotation::LookMark;
 use crate::state::ids::IntentIx;
 use crate::state::peer::{Failure, LostReason};
 
-/// The stages of an end, in their order. Only `Closing` is never left out. Both lanes of a pair are in the same stage.
+/// The stages of an end, in their order. Any can be left out. Both lanes of a pair are in the same stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Ending {
     /// This host ends the connection in order. It takes no new calls, but records and probes pass until the peer has taken
     /// everything.
     Confirming(ConfirmedClose),
-    /// The transport has ended, or the peer has reported that it stops. Nothing is sent any more. The last records are still
+    /// The transport has ended, or the peer has reported that it stops. Its queue is dropped. The last records are still
     /// delivered, because the host must get them before the end.
     HalfClosed(HalfClosed),
     /// Ended. The sweep at the end of the turn notifies the host and frees the connection. That cannot happen at once,
     /// because a handler may end the very connection whose records are being read.
-    Closing(Closing),
-    /// The host has got the end, but only the peer can close the transport. Its records are ignored.
+    AwaitingSweep(Sweep),
+    /// Swept, but only the peer can close the transport. Its records are ignored.
     Fenced,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct HalfClosed {
 
 /// The data of a connection that waits for the sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Closing {
+pub(crate) struct Sweep {
     pub(crate) end: End,
     /// How long the records that were sent may still take to leave.
     pub(crate) linger: Linger,
@@ -101,14 +101,14 @@ impl Ending {
         match self {
             Self::Confirming(close) => Some(close),
             Self::HalfClosed(half_closed) => half_closed.close.as_ref(),
-            Self::Closing(_) | Self::Fenced => None,
+            Self::AwaitingSweep(_) | Self::Fenced => None,
         }
     }
 
     #[inline]
     pub(crate) const fn remains(&self) -> Option<&Remains> {
         match self {
-            Self::HalfClosed(HalfClosed { remains, .. }) | Self::Closing(Closing { remains, .. }) => {
+            Self::HalfClosed(HalfClosed { remains, .. }) | Self::AwaitingSweep(Sweep { remains, .. }) => {
                 Some(remains)
             }
             Self::Confirming(_) | Self::Fenced => None,
@@ -117,7 +117,7 @@ impl Ending {
 
     pub(crate) const fn remains_mut(&mut self) -> Option<&mut Remains> {
         match self {
-            Self::HalfClosed(HalfClosed { remains, .. }) | Self::Closing(Closing { remains, .. }) => {
+            Self::HalfClosed(HalfClosed { remains, .. }) | Self::AwaitingSweep(Sweep { remains, .. }) => {
                 Some(remains)
             }
             Self::Confirming(_) | Self::Fenced => None,

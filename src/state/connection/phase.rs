@@ -1,7 +1,7 @@
 //! The phases of a connection, what each means for it, and which may follow which. Only `protocol::lifecycle` changes a
 //! phase. `docs/architecture.md` has the diagram.
 
-use super::ending::{Closing, ConfirmedClose, End, Ending, HalfClosed, Remains};
+use super::ending::{ConfirmedClose, End, Ending, HalfClosed, Remains, Sweep};
 use super::{Connection, Side};
 use crate::state::peer::{Failure, LostReason};
 use crate::wire::Lane;
@@ -31,7 +31,8 @@ pub(crate) enum Phase {
     },
     /// RouteMesh: an admitted completion lane. It ends together with its application lane.
     CompletionAdmitted,
-    /// In use.
+    /// In use. That includes a close that the peer has begun: it only stops new calls (`Window::is_closing`), and the end
+    /// comes when the peer closes the transport.
     Ready,
     Ending(Ending),
 }
@@ -50,7 +51,7 @@ enum Kind {
     Ready,
     Confirming,
     HalfClosed,
-    Closing,
+    AwaitingSweep,
     Fenced,
 }
 
@@ -68,7 +69,7 @@ impl Phase {
             Self::Ready => Kind::Ready,
             Self::Ending(Ending::Confirming(_)) => Kind::Confirming,
             Self::Ending(Ending::HalfClosed(_)) => Kind::HalfClosed,
-            Self::Ending(Ending::Closing(_)) => Kind::Closing,
+            Self::Ending(Ending::AwaitingSweep(_)) => Kind::AwaitingSweep,
             Self::Ending(Ending::Fenced) => Kind::Fenced,
         }
     }
@@ -78,26 +79,28 @@ impl Kind {
     /// Returns the phases that may follow this one. A phase may also be entered again with other data.
     const fn next(self) -> &'static [Self] {
         use Kind::{
-            Admitted, AwaitingCompletion, AwaitingHello, AwaitingRecord, AwaitingReplacement, Closing,
+            Admitted, AwaitingCompletion, AwaitingHello, AwaitingRecord, AwaitingReplacement, AwaitingSweep,
             CompletionAdmitted, Confirming, Dialling, Fenced, HalfClosed, HelloSent, Ready,
         };
         match self {
             // A publisher's first record can arrive before the monitor event that reports the transport.
-            Dialling => &[HelloSent, AwaitingRecord, Ready, Closing],
-            HelloSent => &[AwaitingRecord, AwaitingCompletion, Admitted, CompletionAdmitted, Ready, Closing],
-            AwaitingRecord => &[Ready, Closing],
-            AwaitingHello => {
-                &[AwaitingReplacement, AwaitingCompletion, Admitted, CompletionAdmitted, Closing]
+            Dialling => &[HelloSent, AwaitingRecord, Ready, AwaitingSweep],
+            HelloSent => {
+                &[AwaitingRecord, AwaitingCompletion, Admitted, CompletionAdmitted, Ready, AwaitingSweep]
             }
-            AwaitingReplacement => &[AwaitingCompletion, Admitted, Closing],
-            AwaitingCompletion => &[Admitted, Ready, Closing],
-            Admitted => &[Ready, HalfClosed, Closing],
-            CompletionAdmitted | Ready => &[Confirming, HalfClosed, Closing],
+            AwaitingRecord => &[Ready, AwaitingSweep],
+            AwaitingHello => {
+                &[AwaitingReplacement, AwaitingCompletion, Admitted, CompletionAdmitted, AwaitingSweep]
+            }
+            AwaitingReplacement => &[AwaitingCompletion, Admitted, AwaitingSweep],
+            AwaitingCompletion => &[Admitted, Ready, AwaitingSweep],
+            Admitted => &[Ready, HalfClosed, AwaitingSweep],
+            CompletionAdmitted | Ready => &[Confirming, HalfClosed, AwaitingSweep],
             // The host may put a peer back on its list before that peer was told of the close.
-            Confirming => &[CompletionAdmitted, Ready, HalfClosed, Closing],
-            Closing => &[Fenced],
+            Confirming => &[CompletionAdmitted, Ready, HalfClosed, AwaitingSweep],
+            AwaitingSweep => &[Fenced],
             // A fenced connection closes when its transport has ended.
-            HalfClosed | Fenced => &[Closing],
+            HalfClosed | Fenced => &[AwaitingSweep],
         }
     }
 
@@ -139,13 +142,17 @@ impl Connection {
     }
 
     #[inline]
-    pub(crate) const fn closing(&self) -> Option<&Closing> {
-        if let Phase::Ending(Ending::Closing(it)) = &self.phase { Some(it) } else { None }
+    pub(crate) const fn sweep(&self) -> Option<&Sweep> {
+        if let Phase::Ending(Ending::AwaitingSweep(it)) = &self.phase { Some(it) } else { None }
+    }
+
+    pub(crate) const fn awaits_sweep(&self) -> bool {
+        self.sweep().is_some()
     }
 
     /// Returns how the connection has ended, if it waits for the sweep.
-    pub(crate) fn end(&self) -> Option<End> {
-        self.closing().map(|closing| closing.end)
+    pub(crate) fn outcome(&self) -> Option<End> {
+        self.sweep().map(|sweep| sweep.end)
     }
 
     /// Returns what the sweep will find. Before the end there is nothing special.
@@ -159,7 +166,7 @@ impl Connection {
         if let Phase::Ending(ending) = &mut self.phase { ending.remains_mut() } else { None }
     }
 
-    /// Notes a probe of the peer. It makes no connection ready, and no half-closed one comes back.
+    /// Notes that the opening probe has come. The phase stays.
     pub(crate) const fn note_probe(&mut self) {
         if let Phase::Admitted { has_opened }
         | Phase::Ending(Ending::HalfClosed(HalfClosed { has_opened, .. })) = &mut self.phase
@@ -209,7 +216,7 @@ impl Connection {
 
     /// Returns whether the connection is up from the host's view: admitted and not ended.
     pub(crate) fn stands(&self) -> bool {
-        self.is_admitted() || self.is_live()
+        self.awaits_readiness() || self.is_live()
     }
 
     /// Returns whether the peer accepts new work on this connection.
@@ -223,11 +230,11 @@ impl Connection {
         matches!(
             self.phase,
             Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord | Phase::AwaitingCompletion
-        ) || self.is_admitted()
+        ) || self.awaits_readiness()
     }
 
     /// Returns whether the connection is admitted, and not ready yet.
-    pub(crate) fn is_admitted(&self) -> bool {
+    pub(crate) fn awaits_readiness(&self) -> bool {
         matches!(self.phase, Phase::Admitted { .. })
     }
 
@@ -245,14 +252,14 @@ impl Connection {
     /// Returns whether only this host keeps the connection from being ready. The peer has sent its opening
     /// probe, or we dialled and the peer has nothing more to do.
     pub(crate) fn waits_for_host(&self) -> bool {
-        self.is_admitted() && (self.has_opened() || matches!(self.side, Side::Dialled { .. }))
+        self.awaits_readiness() && (self.has_opened() || matches!(self.side, Side::Dialled { .. }))
     }
 
     /// Returns whether the connection waits for the peer to prepare its handlers. The peer sends the opening
     /// probe when they are prepared. Until then its state can be any but `Serving`: a host that prepares may
     /// also drain, relocate or fail.
     pub(crate) fn waits_for_peer(&self) -> bool {
-        self.is_admitted() && !self.waits_for_host() && !self.peer_state.takes_work()
+        self.awaits_readiness() && !self.waits_for_host() && !self.peer_state.takes_work()
     }
 
     #[inline]
@@ -273,12 +280,12 @@ impl Connection {
 
     /// Returns whether the connection has ended, and the host has not got its `Lost` event yet.
     pub(crate) fn is_loss_unreported(&self) -> bool {
-        self.half_closed().is_some() || matches!(self.end(), Some(End::Lost(_)))
+        self.half_closed().is_some() || matches!(self.outcome(), Some(End::Lost(_)))
     }
 
     /// Returns whether the connection has ended, and its peer had said that it stops or leaves.
     pub(crate) fn has_left_in_order(&self) -> bool {
-        matches!(self.end(), Some(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_leaving())
+        matches!(self.outcome(), Some(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_leaving())
     }
 
     /// Returns how the connection would end now: as `lost` if it was admitted, as `failed` if it is a dial without
@@ -310,7 +317,7 @@ mod tests {
         (Ready, "........=xxx."),
         (Confirming, ".......xx=xx."),
         (HalfClosed, "..........=x."),
-        (Closing, "...........=x"),
+        (AwaitingSweep, "...........=x"),
         (Fenced, "...........x="),
     ];
 
@@ -330,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_connection_never_comes_back_from_its_end() {
-        let ended = [HalfClosed, Closing, Fenced];
+        let ended = [HalfClosed, AwaitingSweep, Fenced];
         for phase in ended {
             assert!(phase.next().iter().all(|next| ended.contains(next)), "{phase:?}");
         }
@@ -339,7 +346,7 @@ mod tests {
     #[test]
     fn every_phase_can_be_reached_and_can_close() {
         for phase in all() {
-            assert!(phase.may_become(Closing), "{phase:?}");
+            assert!(phase.may_become(AwaitingSweep), "{phase:?}");
             let begins = matches!(phase, Dialling | AwaitingHello | Ready);
             assert!(begins || all().iter().any(|before| before.next().contains(&phase)), "{phase:?}");
         }

@@ -61,8 +61,8 @@ fn a_burst_of_10000_messages_is_delivered_while_a_second_peer_is_served() {
     assert!(at_once > 0, "the engine must report work left");
 }
 
-/// The report had 60,000 clients. This test has 10 cycles of 50 clients. `cargo bench --bench scale` has 10
-/// cycles of 5,000, and also measures memory. Reported in zeromq/libzmq#2020.
+/// The report had 60,000 clients. This test has 10 cycles of 50 clients.
+/// Reported in zeromq/libzmq#2020.
 #[test]
 fn peers_that_come_and_go_leave_nothing_in_any_table() {
     const PEERS: usize = 50;

@@ -129,7 +129,7 @@ fn a_paused_host_is_not_woken_for_a_half_closed_connection_with_held_records() {
     assert!(matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Lost { .. }]), "{events:?}");
 }
 
-/// The engine has read the lane until empty when it handles the held message. The message then uses up the
+/// The engine has read the socket until empty when it handles the held message. The message then uses up the
 /// turn's time for receiving, and no other record follows.
 #[test]
 fn a_peer_is_lost_even_if_its_last_held_message_used_up_a_turn() {

@@ -1,4 +1,4 @@
-//! Contract §9, pressure: a pause of the host changes no readiness and no deadline, and a new lane has the present
+//! Contract §9, pressure: a pause of the host changes no readiness and no deadline, and a new socket has the present
 //! pressure from its first record. Contract §10 lists these clauses under "Failure isolation".
 
 use std::iter::repeat_n;
@@ -41,7 +41,7 @@ fn comes_as_the_host_runs(mut node: Node, pressure: Pressure, what: &str) {
     assert_eq!(came, 1, "{what}");
 }
 
-/// A server's lane opens under either pressure. The client sends its first message together with the probe
+/// A server's socket opens under either pressure. The client sends its first message together with the probe
 /// that makes it ready. A paused host gets that message only after the pause. (Failure isolation 1; contract §9)
 #[test]
 fn a_new_listening_lane_has_the_hosts_present_pressure() {
@@ -58,7 +58,7 @@ fn a_new_listening_lane_has_the_hosts_present_pressure() {
     }
 }
 
-/// A client's lane opens under either pressure. A paused host gets the reply to its first request only after
+/// A client's socket opens under either pressure. A paused host gets the reply to its first request only after
 /// the pause. (Failure isolation 1; contract §9)
 #[test]
 fn a_new_dialled_lane_has_the_hosts_present_pressure() {
@@ -81,7 +81,7 @@ fn packed(heads: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
     pack(&heads.map(|head| (head, parts)).collect::<Vec<_>>())
 }
 
-/// A new lane of a running host is not paused. So records that the engine has held reach the host in later
+/// A new socket of a running host is not paused. So records that the engine has held reach the host in later
 /// turns. Here the engine holds records of the second pack, because a connection's share of a turn is 64
 /// records. This holds for a server, a client, and a mesh node that listens or dials.
 /// (Failure isolation 1; contract §9)

@@ -1,4 +1,4 @@
-//! The direct transport closes accepted connections, and each is a lane of its own.
+//! The direct transport closes accepted connections, and each is a socket of its own.
 
 use std::io::Write;
 

@@ -207,7 +207,7 @@ fn a_preparing_host_still_gets_published_records() {
 }
 
 /// A pause applies to service records only (contract §9 excludes PUB/SUB). Published records are still delivered,
-/// on present and on new lanes. They still count for liveness.
+/// on present and on new sockets. They still count for liveness.
 #[test]
 fn a_paused_host_still_gets_published_records() {
     let mut stage = Stage::ready(2, &[b""]);

@@ -232,13 +232,13 @@ fn a_fenced_peer_that_floods_a_paused_host_has_one_share_of_each_turn() {
     let watchdog = Watchdog::new();
     while seen < sent {
         assert!(watchdog.has_time(), "{seen} of {sent}");
-        // The neighbour's messages show that the lane is shared.
+        // The neighbour's messages show that the socket is shared.
         scene.neighbour.send("still here");
         let _ = scene.neighbour.turn();
         scene.server.engine.wait(Some(ms(2))).unwrap();
         let _ = scene.server.turn();
         let now = scene.snapshot().counters.unadmitted - before;
-        // Beyond the share of 64, each further visit of the lane drops one record and ends.
+        // Beyond the share of 64, each further visit of the socket drops one record and ends.
         assert!(now - seen < 2 * 64, "{} in one turn", now - seen);
         seen = now;
     }

@@ -186,9 +186,9 @@ fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
     }
 }
 
-/// This node has dialled its peers, so each has its own lane. Each record takes the host longer than a turn
-/// may last, so each turn reads only one lane. At the deadline, the quiet peer's answer waits on a lane that
-/// no turn has reached yet. That lane must not count as empty.
+/// This node has dialled its peers, so each has its own socket. Each record takes the host longer than a turn
+/// may last, so each turn reads only one socket. At the deadline, the quiet peer's answer waits on a socket that
+/// no turn has reached yet. That socket must not count as empty.
 #[test]
 fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
     wakeful_testkit::in_real_time("a slow handler must reach the time caps");
@@ -223,7 +223,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
         assert!((0..20).all(|_| peer.message(b"busy")));
     }
     arrive();
-    // The lanes of the busy peers become ready now, and the quiet peer's lane after them.
+    // The sockets of the busy peers become ready now, and the quiet peer's socket after them.
     let _ = node.engine.turn_at(node.now, &mut slow);
     let id = *quiet.probes().last().unwrap();
     quiet.ack(id);

@@ -39,7 +39,7 @@ fn a_peer_that_reconnects_during_a_server_stall_is_admitted_within_two_turns() {
         nodes[0].engine.snapshot().unadmitted > 0 || is_admitted(nodes[0])
     });
     if !is_admitted(&server) {
-        // The old connection is half-closed. The engine wants one more turn, to see whether its lane is still
+        // The old connection is half-closed. The engine wants one more turn, to see whether its socket is still
         // quiet.
         assert_eq!(server.engine.next_due().unwrap().reason, DueReason::HalfClosed);
         arrive();

@@ -144,7 +144,7 @@ impl Crowd {
     }
 
     /// Returns the number of peers lost for their silence. Such a loss has one of two reasons, because the
-    /// flooder's records on the same lane may still be unread.
+    /// flooder's records on the same socket may still be unread.
     fn silenced(&self) -> f64 {
         let lost = |reason| self.value("wakeful_connections_lost_total", &[("reason", reason)]);
         lost("noAnswer") + lost("noAnswerUnread")

@@ -122,7 +122,7 @@ fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
     });
 }
 
-/// A dialled lane has only one connection. Its hold contains nothing but the rest of a pack.
+/// A dialled socket has only one connection. Its hold contains nothing but the rest of a pack.
 #[test]
 fn a_dialled_peers_share_can_end_within_a_pack_too() {
     until_met(|| {
@@ -463,7 +463,7 @@ fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
     raw.send(&head(raw::HELLO, &raw.admission.bytes()), &[]);
     raw.send(&raw::probe(1), &[]);
     raw.send(&numbered(0, 3), &[]);
-    // libzmq reads both connections in turn. So the neighbour's probes keep the lane readable after the share
+    // libzmq reads both connections in turn. So the neighbour's probes keep the socket readable after the share
     // of "raw" is used up.
     for _ in 0..6 {
         neighbour.send(&raw::probe(1 << 41), &[]);

@@ -265,7 +265,7 @@ fn a_peer_that_a_handler_closes_delivers_nothing_more() {
             let _ = server.engine.turn_at(server.now, &mut host);
             watchdog.check("no lost event");
         }
-        // On a shared lane, the engine reads the closed peer's other records and drops them.
+        // On a shared socket, the engine reads the closed peer's other records and drops them.
         while !server.is_direct() && server.engine.snapshot().counters.unadmitted < 99 {
             let _ = server.engine.turn_at(server.now, &mut host);
             watchdog.check("the closed peer's other records did not arrive");
