@@ -54,6 +54,8 @@ pub(super) struct Handshake {
     secret: Option<Secret>,
     pub(super) awaited: Awaited,
     greeting: Greeting,
+    /// Whether only the beginning of its own greeting has left.
+    owes_greeting: bool,
     /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
     filters: Vec<u8>,
 }
@@ -61,16 +63,25 @@ pub(super) struct Handshake {
 impl Handshake {
     pub(super) fn new(own: Own, secret: Option<Secret>) -> Self {
         let greeting = Greeting { has_commands: false };
-        Self { own, secret, awaited: Awaited::Connection, greeting, filters: Vec::new() }
+        Self {
+            own,
+            secret,
+            awaited: Awaited::Connection,
+            greeting,
+            owes_greeting: false,
+            filters: Vec::new(),
+        }
     }
 
     /// Writes what leaves as soon as the connection is up.
     ///
-    /// A listener sends all that it can. A dialler sends only the beginning of its greeting. If libzmq got the
-    /// whole, it would close on another mechanism before it has named its own, and the dialler could not say why.
+    /// libzmq closes as soon as it reads a whole greeting with another mechanism, even before it has sent a byte. A dialler
+    /// could then not say why, and a listener with a secret would take the attempt for a health check. So these two send only
+    /// the beginning of their greeting. Any other listener sends all that it can.
     pub(super) fn begin(&mut self, out: &mut Vec<u8>) {
         let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
-        out.extend_from_slice(if self.own.listens { &greeting } else { &greeting[..GREETING_BEGINNING] });
+        self.owes_greeting = !self.own.listens || self.own.mechanism == Mechanism::Plain;
+        out.extend_from_slice(if self.owes_greeting { &greeting[..GREETING_BEGINNING] } else { &greeting });
         if self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
@@ -80,8 +91,16 @@ impl Handshake {
     /// Takes the peer's greeting from the beginning of `input`. Returns whether it is complete.
     pub(super) fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
         let read = zmtp::read_greeting(input, self.own.mechanism);
-        if !self.own.listens && matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism)) {
-            out.extend_from_slice(&zmtp::greeting(self.own.mechanism, false)[GREETING_BEGINNING..]);
+        // A dialler awaits the whole greeting, so a listener must not.
+        let is_due = if self.own.listens {
+            !input.is_empty()
+        } else {
+            matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism))
+        };
+        if is_due && std::mem::take(&mut self.owes_greeting) {
+            out.extend_from_slice(
+                &zmtp::greeting(self.own.mechanism, self.own.listens)[GREETING_BEGINNING..],
+            );
         }
         self.greeting = match read {
             Ok(Some(greeting)) => greeting,

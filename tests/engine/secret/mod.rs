@@ -140,6 +140,26 @@ fn a_secret_on_one_side_only_is_a_failure_that_names_the_secret() {
     }
 }
 
+/// libzmq closes without a byte if the first thing that it reads names another mechanism. That would pass for a health check.
+#[test]
+fn a_listener_with_a_secret_names_its_mechanism_only_after_the_diallers_first_bytes() {
+    for (transport, topology) in transport::BOTH.into_iter().flat_map(|it| ALL.map(|each| (it, each))) {
+        transport::pin(transport);
+        let (mut listener, at) = topology.listener("right");
+        let (mut dialler, mut greeting) = (zmtp::connect(&at), [0; 64]);
+        dialler.set_read_timeout(Some(WATCHDOG)).unwrap();
+        settle(&mut [&mut listener]);
+        let early = dialler.read(&mut greeting).unwrap();
+        assert!((10..=11).contains(&early), "{transport:?} {topology:?}: {early} bytes");
+
+        dialler.write_all(&zmtp::greeting()[..11]).unwrap();
+        zmtp::beside(&mut listener, || dialler.read_exact(&mut greeting[early..])).unwrap();
+        assert_eq!(&greeting[12..18], b"PLAIN\0");
+        drop(dialler);
+        has_refused(&mut listener, 1);
+    }
+}
+
 #[test]
 fn a_secret_changes_without_a_lost_connection() {
     for topology in ALL {
