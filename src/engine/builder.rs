@@ -260,9 +260,9 @@ impl EngineBuilder {
     /// a table grows. Default 0, at most 1,000,000. It is no limit, and the memory becomes resident only when it is used.
     ///
     /// Any count above 0 also makes room for `requests_max` and `replies_max`, up to a million each. And it makes the kernel's
-    /// table of file descriptors grow now: the engine holds this many copies of one descriptor for a moment, or as many as the
-    /// process may have. Otherwise `accept` sleeps for some 10 ms whenever that table doubles, if the process has a second
-    /// thread.
+    /// table of file descriptors grow now: the engine holds this many copies of one descriptor for a moment. On Linux it leaves
+    /// an eighth of the process's limit to other threads. Without a reservation, `accept` sleeps for some 10 ms whenever that
+    /// table doubles, if the process has a second thread.
     pub fn reserve_connections(mut self, count: u32) -> Self {
         self.tuning.reserved_connections = count;
         self

@@ -222,9 +222,18 @@ pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
     true
 }
 
-/// Makes the kernel's table of file descriptors take `count` more, as far as the process may have them. In a process with
-/// threads, the call that makes it grow sleeps for some milliseconds.
+/// Makes the kernel's table of file descriptors take `count` more. In a process with threads, the call that makes it grow
+/// sleeps for some milliseconds.
+///
+/// The last eighth of what the process may have stays free, because its other threads may open files meanwhile.
 pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
-    let copies = (0..count).map_while(|_| registry.as_fd().try_clone_to_owned().ok());
-    drop(copies.collect::<Vec<_>>());
+    let end = descriptors_max().map_or(RawFd::MAX, |most| most - most / 8);
+    let copy = |_| registry.as_fd().try_clone_to_owned().ok().filter(|copy| copy.as_raw_fd() < end);
+    drop((0..count).map_while(copy).collect::<Vec<_>>());
+}
+
+/// Returns the process's limit of open files, if Linux shows it. `getrlimit` would need `unsafe`.
+fn descriptors_max() -> Option<RawFd> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    limits.split_once("Max open files")?.1.split_whitespace().next()?.parse().ok()
 }

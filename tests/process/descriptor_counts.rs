@@ -57,6 +57,21 @@ fn a_reservation_grows_the_kernels_table_of_file_descriptors_and_keeps_none_open
     });
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn a_reservation_beyond_the_limit_leaves_file_descriptors_to_other_threads() {
+    child::alone(|| {
+        child::limit(1_000);
+        let builder = transport::builder(Config::default()).reserve_connections(5_000);
+        std::thread::scope(|scope| {
+            let building = scope.spawn(|| (0..100).for_each(|_| drop(builder.clone().build().unwrap())));
+            while !building.is_finished() {
+                drop([(); 20].map(|()| std::fs::File::open("/dev/null").unwrap()));
+            }
+        });
+    });
+}
+
 /// Creates one part after another, and prints how many descriptors each took.
 pub fn say() {
     transport::only_libzmq("`direct.rs` has the numbers of the direct transport");
