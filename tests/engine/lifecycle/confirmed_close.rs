@@ -211,10 +211,13 @@ fn a_sender_learns_what_is_unconfirmed_and_a_paused_receiver_keeps_it() {
         assert_eq!(sender.host.lost[0].1.pending, 2_000);
         let text = sender.engine.metrics().to_string();
         assert!(text.lines().any(|line| line.starts_with("wakeful_unconfirmed_messages_total") && line.ends_with(" 2000")));
-        let mut alone = [receiver];
-        run(&mut alone, |[receiver]| {
+        // What the kernel has not taken during the stop leaves in the sender's later turns.
+        let mut ends = [receiver, sender];
+        run(&mut ends, |[receiver, _]| {
             receiver.status().held >= 2_000 && receiver.status().deadline_left.is_none()
         });
+        let [receiver, _sender] = ends;
+        let mut alone = [receiver];
         pass_seconds(&mut alone, 60);
         alone[0].engine.set_pressure(Pressure::Running);
         run(&mut alone, |[receiver]| !receiver.host.lost.is_empty());
