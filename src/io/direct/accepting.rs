@@ -3,6 +3,7 @@
 use std::mem;
 
 use super::handshake::{Awaited, Handshake};
+use super::input::Unread;
 use super::link::{Link, Stage};
 use super::listener::{OPENING_SAFE, OPENING_TIMEOUT, OPENINGS_MAX};
 use super::securing::BATCH_BYTES;
@@ -44,6 +45,11 @@ impl Direct {
         if let Some((_, idlest)) = idlest {
             self.end(shared, idlest.index(), Failure::CutOff);
             self.heard.push_back((id_of_listener(key), SocketEvent::Evicted));
+        }
+        // The first byte has usually come by now, and waiting for the next poll would cost a fixed-step host a step.
+        if self.links.all[link].awaited() == Some(Awaited::FirstByte) {
+            self.links.all[link].input.unread = Unread::Maybe;
+            self.step(shared, link);
         }
     }
 

@@ -31,6 +31,8 @@ pub(super) enum Awaited {
     Connection,
     /// The end of the handshake of TLS.
     Tls,
+    /// Any byte of the dialler. A listener with a secret holds back the rest of its greeting until then.
+    FirstByte,
     Greeting,
     Hello,
     /// The engine's decision about the password in the HELLO.
@@ -54,8 +56,6 @@ pub(super) struct Handshake {
     secret: Option<Secret>,
     pub(super) awaited: Awaited,
     greeting: Greeting,
-    /// Whether only the beginning of its own greeting has left.
-    owes_greeting: bool,
     /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
     filters: Vec<u8>,
 }
@@ -63,14 +63,7 @@ pub(super) struct Handshake {
 impl Handshake {
     pub(super) fn new(own: Own, secret: Option<Secret>) -> Self {
         let greeting = Greeting { has_commands: false };
-        Self {
-            own,
-            secret,
-            awaited: Awaited::Connection,
-            greeting,
-            owes_greeting: false,
-            filters: Vec::new(),
-        }
+        Self { own, secret, awaited: Awaited::Connection, greeting, filters: Vec::new() }
     }
 
     /// Writes what leaves as soon as the connection is up.
@@ -80,27 +73,29 @@ impl Handshake {
     /// the beginning of their greeting. Any other listener sends all that it can.
     pub(super) fn begin(&mut self, out: &mut Vec<u8>) {
         let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
-        self.owes_greeting = !self.own.listens || self.own.mechanism == Mechanism::Plain;
-        out.extend_from_slice(if self.owes_greeting { &greeting[..GREETING_BEGINNING] } else { &greeting });
+        let (bytes, awaited) = match (self.own.listens, self.own.mechanism) {
+            (true, Mechanism::Null) => (greeting.len(), Awaited::Greeting),
+            (true, Mechanism::Plain) => (GREETING_BEGINNING, Awaited::FirstByte),
+            (false, _) => (GREETING_BEGINNING, Awaited::Greeting),
+        };
+        out.extend_from_slice(&greeting[..bytes]);
         if self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
+        self.awaited = awaited;
+    }
+
+    /// Writes the rest of the greeting that [`Handshake::begin`] has cut short.
+    pub(super) fn complete_greeting(&mut self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&zmtp::greeting(self.own.mechanism, self.own.listens)[GREETING_BEGINNING..]);
         self.awaited = Awaited::Greeting;
     }
 
     /// Takes the peer's greeting from the beginning of `input`. Returns whether it is complete.
     pub(super) fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
         let read = zmtp::read_greeting(input, self.own.mechanism);
-        // A dialler awaits the whole greeting, so a listener must not.
-        let is_due = if self.own.listens {
-            !input.is_empty()
-        } else {
-            matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism))
-        };
-        if is_due && std::mem::take(&mut self.owes_greeting) {
-            out.extend_from_slice(
-                &zmtp::greeting(self.own.mechanism, self.own.listens)[GREETING_BEGINNING..],
-            );
+        if !self.own.listens && matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism)) {
+            self.complete_greeting(out);
         }
         self.greeting = match read {
             Ok(Some(greeting)) => greeting,

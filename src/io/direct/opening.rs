@@ -177,6 +177,11 @@ impl Direct {
             let publisher = listener.and_then(|key| self.listeners.get(key)?.publisher.as_ref());
             let needed = match handshake.awaited {
                 Awaited::Connection | Awaited::Tls | Awaited::Decision => return Ok(None),
+                Awaited::FirstByte if input.is_empty() => 1,
+                Awaited::FirstByte => {
+                    handshake.complete_greeting(&mut self.links.out);
+                    continue;
+                }
                 Awaited::Greeting => {
                     if handshake.greet(input.bytes(), &mut self.links.out)? {
                         self.links.consume(shared, index, GREETING_BYTES);
@@ -211,7 +216,8 @@ impl Direct {
                     Ok(Decoded::Message(_)) | Err(_) => return Err(Failure::Broken),
                 },
             };
-            let has_begun = listener.is_none() || handshake.awaited != Awaited::Greeting || !input.is_empty();
+            let is_greeted = !matches!(handshake.awaited, Awaited::FirstByte | Awaited::Greeting);
+            let has_begun = listener.is_none() || is_greeted || !input.is_empty();
             match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
                 Filled::Bytes(_) => {}
                 Filled::Empty => return Ok(None),

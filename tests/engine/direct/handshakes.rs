@@ -152,10 +152,14 @@ fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
     }
 }
 
-/// Each end turns once in a step, as a host with a fixed step does.
+/// Each end turns once in a step, as a host with a fixed step does. A client with a head start has sent its first bytes before
+/// the server accepts.
 #[test]
 fn two_engines_are_ready_after_a_few_steps_with_and_without_a_secret() {
-    for (secret, steps_max) in [(None, 4), (Secret::new("right").ok(), 6)] {
+    let right = Secret::new("right").ok();
+    for (secret, has_head_start, steps_max) in
+        [(None, true, 3), (None, false, 4), (right.clone(), true, 5), (right, false, 7)]
+    {
         let [mut server, mut client] = [(); 2].map(|()| node_with(seeded()));
         let at = server
             .serve(secret.iter().cloned().fold(Server::new(channel(), rid("server"), any()), Server::secret));
@@ -165,15 +169,17 @@ fn two_engines_are_ready_after_a_few_steps_with_and_without_a_secret() {
                 secret.into_iter().fold(Client::new(channel(), rid("client")).server(at), Client::secret),
             )
             .unwrap();
-        let _ = client.turn();
+        if has_head_start {
+            settle(&mut [&mut client]);
+        }
         let mut steps = 0;
         while server.ready_peers() == 0 {
-            for node in [&mut client, &mut server] {
+            for node in [&mut server, &mut client] {
                 arrive();
                 let _ = node.turn();
             }
             steps += 1;
-            assert!(steps <= steps_max);
+            assert!(steps <= steps_max, "{steps_max} steps");
         }
     }
 }
