@@ -261,8 +261,8 @@ impl EngineBuilder {
     ///
     /// Any count above 0 also makes room for `requests_max` and `replies_max`, up to a million each. And it makes the kernel's
     /// table of file descriptors grow now: the engine holds this many copies of one descriptor for a moment. On Linux it leaves
-    /// an eighth of the process's limit to other threads. Without a reservation, `accept` sleeps for some 10 ms whenever that
-    /// table doubles, if the process has a second thread.
+    /// the last 128 below the process's limit to other threads. Without a reservation, `accept` sleeps for some 10 ms whenever
+    /// that table doubles, if the process has a second thread.
     pub fn reserve_connections(mut self, count: u32) -> Self {
         self.tuning.reserved_connections = count;
         self

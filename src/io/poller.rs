@@ -225,9 +225,9 @@ pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
 /// Makes the kernel's table of file descriptors take `count` more. In a process with threads, the call that makes it grow
 /// sleeps for some milliseconds.
 ///
-/// The last eighth of what the process may have stays free, because its other threads may open files meanwhile.
+/// The last 128 that the process may have stay free, because its other threads may open files meanwhile.
 pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
-    let end = descriptors_max().map_or(RawFd::MAX, |most| most - most / 8);
+    let end = descriptors_max().unwrap_or(RawFd::MAX) - 128;
     let copy = |_| registry.as_fd().try_clone_to_owned().ok().filter(|copy| copy.as_raw_fd() < end);
     drop((0..count).map_while(copy).collect::<Vec<_>>());
 }

@@ -45,9 +45,9 @@ fn a_reservation_grows_the_kernels_table_of_file_descriptors_and_keeps_none_open
             let status = std::fs::read_to_string("/proc/self/status").unwrap();
             status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse::<u32>().ok()).unwrap()
         };
-        child::limit(1_000);
-        // The second count is more than the process may have.
-        for (count, least) in [(300, 300), (5_000, 1_000)] {
+        child::limit(1_160);
+        // The table has a power of two of places. The second count is more than the process may have.
+        for (count, least) in [(300, 300), (5_000, 1_160)] {
             let before = child::descriptors();
             assert!(table() < least, "{}", table());
             let _engine = transport::builder(Config::default()).reserve_connections(count).build().unwrap();
