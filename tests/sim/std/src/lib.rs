@@ -215,6 +215,12 @@ pub mod os {
         /// A file descriptor that closes when it is dropped.
         #[derive(Debug)]
         pub struct OwnedFd(());
+
+        impl AsRawFd for OwnedFd {
+            fn as_raw_fd(&self) -> RawFd {
+                0
+            }
+        }
     }
 }
 
