@@ -314,7 +314,7 @@ fn a_client_that_takes_over_a_routing_id_does_not_prevent_the_loss_of_its_earlie
     });
 }
 
-/// The pause keeps the lost connection in the table, so only the count of frames can tell the two clients apart.
+/// The pause keeps the lost connection in the table, so only their keys or the count of frames can tell the two clients apart.
 #[test]
 fn the_route_of_a_lost_connection_brings_at_most_twice_the_frames_of_its_queue() {
     transport::only_libzmq("only there a client can choose a route");
@@ -333,7 +333,8 @@ fn the_route_of_a_lost_connection_brings_at_most_twice_the_frames_of_its_queue()
     let second = twin(&scene);
     (0..100).for_each(|_| second.message("of another client"));
     scene.until("all are read", |scene| matches!(read(scene), (held, dropped) if held + dropped == 101));
-    assert_eq!(read(&scene), (1 + 2 * 16, 100 - 2 * 16));
+    let mistaken = if std::env::var_os(wakeful_testkit::UNDER_KEYS).is_some() { 0 } else { 2 * 16 };
+    assert_eq!(read(&scene), (1 + mistaken, 100 - mistaken));
 }
 
 #[test]
