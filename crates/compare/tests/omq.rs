@@ -1,4 +1,5 @@
 //! omq is a ZeroMQ that shares no code with libzmq. The direct transport meets it, dialling and dialled.
+#![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
 use std::future::Future;
 use std::thread;
