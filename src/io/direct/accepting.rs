@@ -47,8 +47,9 @@ impl Direct {
             self.heard.push_back((id_of_listener(key), SocketEvent::Evicted));
         }
         // The first byte has usually come by now, and waiting for the next poll would cost a fixed-step host a step.
-        if self.links.all[link].awaited() == Some(Awaited::FirstByte) {
-            self.links.all[link].input.unread = Unread::Maybe;
+        let accepted = &mut self.links.all[link];
+        if accepted.awaited() == Some(Awaited::FirstByte) {
+            accepted.input.unread = accepted.input.unread.max(Unread::Maybe);
             self.step(shared, link);
         }
     }

@@ -116,6 +116,24 @@ fn bytes_that_complete_no_step_of_a_handshake_keep_no_place() {
     assert_eq!(node.engine.snapshot().counters.evictions, 3);
 }
 
+#[test]
+#[ignore = "needs 2,200 file descriptors"]
+fn the_first_byte_for_a_listener_with_a_secret_is_a_step_and_keeps_the_place_for_a_second() {
+    let mut node = node_with(seeded());
+    let at = node.serve(Server::new(channel(), rid("server"), any()).secret(Secret::new("right").unwrap()));
+    let mut wires: Vec<Wire> = (0..1025).map(|_| Wire::connect(&at)).collect();
+    until(&mut [&mut node], "all places are taken", |nodes| silent(nodes[0]) == 1024);
+    node.now += ms(900);
+    for wire in &mut wires {
+        wire.write(&mut node, &greeting()[..1]);
+    }
+    for (time, evictions) in [(0, 0), (999, 0), (1, 1)] {
+        node.now += ms(time);
+        settle(&mut [&mut node]);
+        assert_eq!(node.engine.snapshot().counters.evictions, evictions);
+    }
+}
+
 /// The crowd turns between any two turns of the server, which are a second apart.
 #[test]
 #[ignore = "needs 2,600 file descriptors"]
