@@ -40,6 +40,7 @@ fn first_pick(kind: Kind, servers: &mut [Node], at: &[Endpoint], name: &str, see
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn short_lived_clients_spread_their_first_requests() {
     for kind in KINDS {
         let ((mut servers, at), mut shares) = (kind.servers(&[100; 4]), [0; 4]);

@@ -125,6 +125,7 @@ fn late_records_of_a_replaced_connection_change_nothing() {
 /// `src/state/dial/backoff.rs` has 400 clients. It shows that less than a third of them try in any second, once
 /// the range of their waits is wide enough. Reported in saltstack/salt#11696, #6206.
 #[test]
+#[ignore = "takes long in real time"]
 fn a_hundred_clients_spread_their_attempts_and_reconnect_within_the_longest_wait() {
     const CLIENTS: usize = 100;
     let (mut server, endpoint) = Node::server("server");

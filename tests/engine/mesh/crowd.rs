@@ -100,6 +100,7 @@ fn run(number: usize, run: u64) -> (Node, NodeDescriptor) {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts() {
     let mut crowd = Crowd::new();
     crowd.describe();

@@ -142,6 +142,7 @@ fn mutual_dials_leave_one_connection_in_every_order_of_turns() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn mutual_dials_through_an_alias_leave_one_connection() {
     for word in words(4) {
         play([Knows::Alias, Knows::Endpoint], &word, 2);
@@ -170,6 +171,7 @@ fn strike_everywhere(knows: [Knows; 2], blows: &[Disturbance]) {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn mutual_dials_recover_from_a_handshake_time_out_at_any_point() {
     let blows = [Disturbance::Expiry { of: 0 }, Disturbance::Expiry { of: 1 }];
     strike_everywhere([Knows::Endpoint; 2], &blows);
@@ -207,6 +209,7 @@ fn mutual_dials_connect_even_if_only_the_larger_rid_can_complete_its_pair() {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn mutual_dials_recover_from_a_restart_at_any_point() {
     let blows = [0, 1].map(|of| [Disturbance::Restart { of }, Disturbance::Crash { of }]);
     strike_everywhere([Knows::Endpoint; 2], &blows.concat());

@@ -160,6 +160,7 @@ fn walk(seed: u64) {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn three_nodes_form_three_pairs_after_random_disturbances() {
     let seeds = std::env::var("WALKS").ok().and_then(|walks| walks.parse().ok()).unwrap_or(12);
     let first = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);

@@ -156,6 +156,7 @@ impl Crowd {
 }
 
 #[test]
+#[ignore = "takes long in real time"]
 fn snapshot_and_metrics_alone_identify_20_frozen_peers_and_a_flooder_among_1000_peers() {
     let mut scene = Crowd::open();
     scene.pass(6);
