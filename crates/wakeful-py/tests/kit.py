@@ -20,7 +20,8 @@ Make = Callable[..., w.Engine]
 def until(engine: w.Engine, kind: type[T]) -> T:
     """Returns the next event of this class, and drops those before it."""
     end = time.monotonic() + PATIENCE
-    while engine.wait(max(end - time.monotonic(), 0)):
+    # `running` may leave a wake behind, which ends one wait early.
+    while engine.wait(max(end - time.monotonic(), 0)) or time.monotonic() < end:
         for event in engine.turn():
             if isinstance(event, kind):
                 return event
