@@ -42,7 +42,7 @@ fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
         assert!(messages.iter().all(|it| it[1] == it[1][..8].repeat(1000)), "a record is damaged");
         messages.iter().map(|it| usize::from_be_bytes(it[1][..8].try_into().unwrap())).collect()
     };
-    let mut came = [const { Vec::new() }; 3];
+    let (mut came, mut queued_max) = ([const { Vec::new() }; 3], [0; 3]);
     for burst in 0..RECORDS / 10 {
         let mut outbox = node.engine.outbox();
         for number in 10 * burst..10 * burst + 10 {
@@ -55,12 +55,14 @@ fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
             came[0].extend(numbers(&mut wires[0]));
             came[0].len() == 10 * burst + 10
         });
+        // TCP's timers can make room in a full socket at any time, so a queue need not be full after the last burst.
+        for (max, subscriber) in queued_max.iter_mut().zip(subscribers(&node)) {
+            *max = subscriber.queued.max(*max);
+        }
     }
     let counts = subscribers(&node);
-    assert_eq!(
-        counts.iter().map(|it| (it.queued, it.dropped > 0)).collect::<Vec<_>>(),
-        [(0, false), (100, true), (100, true)]
-    );
+    assert_eq!(queued_max, [0, 100, 100]);
+    assert_eq!(counts.iter().map(|it| it.dropped > 0).collect::<Vec<_>>(), [false, true, true]);
     assert_eq!(node.engine.snapshot().topologies[0].dropped, Some(counts[1].dropped + counts[2].dropped));
     let series = format!("}} {}", counts[1].dropped + counts[2].dropped);
     let metrics = node.engine.metrics().to_string();
