@@ -47,11 +47,16 @@ impl Direct {
             self.heard.push_back((id_of_listener(key), SocketEvent::Evicted));
         }
         // The first byte has usually come by now, and waiting for the next poll would cost a fixed-step host a step.
-        let accepted = &mut self.links.all[link];
-        if accepted.awaited() == Some(Awaited::FirstByte) {
-            accepted.input.unread = accepted.input.unread.max(Unread::Maybe);
-            self.step(shared, link);
+        if self.links.all[link].awaited() == Some(Awaited::FirstByte) {
+            self.step_unpolled(shared, link);
         }
+    }
+
+    /// Takes a link's next step, also with input that no poll has reported yet. Polling a crowd can take many turns.
+    fn step_unpolled(&mut self, shared: &mut Shared, index: u32) {
+        let input = &mut self.links.all[index].input;
+        input.unread = input.unread.max(Unread::Maybe);
+        self.step(shared, index);
     }
 
     /// Makes a link of an accepted connection, and returns its index.
@@ -88,7 +93,7 @@ impl Direct {
                 return true;
             }
         } else {
-            self.step(shared, key.index());
+            self.step_unpolled(shared, key.index());
         }
         self.links.all.get(key).is_none_or(|link| !link.is_opening || link.awaited_since != Some(since))
     }
@@ -96,7 +101,7 @@ impl Direct {
     /// Ends the oldest link that is opening, unless what has arrived completes its handshake.
     pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
         let Some(((_, key), index)) = self.openings.first() else { return };
-        self.step(shared, index);
+        self.step_unpolled(shared, index);
         match self.links.all.get(key).filter(|link| link.is_opening) {
             Some(Link { stage: Stage::Open(_), awaited_since: None, .. }) => {
                 // The caller has not read its first record yet.

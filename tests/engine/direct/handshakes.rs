@@ -1,9 +1,13 @@
 //! The bounds on handshakes: in bytes, in watched time and in number.
 
-use wakeful::{Client, Engine, Secret, Server, Transport};
+use std::time::Duration;
+
+use wakeful::{Client, Config, Engine, Secret, Server, Transport};
 use wakeful_testkit::raw::ADMIT;
 use wakeful_testkit::zmtp::{greeting, large, ready};
-use wakeful_testkit::{Node, any, arrive, channel, ms, rid, s, seeded, settle, tls, until, until_ready};
+use wakeful_testkit::{
+    Node, any, arrive, channel, ms, pass_all, rid, s, seeded, settle, tls, until, until_ready,
+};
 
 use super::{Wire, hello, node_with, server};
 
@@ -134,7 +138,29 @@ fn the_first_byte_for_a_listener_with_a_secret_is_a_step_and_keeps_the_place_for
     }
 }
 
-/// The crowd turns between any two turns of the server, which are a second apart.
+/// Short turns need many polls to learn of a crowd's input, which they get in the order of its arrival.
+#[test]
+#[ignore = "needs 1,300 file descriptors"]
+fn a_hello_that_no_poll_has_reported_yet_prevents_the_time_out() {
+    const CROWD: usize = 600;
+    let short = Duration::from_micros(100);
+    let config = Config { share_time_max: short, receiving_time_max: short, ..seeded() };
+    let builder = Engine::builder(config).transport(Transport::Direct).strict_budget(true);
+    let mut node = Node::of(builder.build().unwrap());
+    let at = node.serve(Server::new(channel(), rid("server"), any()));
+    let mut wires: Vec<Wire> = (0..CROWD).map(|_| Wire::connect(&at)).collect();
+    until(&mut [&mut node], "all are accepted", |nodes| silent(nodes[0]) == CROWD);
+    pass_all(&mut [&mut node], s(19), s(1));
+    for (number, wire) in wires.iter_mut().enumerate().rev() {
+        wire.write(&mut node, &[greeting(), ready("DEALER", b""), hello(&number.to_string())].concat());
+    }
+    arrive();
+    pass_all(&mut [&mut node], s(1), s(1));
+    assert_eq!((silent(&node), node.engine.snapshot().counters.failed_handshakes), (0, 0));
+}
+
+/// The crowd turns between any two turns of the server, which are a second apart. The server's budget cuts its turns short, so
+/// it may accept before it has polled the whole crowd.
 #[test]
 #[ignore = "needs 2,600 file descriptors"]
 fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
@@ -142,9 +168,10 @@ fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
     let authority = tls::Authority::new("authority");
     for guard in ["none", "secret", "tls"] {
         let secret = Secret::new("right").ok().filter(|_| guard == "secret");
-        let [mut server, mut crowd] = [(); 2].map(|()| {
+        let usual = Config { receiving_time_max: Config::default().receiving_time_max, ..seeded() };
+        let [mut server, mut crowd] = [usual, seeded()].map(|config| {
             let builder =
-                Engine::builder(seeded()).transport(Transport::Direct).connections_max(2 * CROWD as u32);
+                Engine::builder(config).transport(Transport::Direct).connections_max(2 * CROWD as u32);
             Node::of(
                 if guard == "tls" { builder.tls(authority.member("127.0.0.1")) } else { builder }
                     .build()
