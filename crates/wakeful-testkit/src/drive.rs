@@ -181,8 +181,20 @@ fn rest() -> threads::Rest {
 pub fn arrive() {
     let mut last = rest();
     wait_until("nothing is on its way", || {
-        !tcp::is_sending() && std::mem::replace(&mut last, rest()) == last
+        await_tcp();
+        std::mem::replace(&mut last, rest()) == last
     });
+}
+
+/// Waits until TCP has sent what it can. A look takes half a millisecond, and a late ACK 40 ms, so the naps grow quickly.
+#[track_caller]
+fn await_tcp() {
+    let (watchdog, mut nap) = (Watchdog::new(), Duration::from_micros(100));
+    while tcp::is_sending() {
+        watchdog.check("TCP has sent what it can");
+        std::thread::sleep(nap);
+        nap = (2 * nap).min(ms(5));
+    }
 }
 
 /// Repeats `round` until nothing is left to do or on its way. A round turns engines, and returns whether one of them
@@ -192,7 +204,7 @@ pub fn settle_by(mut round: impl FnMut() -> bool) {
     let (watchdog, mut last, mut was_busy) = (Watchdog::new(), rest(), true);
     loop {
         if !was_busy {
-            wait_until("TCP has sent what it can", || !tcp::is_sending());
+            await_tcp();
         }
         let is_busy = round();
         let has_moved = std::mem::replace(&mut last, rest()) != last;
