@@ -186,7 +186,7 @@ pub fn arrive() {
     });
 }
 
-/// Waits until TCP has sent what it can. A look takes half a millisecond, and a late ACK 40 ms, so the naps grow quickly.
+/// Waits until TCP has sent what it can. A look lists all sockets, and an ACK can be 40 ms late, so the naps grow quickly.
 #[track_caller]
 fn await_tcp() {
     let (watchdog, mut nap) = (Watchdog::new(), Duration::from_micros(100));
