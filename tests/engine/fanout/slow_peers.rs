@@ -7,7 +7,7 @@ use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
 use wakeful_testkit::steps::reasons;
-use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, until};
+use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
@@ -51,11 +51,14 @@ fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
     let options =
         raws.iter().fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));
     let Stage { mut node, raws, .. } = Stage::of(raws, options.filter(b"flood"));
+    settle(&mut [&mut node]);
     let (hot, quiet) = raws.split_at(80);
     for round in 0..5 {
         for raw in hot {
             (0..if round == 0 { 300 } else { 64 }).for_each(|_| raw.send(&[b"flood", &[0; 64]]));
         }
+        // Under a burst, the kernel may deliver later than `arrive` can see.
+        arrive();
         quiet.iter().for_each(RawPublisher::beacon);
         arrive();
         let mut records = 0;
@@ -69,7 +72,10 @@ fn the_beacons_of_quiet_publishers_are_seen_beside_many_floods() {
             heard.filter(|each| quiet.iter().any(|raw| raw.endpoint == *each.source.endpoint())).count()
                 == quiet.len()
         });
-        assert!(records <= 2 * 64 * hot.len(), "the beacons have waited for {records} records");
+        assert!(
+            records <= 2 * 64 * hot.len(),
+            "in round {round}, the beacons have waited for {records} records"
+        );
     }
     assert!(node.engine.snapshot().intents.iter().all(|intent| intent.state == RouteState::Ready));
 }

@@ -144,6 +144,8 @@ fn a_draining_host_refuses_new_peers_and_keeps_its_connections() {
     let again = scene.admitted(&hello("late"));
     drop((known, stranger, again));
     scene.all_gone();
+    // The neighbour sends again only when it has heard of the drain's end.
+    scene.settle();
     scene.neighbour_is_served();
 }
 
