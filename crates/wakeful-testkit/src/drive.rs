@@ -229,8 +229,10 @@ pub fn is_busy(engine: &mut Engine) -> bool {
 #[track_caller]
 pub fn settle(nodes: &mut [&mut Node]) {
     settle_by(|| {
-        let records: u32 = nodes.iter_mut().map(|node| node.turn().records).sum();
-        records > 0 || nodes.iter_mut().any(|node| is_busy(&mut node.engine))
+        // An overdue timer is the reason of the next turn even if work is left, so `is_busy` alone can miss that work.
+        let reports = nodes.iter_mut().map(|node| node.turn());
+        reports.filter(|report| report.records > 0 || report.work_left).count() > 0
+            || nodes.iter_mut().any(|node| is_busy(&mut node.engine))
     });
 }
 
