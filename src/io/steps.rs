@@ -18,8 +18,8 @@ macro_rules! on_direct {
 
 impl Io {
     #[inline]
-    pub(crate) fn begin_turn(&mut self, moment: &Moment) {
-        on_direct!(self, sockets => sockets.begin_turn(moment));
+    pub(crate) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
+        on_direct!(self, sockets => sockets.begin_turn(moment, begun));
     }
 
     /// Lets the listener with this key accept one connection.

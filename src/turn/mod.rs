@@ -99,7 +99,7 @@ pub struct NextDue {
 #[inline(always)]
 pub(crate) fn run<H: Host + ?Sized>(core: &mut Core, now: ClockTime, budget: Budget, host: &mut H) -> Report {
     let moment = core.watch.advance(now);
-    core.io.begin_turn(&moment);
+    core.io.begin_turn(&moment, budget.begun);
     if moment.now != budget.begun.as_clock() {
         // Some tasks follow the real clock, of which the host's time says nothing.
         core.schedule.note_change();

@@ -1,20 +1,22 @@
 //! A listener's places for handshakes: who gets one, who gives way, and whose time is over.
 
 use std::mem;
+use std::time::Duration;
 
 use super::handshake::{Awaited, Handshake};
-use super::input::Unread;
+use super::input::{Filled, Unread};
 use super::link::{Link, Stage};
 use super::listener::{OPENING_SAFE, OPENING_TIMEOUT, OPENINGS_MAX};
 use super::securing::BATCH_BYTES;
-use super::{Direct, id_of_listener};
-use crate::clock::{WATCH_STEP, WatchTime};
+use super::{Direct, SMALL_READ_BYTES, id_of_listener};
+use crate::clock::{LATENESS_ALLOWED, WATCH_STEP, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::shared::Shared;
 use crate::io::socket::{Handshake as Failure, SocketEvent};
 use crate::io::stream::{Stream, Unaccepted};
 use crate::tls::Side;
 use crate::wire::HEAD_BYTES_MAX;
+use crate::wire::zmtp::Decoded;
 
 impl Direct {
     /// Accepts one connection, if the listener has a place for it.
@@ -84,30 +86,61 @@ impl Direct {
         Some(link.index())
     }
 
-    /// Takes what has arrived on a link that is about to give way. Returns whether that was its dialler's next step.
-    fn goes_on(&mut self, shared: &mut Shared, (since, key): (WatchTime, Key)) -> bool {
-        if self.links.all[key.index()].is_securing() {
+    /// Takes what has arrived on a link that is about to end. Returns whether more has arrived than one step takes. A
+    /// handshake has a bounded size, so that is not so for long.
+    fn take_arrived(&mut self, shared: &mut Shared, key: Key) -> bool {
+        let link = &self.links.all[key.index()];
+        if link.is_securing() {
             self.step_tls(shared, key.index());
-            // A long flight takes several steps, and a handshake has a bounded size.
-            if self.links.all.get(key).and_then(Link::stream).is_some_and(Stream::holds_input) {
-                return true;
-            }
-        } else {
-            self.step_unpolled(shared, key.index());
+            return self.links.all.get(key).and_then(Link::stream).is_some_and(Stream::holds_input);
         }
-        self.links.all.get(key).is_none_or(|link| !link.is_opening || link.awaited_since != Some(since))
+        if matches!(link.stage, Stage::Open(_)) && link.awaited_since.is_some() {
+            return self.read_large_record(shared, key.index());
+        }
+        self.step_unpolled(shared, key.index());
+        false
+    }
+
+    /// Reads on in a first record that the caller has begun. Only a whole one is the dialler's step. Returns whether the
+    /// socket may have more of it.
+    fn read_large_record(&mut self, shared: &mut Shared, index: u32) -> bool {
+        self.links.turn_to(shared, index);
+        let link = &mut self.links.all[index];
+        link.input.unread = link.input.unread.max(Unread::Maybe);
+        let (mut decoded, mut has_more) = (link.input.decode(link.frame_bytes_max), false);
+        if let Ok(Decoded::Needs(needed)) = decoded {
+            let filled = link.read(shared, needed, SMALL_READ_BYTES);
+            has_more = matches!(filled, Filled::Bytes(_)) && link.input.unread != Unread::Nothing;
+            decoded = link.input.decode(link.frame_bytes_max);
+        }
+        if let Ok(Decoded::Message(_)) = decoded {
+            self.await_nobody(index);
+        }
+        self.links.schedule(index);
+        has_more && matches!(decoded, Ok(Decoded::Needs(_)))
+    }
+
+    /// Returns whether a link that is about to give way has its dialler's next step.
+    fn goes_on(&mut self, shared: &mut Shared, (since, key): (WatchTime, Key)) -> bool {
+        self.take_arrived(shared, key)
+            || self
+                .links
+                .all
+                .get(key)
+                .is_none_or(|link| !link.is_opening || link.awaited_since != Some(since))
     }
 
     /// Ends the oldest link that is opening, unless what has arrived completes its handshake.
     pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
         let Some(((_, key), index)) = self.openings.first() else { return };
-        self.step_unpolled(shared, index);
+        if self.take_arrived(shared, key) {
+            return;
+        }
         match self.links.all.get(key).filter(|link| link.is_opening) {
             Some(Link { stage: Stage::Open(_), awaited_since: None, .. }) => {
                 // The caller has not read its first record yet.
                 self.openings.set(index, (self.moment.watched.plus(WATCH_STEP), key));
             }
-            // The rest of a large first record is the caller's to read, and it has had its time, too.
             Some(_) => self.end(shared, index, Failure::CutOff),
             None => {}
         }
@@ -115,12 +148,16 @@ impl Direct {
 
     /// Notes that the next step of a link's handshake is its dialler's. Bytes that complete no step do not count.
     pub(super) fn await_dialler(&mut self, index: u32) {
-        let (now, key) = (self.moment.watched, self.links.all.key_at(index));
+        let key = self.links.all.key_at(index);
         let link = &mut self.links.all[index];
         let listener = link.listener.filter(|_| link.is_opening).and_then(|key| self.listeners.get_mut(key));
         if let Some((listener, key)) = listener.zip(key) {
-            link.awaited_since = Some(now);
-            listener.awaited.set(index, (now, key));
+            // The time of a turn is its beginning. What a slow handler has taken since then was not the dialler's.
+            let used = self.clock.now().since(self.turn_begun);
+            let late = if used > LATENESS_ALLOWED { used.min(WATCH_STEP) } else { Duration::ZERO };
+            let since = self.moment.watched.plus(late);
+            link.awaited_since = Some(since);
+            listener.awaited.set(index, (since, key));
         }
     }
 

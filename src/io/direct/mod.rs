@@ -59,8 +59,9 @@ pub(super) struct Direct {
     listeners: Slots<Listener>,
     limits: Limits,
     clock: Clock,
-    /// The time of the last turn.
+    /// The time of the last turn, which may be the host's, and when that turn really began.
     moment: Moment,
+    turn_begun: RealTime,
     /// How many long gaps there were between turns. It may wrap.
     gaps: u16,
     /// Publishers that have work now or at a set time.
@@ -98,6 +99,7 @@ impl Direct {
             limits,
             clock,
             moment,
+            turn_begun: RealTime::START,
             gaps: 0,
             scheduled: Worklist::default(),
             openings: TimerHeap::new(),
@@ -185,8 +187,8 @@ impl Direct {
 
     /// Takes the time of a turn.
     #[inline]
-    pub(super) fn begin_turn(&mut self, moment: &Moment) {
-        self.moment = *moment;
+    pub(super) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
+        (self.moment, self.turn_begun) = (*moment, begun);
         self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(ORDERLY)).into());
     }
 

@@ -1,12 +1,14 @@
 //! The bounds on handshakes: in bytes, in watched time and in number.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use wakeful::{Client, Config, Engine, Secret, Server, Transport};
-use wakeful_testkit::raw::ADMIT;
-use wakeful_testkit::zmtp::{greeting, large, ready};
+use wakeful::{Client, Config, Engine, Event, Secret, Server, Transport, host_fn};
+use wakeful_testkit::mesh::listening;
+use wakeful_testkit::raw::{ADMIT, HELLO, channel_send, head, says};
+use wakeful_testkit::zmtp::{greeting, large, ready, record};
 use wakeful_testkit::{
-    Node, any, arrive, channel, ms, pass_all, rid, s, seeded, settle, tls, until, until_ready,
+    CHANNEL, Node, any, arrive, channel, in_real_time, ms, pass_all, rid, s, seeded, settle, tls, transport,
+    until, until_ready,
 };
 
 use super::{Wire, hello, node_with, server};
@@ -157,6 +159,90 @@ fn a_hello_that_no_poll_has_reported_yet_prevents_the_time_out() {
     arrive();
     pass_all(&mut [&mut node], s(1), s(1));
     assert_eq!((silent(&node), node.engine.snapshot().counters.failed_handshakes), (0, 0));
+}
+
+/// Returns the hello of a mesh node with 1,000 channels, which is more than TCP's first window.
+fn large_hello() -> Vec<u8> {
+    let mut admission = says("peer");
+    admission.channels = (0..1_000).map(|number| (format!("channel-{number:012}"), 1)).collect();
+    record(&[&head(HELLO, &admission.bytes())])
+}
+
+#[test]
+fn the_rest_of_a_large_hello_that_has_arrived_is_read_before_its_time_is_over() {
+    transport::pin(Transport::Direct);
+    let (mut node, at) = Node::listens(listening("node"));
+    let (mut wire, hello) = (Wire::met(&mut node, &at, "DEALER"), large_hello());
+    wire.write(&mut node, &hello[..14_000]);
+    settle(&mut [&mut node]);
+    pass_all(&mut [&mut node], s(19), s(1));
+    wire.write(&mut node, &hello[14_000..]);
+    arrive();
+    let _ = node.pass(s(1));
+    wire.await_command(&mut node, ADMIT);
+}
+
+/// Lets the oldest dialler of a full listener complete its hello, and returns the evictions. The input of the others arrives
+/// first, and a strict budget lets the listener accept before it has polled them all.
+fn evictions_after(begun: &[u8], rest: &[u8]) -> u64 {
+    let short = Duration::from_micros(100);
+    let config = Config { share_time_max: short, receiving_time_max: short, ..seeded() };
+    let builder = Engine::builder(config).transport(Transport::Direct).strict_budget(true);
+    let mut node = Node::of(builder.build().unwrap());
+    let at = node.serve(Server::new(channel(), rid("server"), any()));
+    let mut wire = Wire::met(&mut node, &at, "DEALER");
+    wire.write(&mut node, begun);
+    settle(&mut [&mut node]);
+    let _ = node.pass(ms(1));
+    let mut others: Vec<Wire> = (0..1024).map(|_| Wire::connect(&at)).collect();
+    until(&mut [&mut node], "all places are taken", |nodes| silent(nodes[0]) == 1024);
+    settle(&mut [&mut node]);
+    for other in &mut others[..1023] {
+        other.write(&mut node, &[greeting(), ready("DEALER", b"")].concat());
+    }
+    wire.write(&mut node, rest);
+    arrive();
+    node.now += ms(999);
+    while node.turn().work_left {}
+    node.engine.snapshot().counters.evictions
+}
+
+#[test]
+#[ignore = "needs 2,200 file descriptors"]
+fn a_dialler_whose_hello_no_poll_has_reported_yet_does_not_give_way() {
+    assert_eq!(evictions_after(&[], &hello("peer")), 0);
+}
+
+#[test]
+#[ignore = "needs 2,200 file descriptors"]
+fn a_dialler_whose_large_hello_has_arrived_does_not_give_way() {
+    let hello = large_hello();
+    assert_eq!(evictions_after(&hello[..14_000], &hello[14_000..]), 0);
+}
+
+/// The listener greets the crowd behind a slow handler, and its next turn follows at once.
+#[test]
+#[ignore = "needs 2,300 file descriptors"]
+fn the_time_of_a_slow_handler_does_not_count_against_the_diallers_that_are_accepted_after_it() {
+    in_real_time("the handler is slow");
+    let (mut node, at) = server();
+    let mut busy = Wire::ready(&mut node, &at, "busy");
+    busy.write(&mut node, &record(&[&channel_send(CHANNEL), b"slow"]).repeat(4));
+    arrive();
+    let mut slow = host_fn(|event, _| {
+        if matches!(event, Event::Message { .. }) {
+            std::thread::sleep(s(1));
+        }
+    });
+    for _ in 0..3 {
+        let _ = node.engine.turn(&mut slow);
+    }
+    let _crowd: Vec<Wire> = (0..1_100).map(|_| Wire::connect(&at)).collect();
+    let _ = node.engine.turn(&mut slow);
+    let (greeted, accepted) = (Instant::now(), silent(&node));
+    while node.engine.turn(&mut node.inbox).work_left && greeted.elapsed() < ms(500) {}
+    let evictions = node.engine.snapshot().counters.evictions;
+    assert_eq!(evictions, 0, "{accepted} were accepted {:?} ago", greeted.elapsed());
 }
 
 /// The crowd turns between any two turns of the server, which are a second apart. The server's budget cuts its turns short, so

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use rustls::ClientConnection;
 use wakeful::{Endpoint, Failure, TlsFailure};
+use wakeful_testkit::raw::{Admission, HELLO, head};
 use wakeful_testkit::steps::texts;
 use wakeful_testkit::tls::{Authority, address};
-use wakeful_testkit::zmtp::is_closed;
-use wakeful_testkit::{Node, mute, s, seeded, until, until_ready};
+use wakeful_testkit::zmtp::{greeting, is_closed, ready, record};
+use wakeful_testkit::{Node, arrive, mute, pass_all, s, seeded, settle, until, until_ready};
 
 use super::{builder, client, metric, outcome, serving, under};
 
@@ -67,6 +68,33 @@ fn a_handshake_that_stands_still_ends_after_20_s_of_watched_time() {
     until(&mut [&mut server], "ended", |nodes| nodes[0].engine.snapshot().silent == 0);
     assert_eq!(metric(&server, "wakeful_tls_failures_total", "tlsCutOff"), 2);
     assert!(strangers.iter_mut().all(|stream| stream.set_nonblocking(false).is_ok() && is_closed(stream)));
+}
+
+/// A dialler may send its records right behind its last flight.
+#[test]
+fn a_last_flight_that_has_arrived_with_the_hello_prevents_the_time_out() {
+    let ours = Authority::new("ours");
+    let (mut server, at) = serving(under(&ours.member("server")));
+    let config = ours.dialler(&ours.issue(&["peer"]));
+    let mut connection = ClientConnection::new(config, address(&at).ip().into()).unwrap();
+    let mut stream = TcpStream::connect(address(&at)).unwrap();
+    wakeful_testkit::claim(at.as_str());
+    connection.write_tls(&mut stream).unwrap();
+    settle(&mut [&mut server]);
+    while connection.is_handshaking() {
+        connection.read_tls(&mut stream).unwrap();
+        connection.process_new_packets().unwrap();
+    }
+    pass_all(&mut [&mut server], s(19), s(1));
+    let hello = record(&[&head(HELLO, &Admission::client("peer").bytes())]);
+    connection.writer().write_all(&[greeting(), ready("DEALER", b""), hello].concat()).unwrap();
+    while connection.wants_write() {
+        connection.write_tls(&mut stream).unwrap();
+    }
+    arrive();
+    pass_all(&mut [&mut server], s(1), s(1));
+    let snapshot = server.engine.snapshot();
+    assert_eq!((snapshot.connections.len(), snapshot.counters.tls_failures), (1, 0));
 }
 
 #[test]
