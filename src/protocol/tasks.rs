@@ -16,7 +16,7 @@ use super::transfer::{confirmation, reclaim, writable};
 use super::{certificates, deadlines, flushing, session, timers};
 use crate::clock::ClockTime;
 use crate::io::{Owner, TlsStep};
-use crate::liveness::Why;
+use crate::liveness::{SECOND_LOOK, Why};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::host::Handlers;
@@ -202,8 +202,7 @@ fn timed(tasks: &mut impl Visit) {
     time_outs(tasks, Asked::Peers, DueReason::TimeOut);
     tasks.work(Pace::Writes, |core| !core.sending.cancelling.is_empty(), deadlines::send_cancels);
     tasks.timer(DueReason::Probe, publishing::settles_at, publishing::settle);
-    let is_late = |core: &Core| core.timers.has_late_handshake(core.watch.moment().watched);
-    tasks.task(Pace::Usual, is_late, handshakes_at, timers::end_handshake);
+    late_handshakes(tasks);
     tasks.task(Pace::Usual, |core| core.timers.has_reminder(now(core)), |_| None, timers::remind);
     let needs_review = |core: &Core| core.timers.review_at.is_some_and(|at| at <= now(core));
     tasks.task(Pace::Usual, needs_review, |_| None, certificates::review_all);
@@ -224,6 +223,21 @@ fn timed(tasks: &mut impl Visit) {
         #[inline(always)]
         |tasks| tasks.timer(DueReason::Reclaim, reclaim::buffers_due_at, reclaim::free_buffers),
     );
+}
+
+#[inline(always)]
+fn late_handshakes(tasks: &mut impl Visit) {
+    let has_overdue = |core: &Core| !core.timers.overdue.is_empty();
+    let is_looking = |core: &Core| core.timers.overdue.is_in_pass();
+    // The input that a look waits for makes turns due by itself.
+    let looks_at = |core: &mut Core| {
+        let again = has_overdue(core).then(|| now(core).plus(SECOND_LOOK));
+        at_once(core, is_looking(core)).or(because(DueReason::Look, again))
+    };
+    let begin = (has_overdue, |core: &mut Core| core.timers.overdue.begin_pass());
+    tasks.pass(Pace::Usual, begin, is_looking, looks_at, timers::look_on);
+    let is_late = |core: &Core| core.timers.has_late_handshake(core.watch.moment().watched);
+    tasks.task(Pace::Usual, is_late, handshakes_at, timers::end_handshake);
 }
 
 #[inline(always)]

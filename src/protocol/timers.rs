@@ -5,11 +5,12 @@ use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
 use crate::liveness::{Due, Look};
-use crate::rotation::Looked;
+use crate::rotation::{LookMark, Looked};
 use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::peer::ConnectionId;
 use crate::state::schedule::ITEMS_PER_STEP;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
@@ -78,6 +79,25 @@ pub(crate) fn judge(core: &mut Core) {
 /// Handles a handshake whose time is over. That can end a connection that is not ready yet.
 pub(super) fn end_handshake(core: &mut Core) {
     if let Some(id) = core.timers.next_handshake(&core.watch.moment()) {
+        look_at_handshake(core, id, None);
+    }
+}
+
+/// Goes on with the next look at an overdue handshake.
+pub(super) fn look_on(core: &mut Core) {
+    if let Some((id, begun)) = core.timers.overdue.pop() {
+        look_at_handshake(core, id, Some(begun));
+    }
+}
+
+/// Like a verdict, the time-out of a handshake waits for one complete look: the last step may lie unread.
+fn look_at_handshake(core: &mut Core, id: ConnectionId, begun: Option<LookMark>) {
+    let Some(account) = core.table.find(id).filter(|it| it.is_opening()).map(|it| it.account) else { return };
+    if core.rotation.hides_answers(account) {
+        core.timers.handshake(&core.watch.moment(), id);
+    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, begun) {
+        core.timers.overdue.push((id, mark));
+    } else {
         teardown::handshake_over(core, id);
     }
 }

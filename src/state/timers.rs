@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::ids::IntentIx;
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment, WatchTime};
-use crate::collections::worklist::SCANNED_MAX;
+use crate::collections::worklist::{SCANNED_MAX, Worklist};
+use crate::rotation::LookMark;
 
 /// How long an attempt to connect may take until the connection is ready, in watched time.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,6 +25,8 @@ pub(crate) struct Timers {
     /// In the order in which the handshakes began. They also run out of time in this order, because all have
     /// the same time limit.
     handshakes: VecDeque<(WatchTime, ConnectionId)>,
+    /// Handshakes whose time is over, and that wait for a look at their input.
+    pub(crate) overdue: Worklist<(ConnectionId, LookMark)>,
     /// In the order in which the reminders fall due: all have the same interval.
     reminders: VecDeque<(ClockTime, ConnectionId)>,
     /// When one of the host's own certificates may need a warning.
@@ -134,6 +137,7 @@ impl Timers {
         self.retries.clear();
         self.completions.clear();
         self.handshakes.clear();
+        self.overdue = Worklist::new();
         self.reminders.clear();
     }
 }

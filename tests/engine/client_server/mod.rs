@@ -3,3 +3,4 @@
 mod calls;
 mod identity;
 mod phases;
+mod time_outs;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, OwnedEvent, Publisher, RouteState, Subscriber};
+use wakeful::{Config, OwnedEvent, Publisher, RouteState, Subscriber, host_fn};
 use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
@@ -183,4 +183,35 @@ fn a_late_subscriber_is_ready_with_a_record_and_misses_none_after_it() {
     let until_gap = all.windows(2).position(|pair| pair[1] != pair[0] + 1).unwrap();
     assert!(until_gap >= 400, "a gap before the sleep, after {until_gap} records");
     assert_eq!((stage.lost(), stage.became_ready().len()), (vec![], 1));
+}
+
+/// Each turn has time for one publisher, so the last first record waits 30 s for its share (contract §4).
+#[test]
+fn a_first_record_that_waits_for_its_share_prevents_the_time_out() {
+    let context = wakeful_testkit::context();
+    let raws: Vec<_> = (0..30).map(|_| RawPublisher::among(&context)).collect();
+    let options =
+        raws.iter().fold(Subscriber::new(ticks()), |options, raw| options.publisher(raw.endpoint.clone()));
+    let mut node = Node::with(Config::default());
+    node.engine.subscribe(options.filter(b"")).unwrap();
+    let Stage { mut node, raws, .. } = Stage::with(node, raws);
+    settle(&mut [&mut node]);
+    for raw in &raws {
+        raw.send(&[b"first", b""]);
+    }
+    arrive();
+    let (mut records, mut failures) = (0, Vec::new());
+    let mut slow = host_fn(|event, _| match event.into() {
+        OwnedEvent::Published { .. } => {
+            records += 1;
+            std::thread::sleep(ms(3));
+        }
+        OwnedEvent::Failed { failure, .. } => failures.push(failure),
+        _ => {}
+    });
+    for _ in 0..40 {
+        node.now += s(1);
+        let _ = node.engine.turn_at(node.now, &mut slow);
+    }
+    assert_eq!((records, failures), (raws.len(), vec![]));
 }
