@@ -90,16 +90,7 @@ fn accept(core: &mut Core, key: Key) -> bool {
     // An honest client needs little time, so those that only hold places are the oldest.
     let is_full = port.openings.len() >= places as usize;
     let oldest = port.openings.first().map(|(oldest, _)| oldest).filter(|_| is_full);
-    // If the turns have not got to its input, the wait is not its fault. A trickle of bytes does not extend its time.
-    let is_unread = oldest.and_then(|oldest| core.sessions.links.get(oldest)).is_some_and(|link| {
-        let is_untouched = link.input.is_empty()
-            && !link.stream.is_secured()
-            && link.stage != Stage::Opening(Awaited::Refusal);
-        let has_time = core.watch.moment().watched < link.heard_at.plus(link.limits.handshake_time_max);
-        let has_input = link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty);
-        (is_untouched || has_time) && has_input
-    });
-    if is_unread || is_holding && is_full {
+    if is_holding && is_full || oldest.is_some_and(|oldest| is_unread(core, oldest)) {
         core.io.shared.acceptors.rest(socket, now.plus(REST));
         return false;
     }
@@ -120,4 +111,20 @@ fn accept(core: &mut Core, key: Key) -> bool {
     }
     handshake::begin(core, link);
     true
+}
+
+/// Returns whether the turns have not got to the input of an opening link. Then the wait is not its fault. A trickle of bytes
+/// does not extend its time.
+fn is_unread(core: &mut Core, key: Key) -> bool {
+    let Some(link) = core.sessions.links.get(key) else { return false };
+    let is_untouched =
+        link.input.is_empty() && !link.stream.is_secured() && link.stage != Stage::Opening(Awaited::Refusal);
+    if !is_untouched && core.watch.moment().watched >= link.heard_at.plus(link.limits.handshake_time_max) {
+        return false;
+    }
+    // The link may be younger than the last poll.
+    if handshake::has_arrived(link) {
+        core.rotation.mark(link.socket);
+    }
+    link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty)
 }

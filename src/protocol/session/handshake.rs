@@ -106,6 +106,20 @@ fn drop_bad(core: &mut Core, key: Key) {
     closing::remove(core, key);
 }
 
+/// Returns whether the socket holds input that a step would take.
+pub(super) fn has_arrived(link: &SessionLink) -> bool {
+    match link.stage {
+        Stage::Opening(Awaited::Refusal) => false,
+        Stage::Opening(Awaited::ProxyHeader) => {
+            let mut header = [0; proxy::HEADER_BYTES_MAX];
+            link.stream
+                .peek(&mut header)
+                .is_some_and(|bytes| matches!(proxy::parse(&header[..bytes]), Ok(Some(_))))
+        }
+        _ => link.stream.has_input(),
+    }
+}
+
 /// Takes one step with the input that has come. Returns whether the socket may have more for another.
 pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let link = &mut core.sessions.links[key.index()];
@@ -232,8 +246,7 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     if moment.watched < until {
         return core.sessions.set_limit(key, moment.watches(until));
     }
-    let has_step = link.is_queued && moment.watched < until.plus(link.limits.handshake_time_max);
-    if has_step || core.rotation.look(link.account, None) != Some(Looked::Empty) {
+    if link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty) {
         return core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     }
     match awaited {

@@ -48,6 +48,12 @@ pub(crate) fn step(core: &mut Core, key: Key) {
     }
     match secured.and_then(|()| link.stream.step_handshake()) {
         Ok(false) if link.stream.holds_input() => queue(core, key),
+        // The time limit waits for a queued step, so a trickle of bytes could put it off again and again.
+        Ok(false)
+            if core.watch.moment().watched >= link.heard_at.plus(2 * link.limits.handshake_time_max) =>
+        {
+            time_out(core, key);
+        }
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.

@@ -1,5 +1,6 @@
 //! What a turn does for sessions besides reading: wake-ups, dials, the heartbeat and time limits.
 
+use std::mem;
 use std::time::Duration;
 
 use super::scan;
@@ -96,10 +97,16 @@ pub(crate) fn beat(core: &mut Core) {
     if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
         core.rotation.mark(link.socket);
     }
-    let is_read = core.rotation.look(link.account, None) == Some(Looked::Empty);
+    let looked = core.rotation.look(link.account, None);
+    let is_read = looked == Some(Looked::Empty);
     // In a rush, a login can wait long for its first share, or for memory.
     if !is_read && !link.has_spoken || link.is_unread && !link.is_holding {
         link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
+    }
+    let mut is_late = lasts(link.anonymous_since, limits.login_time_max);
+    // A heartbeat may have had the first share. So input that waits now gets one more.
+    if is_late && matches!(looked, Some(Looked::Begun(_))) && !mem::replace(&mut link.had_last_share, true) {
+        (is_late, link.has_spoken) = (false, false);
     }
     let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {
         (SessionEnd::NotReading, "")
@@ -107,7 +114,7 @@ pub(crate) fn beat(core: &mut Core) {
         (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")
     } else if is_read && is_silent {
         (SessionEnd::Silent, "")
-    } else if lasts(link.anonymous_since, limits.login_time_max) {
+    } else if is_late {
         (SessionEnd::NotLoggedIn, "no login in time")
     } else if is_read && is_idle {
         (SessionEnd::Idle, "")

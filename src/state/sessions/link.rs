@@ -123,8 +123,10 @@ pub(crate) struct SessionLink {
     pub(crate) is_unread: bool,
     /// Whether the kernel may hold many of its bytes when the socket closes.
     pub(crate) leaves_much: bool,
-    /// Whether a read has brought bytes since the opening.
+    /// Whether a read has brought bytes since the opening, or since `had_last_share` was set.
     pub(crate) has_spoken: bool,
+    /// Whether its time for the login was once over while input waited for its share.
+    pub(crate) had_last_share: bool,
     /// Whether a call was refused, and the host waits for room.
     pub(crate) wants_room: bool,
     /// Whether it has got a replaceable push.

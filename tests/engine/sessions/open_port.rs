@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Node, WATCHDOG, channel, ms, s};
+use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s};
 
 use super::client::*;
 use super::kit::*;
@@ -280,6 +280,53 @@ fn a_login_that_waits_for_its_first_share_is_not_late() {
         });
         let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
     }
+}
+
+/// A client's heartbeat is often its first frame.
+#[test]
+fn a_login_behind_a_ping_that_waits_for_its_share_is_not_late() {
+    let mut rig = Rig::on(Node::with(Config::default()), listener().login_time_max(s(2)));
+    let clients: Vec<_> = (0..12).map(|_| rig.open().0).collect();
+    for client in &clients {
+        rig.answers_ping(client);
+    }
+    for client in &clients {
+        rig.write(client, &message(b"login"));
+    }
+    arrive();
+    // Each turn has time for one session.
+    let (mut logins, mut late) = (0, 0);
+    let mut slow = host_fn(|event, outbox| match event {
+        Event::Session(SessionEvent::Message { session, .. }) => {
+            logins += usize::from(outbox.mark_logged_in(session.id()));
+            std::thread::sleep(ms(3));
+        }
+        Event::Session(SessionEvent::Closed { end: SessionEnd::NotLoggedIn, .. }) => late += 1,
+        _ => {}
+    });
+    for _ in 0..20 {
+        rig.node.now += s(1);
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    }
+    assert_eq!((logins, late), (clients.len(), 0));
+}
+
+/// A host that turns rarely accepts more connections in one turn than the listener has places for.
+#[test]
+#[ignore = "needs 3,500 file descriptors"]
+fn a_request_that_no_poll_has_reported_yet_does_not_give_way() {
+    let mut rig = Rig::on(Node::with(Config::default()), Wire::WebSocket.listener().sessions_max(500));
+    let address = rig.address;
+    let rush = |size| (0..size).map(|_| Client::connect(address, Wire::WebSocket, None)).collect::<Vec<_>>();
+    // The first rush shows the engine the pace of its host.
+    let _first = rush(100);
+    while counts(&mut rig).0 < 100 {
+        let _ = rig.node.pass(ms(200));
+    }
+    let _second = rush(1_600);
+    arrive();
+    let _ = rig.node.pass(ms(200));
+    assert_eq!(rig.node.engine.snapshot().counters.evictions, 0);
 }
 
 #[test]

@@ -321,3 +321,29 @@ fn a_client_whose_flight_waits_for_its_step_does_not_give_way() {
     let counters = node.engine.snapshot().counters;
     assert_eq!((counters.evictions, counters.tls_failures), (0, 1));
 }
+
+/// One late turn adds more watched time than twice the limit, and has time for only a few steps of TLS.
+#[test]
+fn a_last_flight_that_waits_for_its_step_prevents_a_short_time_out() {
+    let own = Authority::new("own");
+    let (mut node, at) = listening(listener("tls").handshake_time_max(ms(500)).tls(own.member("127.0.0.1")));
+    wakeful_testkit::claim(at.as_str());
+    let config = own.dialler(&own.issue(&["client"]));
+    let mut clients: Vec<_> = (0..100)
+        .map(|_| {
+            let mut connection = ClientConnection::new(config.clone(), address(&at).ip().into()).unwrap();
+            let mut stream = TcpStream::connect(address(&at)).unwrap();
+            connection.write_tls(&mut stream).unwrap();
+            (connection, stream)
+        })
+        .collect();
+    settle(&mut [&mut node]);
+    for (connection, stream) in &mut clients {
+        connection.complete_io(stream).unwrap();
+    }
+    arrive();
+    node.now += s(1);
+    while node.turn().work_left {}
+    let group = &node.engine.snapshot().session_groups[0];
+    assert_eq!((group.opened, group.failed), (100, 0));
+}
