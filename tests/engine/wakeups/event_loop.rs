@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use wakeful::{
-    Completion, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
+    Completion, Config, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
     SECOND_LOOK, Silence,
 };
 use wakeful_testkit::proxy::Proxy;
@@ -85,7 +85,8 @@ impl Foreign {
 fn no_order_of_sends_and_turns_strands_a_record() {
     for seed in 0..40 {
         let mut draw = Dice(seed);
-        let (mut server, mut client) = pair();
+        // If libzmq's thread is late, a round can fill the usual queue. A full one is tried again by a timer.
+        let (mut server, mut client) = pair_with(Node::with(Config { queue_frames_max: 1_000, ..seeded() }));
         let mut tallies = [Tally::default(), Tally::default()];
         let mut foreign = Foreign::around([&server, &client]);
         let (mut sent, mut requested) = (0, 0);
