@@ -133,7 +133,12 @@ impl Direct {
     /// Ends the oldest link that is opening, unless what has arrived completes its handshake.
     pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
         let Some(((_, key), index)) = self.openings.first() else { return };
-        if self.take_arrived(shared, key) {
+        // A first flight of TLS completes nothing, and its answer would cost a signature.
+        let is_unanswered = matches!(
+            self.links.all[index].stage,
+            Stage::Handshaking(Handshake { awaited: Awaited::Tls, has_sent_flight: false, .. })
+        );
+        if !is_unanswered && self.take_arrived(shared, key) {
             return;
         }
         match self.links.all.get(key).filter(|link| link.is_opening) {

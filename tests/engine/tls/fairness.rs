@@ -70,6 +70,30 @@ fn a_handshake_that_stands_still_ends_after_20_s_of_watched_time() {
     assert!(strangers.iter_mut().all(|stream| stream.set_nonblocking(false).is_ok() && is_closed(stream)));
 }
 
+#[test]
+fn first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tls() {
+    let ours = Authority::new("ours");
+    let engine = builder(seeded()).tls(ours.member("server")).tls_time_max(Duration::from_micros(100));
+    let (mut server, at) = serving(Node::of(engine.build().unwrap()));
+    let mut crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(address(&at)).unwrap()).collect();
+    until(&mut [&mut server], "accepted", |nodes| nodes[0].engine.snapshot().silent == 100);
+    pass_all(&mut [&mut server], s(19), s(1));
+    let config = ours.dialler(&ours.issue(&["crowd"]));
+    for stream in &mut crowd {
+        ClientConnection::new(config.clone(), address(&at).ip().into()).unwrap().write_tls(stream).unwrap();
+        stream.set_nonblocking(true).unwrap();
+    }
+    arrive();
+    let _ = server.pass(s(1));
+    // An answer to a first flight begins with a record of the handshake, and an alert does not.
+    let is_signed = |stream: &&TcpStream| {
+        let mut first = [0];
+        stream.peek(&mut first).is_ok() && first == [0x16]
+    };
+    let signed = crowd.iter().filter(is_signed).count();
+    assert!(signed < 5, "{signed} signatures in one turn");
+}
+
 /// A dialler may send its records right behind its last flight.
 #[test]
 fn a_last_flight_that_has_arrived_with_the_hello_prevents_the_time_out() {

@@ -347,3 +347,35 @@ fn a_last_flight_that_waits_for_its_step_prevents_a_short_time_out() {
     let group = &node.engine.snapshot().session_groups[0];
     assert_eq!((group.opened, group.failed), (100, 0));
 }
+
+/// The turns have time for only a few steps of TLS, so most strangers wait for one whenever their time is checked.
+#[test]
+fn a_trickle_of_bytes_keeps_a_handshake_for_about_twice_its_time_at_most() {
+    let engine = builder(seeded()).strict_budget(true).tls_time_max(Duration::from_micros(100));
+    let mut node = Node::of(engine.build().unwrap());
+    let options = listener("tls").handshake_time_max(s(1)).tls(Authority::new("own").member("127.0.0.1"));
+    let at = Endpoint::try_from(&node.engine.listen_sessions(options).unwrap()).unwrap();
+    let mut strangers: Vec<_> = (0..200).map(|_| TcpStream::connect(address(&at)).unwrap()).collect();
+    for stranger in &mut strangers {
+        stranger.set_nodelay(true).unwrap();
+        stranger.write_all(&[0x16, 3, 1, 0x20, 0]).unwrap();
+    }
+    settle(&mut [&mut node]);
+    let trickle = |node: &mut Node, strangers: &mut [TcpStream], gap| {
+        for stranger in strangers {
+            let _ = stranger.write(&[0]);
+        }
+        let _ = node.pass(gap);
+    };
+    for _ in 0..20 {
+        trickle(&mut node, &mut strangers, ms(100));
+    }
+    // No time passes, so only its step can end a handshake now.
+    let cut_off = |node: &Node| node.engine.snapshot().counters.tls_failures;
+    for _ in 0..5_000 {
+        if cut_off(&node) < 200 {
+            trickle(&mut node, &mut strangers, ms(0));
+        }
+    }
+    assert_eq!(metric(&node, FAILURES, "tlsCutOff"), 200);
+}
