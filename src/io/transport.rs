@@ -303,6 +303,14 @@ impl Io {
         either!(&mut self.sockets, sockets => sockets.refresh(socket))
     }
 
+    /// Asks a socket itself for input, which no poll may have reported yet.
+    pub(crate) fn peek(&mut self, socket: SocketId) -> bool {
+        match &mut self.sockets {
+            Sockets::Libzmq(sockets) => sockets.refresh(socket),
+            Sockets::Direct(sockets) => sockets.peek(socket),
+        }
+    }
+
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
     /// that the transport took the record. A route can look open for a moment after its connection has ended. A
     /// record that is sent in that moment is lost.

@@ -137,7 +137,7 @@ impl Check {
     }
 
     /// Continues the look that has begun, or begins one. Returns its result once it is complete.
-    pub(super) fn look(&mut self, look: &impl Fn(u32, Option<NonZeroU32>) -> Look) -> Option<Look> {
+    pub(super) fn look(&mut self, look: impl FnOnce(u32, Option<NonZeroU32>) -> Look) -> Option<Look> {
         let seen = look(self.owner, self.look.take());
         match seen {
             Look::None => None,

@@ -410,14 +410,14 @@ impl Liveness {
     pub(crate) fn judge(
         &mut self,
         moment: &Moment,
-        look: impl Fn(u32, Option<NonZeroU32>) -> Look,
+        look: impl FnOnce(u32, Option<NonZeroU32>) -> Look,
     ) -> Option<Verdict> {
         // Answers and ends may have moved the cursor to a check that needs no look.
         self.go_to(self.cursor, moment);
         let index = self.cursor?;
         self.cursor = self.behind(index);
         let check = &mut self.checks[index as usize];
-        let seen = check.look(&look)?;
+        let seen = check.look(look)?;
         if let Some(suspected) = check.suspected {
             return self.look_again(index, seen, suspected, moment);
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::transfer::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
-use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallWait, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -96,7 +95,7 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let has_backlog = rotation.has_held(connection.account)
         || connection.listed.owed_credit
         || loopback.calls(index) > 0
-        || is_read_lately && rotation.look(connection.account, None) != Some(Looked::Empty);
+        || is_read_lately && !rotation.is_read(connection.account);
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog {
         ends.end_last_call(connection);
     } else if last_call.look_at <= moment.watched {
@@ -124,7 +123,7 @@ pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
         last_call.is_answered
             || is_caller(&core.topologies, connection) && connection.is_live()
             || core.rotation.has_held(connection.account)
-            || core.rotation.look(connection.account, None) != Some(Looked::Empty)
+            || !core.rotation.is_read(connection.account)
     })
 }
 

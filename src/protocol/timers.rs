@@ -4,9 +4,12 @@ use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
+use super::receiving::intake::peek;
 use crate::liveness::{Due, Look};
 use crate::rotation::{LookMark, Looked};
 use crate::state::Core;
+use crate::state::connection::Connection;
+use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -55,23 +58,20 @@ pub(super) fn begin_looks(core: &mut Core) {
 
 /// Looks at some silent peers, up to the first verdict, and ends that connection.
 pub(crate) fn judge(core: &mut Core) {
-    let Core { liveness, table, rotation, watch, .. } = core;
-    let look = |owner, begun| {
-        let Some(account) = table.get(ConnectionIx::of_number(owner)).map(|connection| connection.account)
-        else {
-            return Look::None;
-        };
-        if rotation.hides_answers(account) {
+    let Core { liveness, table, rotation, watch, io, .. } = core;
+    let mut look = |owner, begun| {
+        let Some(connection) = table.get(ConnectionIx::of_number(owner)) else { return Look::None };
+        if rotation.hides_answers(connection.account) {
             return Look::Paused;
         }
-        match rotation.look(account, begun) {
+        match rotation.look(connection.account, begun, || peek(io, table, connection.socket)) {
             None => Look::None,
             Some(Looked::Begun(mark)) => Look::Begun(mark),
             Some(Looked::Empty) => Look::Empty,
             Some(Looked::Unread) => Look::Unread,
         }
     };
-    if let Some(verdict) = (0..ITEMS_PER_STEP).find_map(|_| liveness.judge(&watch.moment(), look)) {
+    if let Some(verdict) = (0..ITEMS_PER_STEP).find_map(|_| liveness.judge(&watch.moment(), &mut look)) {
         lifecycle::deadline_passed(core, ConnectionIx::of_number(verdict.owner), verdict.silence);
     }
 }
@@ -92,14 +92,20 @@ pub(super) fn look_on(core: &mut Core) {
 
 /// Like a verdict, the time-out of a handshake waits for one complete look: the last step may lie unread.
 fn look_at_handshake(core: &mut Core, id: ConnectionId, begun: Option<LookMark>) {
-    let Some(account) = core.table.find(id).filter(|it| it.is_opening()).map(|it| it.account) else { return };
-    if core.rotation.hides_answers(account) {
-        core.timers.handshake(&core.watch.moment(), id);
-    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, begun) {
-        core.timers.overdue.push((id, mark));
-    } else {
-        teardown::handshake_over(core, id);
+    let Core { table, rotation, timers, io, watch, .. } = core;
+    let Some(connection) = table.find(id).filter(|it| it.is_opening()) else { return };
+    let completion_lane = connection.partner.filter(|_| connection.phase() == Phase::AwaitingCompletion);
+    let Connection { account, socket, .. } =
+        *completion_lane.and_then(|it| table.get(it)).unwrap_or(connection);
+    if rotation.hides_answers(account) {
+        // No valid step follows a record for the host, so the peer's own held records excuse nothing.
+        if !rotation.has_held(account) {
+            return timers.handshake(&watch.moment(), id);
+        }
+    } else if let Some(Looked::Begun(mark)) = rotation.look(account, begun, || peek(io, table, socket)) {
+        return timers.overdue.push((id, mark));
     }
+    teardown::handshake_over(core, id);
 }
 
 /// Repeats the reject to a connection that the engine has ended, but the peer has not closed.

@@ -330,18 +330,32 @@ impl<R> Rotation<R> {
     /// was read until empty, or when every peer behind it had its chance. If records of a peer without credit
     /// are held, the look is complete when this rotation has served any record of this peer.
     ///
-    /// A socket that is not marked as readable counts as empty, unless the last [poll](Self::polled) was cut short. The
+    /// A socket that is not marked as readable counts as empty. If the last [poll](Self::polled) was cut short, `has_input`
+    /// must ask the socket itself. Waiting would not do, because a busy crowd can cut every poll that precedes a look. The
     /// caller must check whether the socket is paused.
-    pub(crate) fn look(&self, peer: AccountKey, begun: Option<LookMark>) -> Option<Looked> {
+    pub(crate) fn look(
+        &mut self,
+        peer: AccountKey,
+        begun: Option<LookMark>,
+        has_input: impl FnOnce() -> bool,
+    ) -> Option<Looked> {
+        let index = self.peer(peer)?.socket;
+        if self.is_blind && !self.sockets[index].readable && has_input() {
+            self.change(index, |socket| socket.readable = true);
+        }
         let peer = self.peer(peer)?;
         let socket = &self.sockets[peer.socket];
         Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
-            _ if self.is_blind && !socket.readable => {
-                Looked::Begun(begun.unwrap_or_else(|| socket.begin_look()))
-            }
             None => socket.looked(self.number, begun),
             Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
             Some(_) => Looked::Begun(begun.unwrap_or_else(|| socket.begin_look())),
+        })
+    }
+
+    /// Returns whether the polls have shown that nothing of this peer is left to read.
+    pub(crate) fn is_read(&self, peer: AccountKey) -> bool {
+        self.peer(peer).is_some_and(|peer| {
+            !self.is_blind && !self.sockets[peer.socket].readable && (peer.has_credit || peer.hold.is_none())
         })
     }
 

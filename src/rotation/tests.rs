@@ -436,7 +436,7 @@ fn calls_with_a_stale_key_do_nothing() {
     assert_ne!(peer, second);
     assert_eq!((rotation.remove_socket(socket), rotation.remove_peer(peer)), (None, None));
     assert_eq!((rotation.add_peer(socket, 0), rotation.counters(peer)), (None, None));
-    assert_eq!((rotation.stopped(socket), rotation.look(peer, None)), (None, None));
+    assert_eq!((rotation.stopped(socket), rotation.look(peer, None, || false)), (None, None));
     rotation.mark(socket);
     rotation.pause(socket, HoldLimits { records: 1, bytes: 1 });
     assert!(!rotation.work_left());

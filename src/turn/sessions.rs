@@ -121,7 +121,7 @@ fn count_lost(core: &mut Core, rest: &[u8]) -> bool {
 fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Session>, host: &mut H) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
     let mut rest = std::mem::take(&mut link.input);
-    link.is_holding = false;
+    (link.is_holding, link.has_spoken) = (false, true);
     let used = handle_frames(core, key, session, (rest.bytes(), false), host);
     rest.consume(used, core.io.pool());
     let Some(link) = core.sessions.links.get_mut(key) else {

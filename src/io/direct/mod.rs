@@ -346,6 +346,14 @@ impl Direct {
         self.links.all.get(socket.0).is_some_and(link::Link::may_have_input)
     }
 
+    pub(super) fn peek(&mut self, socket: SocketId) -> bool {
+        let Some(link) = self.links.all.get_mut(socket.0) else { return false };
+        if link.stream().is_some_and(Stream::has_input) {
+            link.input.unread = link.input.unread.max(Unread::Maybe);
+        }
+        link.may_have_input()
+    }
+
     pub(super) fn is_full(&self, socket: SocketId) -> bool {
         self.links.all.get(socket.0).is_some_and(link::Link::has_rest)
     }

@@ -107,6 +107,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return !finish(core, index, reason);
     }
     report_backlog(core, index);
+    let socket = core.table.get(index).and_then(|it| core.table.socket(it.socket)).map(|entry| entry.id);
     let Some(connection) = core.table.get_mut(index) else { return false };
     let (account, transport_is_lost) = (connection.account, connection.remains().transport_is_lost);
     if keeps_records(&core.rotation, connection) {
@@ -128,12 +129,13 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return true;
     }
     let has_held = core.rotation.has_held(account);
-    let last_look_at = last_look_at(half_closed);
+    let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
     if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
         if !transport_is_lost || has_held || !has_nothing_left(core, index) {
             return true;
         }
-    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take()) {
+    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take(), has_input)
+    {
         half_closed.look = Some(mark);
         return true;
     } else if may_wait && (has_held || last_look_at.is_none()) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::records;
 use crate::clock::RealTime;
 use crate::flow::Overrun;
-use crate::io::{Inbound, Reading, Received, Records, Rest, Walk};
+use crate::io::{Inbound, Io, Reading, Received, Records, Rest, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
@@ -21,7 +21,7 @@ use crate::rotation::{Load, Offer, Offered, Pass};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
-use crate::state::table::Attached;
+use crate::state::table::{Attached, Table};
 
 use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
@@ -86,6 +86,11 @@ pub(crate) fn poll_on(core: &mut Core) {
         let _ = core.io.wait(Some(Duration::ZERO));
     }
     take_poll(core);
+}
+
+/// Asks a socket for input, for a [look](crate::rotation::Rotation::look) that comes before the end of a poll.
+pub(crate) fn peek(io: &mut Io, table: &Table, socket: SocketIx) -> bool {
+    table.socket(socket).is_some_and(|socket| io.peek(socket.id))
 }
 
 /// Tells the rotation which sockets have input. Returns whether that were all.

@@ -5,7 +5,6 @@ use crate::collections::slots::Key;
 use crate::io::REST;
 use crate::io::tcp::Unaccepted;
 use crate::logs::{About, Level, anonymous};
-use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::sessions::{Awaited, Group, Role, Stage};
 
@@ -126,5 +125,5 @@ fn is_unread(core: &mut Core, key: Key) -> bool {
     if handshake::has_arrived(link) {
         core.rotation.mark(link.socket);
     }
-    link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty)
+    link.is_queued || !handshake::is_read(&mut core.rotation, link)
 }

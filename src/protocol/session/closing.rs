@@ -4,13 +4,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::{input, output};
+use super::{handshake, input, output};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
 use crate::io;
 
-use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
@@ -207,8 +206,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
         link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
     let until = if link.output.is_empty() { until.min(link.reads_until()) } else { until };
     let has_backlog = link.is_ending() && link.late_bytes < IN_FLIGHT_BYTES_MAX;
-    let is_unread =
-        has_backlog && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty));
+    let is_unread = has_backlog && (link.is_unread || !handshake::is_read(&mut core.rotation, link));
     let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
     if is_unread {
         core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
@@ -278,7 +276,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     if link.session.is_some() {
         core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
     }
-    if is_counted && (link.is_unread || core.rotation.look(link.account, None) != Some(Looked::Empty)) {
+    if is_counted && (link.is_unread || !core.rotation.is_read(link.account)) {
         // A handler may be reading the bytes that come before those in the socket.
         let is_in_handler = core.rotation.serves(link.socket) && link.input_end != InputEnd::Read;
         let step_bytes = if is_in_handler { 0 } else { core.io.shared.step_bytes as u64 };

@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use super::{closing, output};
+use super::{closing, handshake, output};
 use crate::clock::ClockTime;
 use crate::clock::Watch;
 use crate::collections::slots::Key;
-use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::sessions::Group;
@@ -27,11 +26,8 @@ pub(crate) fn end_listed(core: &mut Core) {
 /// Ends a session whose input is read. Any other is listed then, and gets at most until its next ping.
 pub(super) fn end_if_read(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get(key) else { return };
-    if core.rotation.look(link.account, None) == Some(Looked::Empty) {
+    if handshake::is_read(&mut core.rotation, link) {
         end(core, key);
-    } else {
-        // During a long poll, even an idle link is not known to be empty.
-        core.rotation.mark(link.socket);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{closing, dialling, opening, output, securing};
 use crate::collections::slots::Key;
 use crate::rng;
-use crate::rotation::Looked;
+use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
@@ -106,9 +106,15 @@ fn drop_bad(core: &mut Core, key: Key) {
     closing::remove(core, key);
 }
 
+/// Returns whether nothing of a link is left to read.
+pub(super) fn is_read<R>(rotation: &mut Rotation<R>, link: &SessionLink) -> bool {
+    rotation.look(link.account, None, || has_arrived(link)) == Some(Looked::Empty)
+}
+
 /// Returns whether the socket holds input that a step would take.
 pub(super) fn has_arrived(link: &SessionLink) -> bool {
     match link.stage {
+        _ if link.input_end == InputEnd::Read => false,
         Stage::Opening(Awaited::Refusal) => false,
         Stage::Opening(Awaited::ProxyHeader) => {
             let mut header = [0; proxy::HEADER_BYTES_MAX];
@@ -246,7 +252,7 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     if moment.watched < until {
         return core.sessions.set_limit(key, moment.watches(until));
     }
-    if link.is_queued || core.rotation.look(link.account, None) != Some(Looked::Empty) {
+    if link.is_queued || !is_read(&mut core.rotation, link) {
         return core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     }
     match awaited {

@@ -97,17 +97,18 @@ pub(crate) fn beat(core: &mut Core) {
     if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
         core.rotation.mark(link.socket);
     }
-    let looked = core.rotation.look(link.account, None);
+    let looked = core.rotation.look(link.account, None, || handshake::has_arrived(link));
     let is_read = looked == Some(Looked::Empty);
     // In a rush, a login can wait long for its first share, or for memory.
-    if !is_read && !link.has_spoken || link.is_unread && !link.is_holding {
+    if !is_read && !link.has_spoken && !link.had_last_share || link.is_unread && !link.is_holding {
         link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
     }
-    let mut is_late = lasts(link.anonymous_since, limits.login_time_max);
+    let is_over = lasts(link.anonymous_since, limits.login_time_max);
     // A heartbeat may have had the first share. So input that waits now gets one more.
-    if is_late && matches!(looked, Some(Looked::Begun(_))) && !mem::replace(&mut link.had_last_share, true) {
-        (is_late, link.has_spoken) = (false, false);
+    if is_over && matches!(looked, Some(Looked::Begun(_))) && !mem::replace(&mut link.had_last_share, true) {
+        link.has_spoken = false;
     }
+    let is_late = is_over && (is_read || link.has_spoken || link.is_unread);
     let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {
         (SessionEnd::NotReading, "")
     } else if is_read && is_unfinished {

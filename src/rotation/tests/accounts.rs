@@ -175,32 +175,36 @@ fn a_look_is_complete_if_the_last_held_record_of_an_empty_socket_used_up_the_tur
     rotation.done(|| now(200));
     assert!(rotation.next_held(&served).is_none() && !rotation.may_read());
     assert_eq!(rotation.stopped(socket), Some(Stop::TurnTime));
-    assert_eq!(rotation.look(peer, None), Some(Looked::Empty));
+    assert_eq!(rotation.look(peer, None, || false), Some(Looked::Empty));
 }
 
 #[test]
 fn an_empty_socket_completes_a_look_for_all_later_rotations() {
     let (mut rotation, socket, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the socket was not read yet") };
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
+        panic!("the socket was not read yet")
+    };
     rotation.emptied();
     rotation.done(|| now(1));
     rotation.mark(socket);
     rotation.begin(now(2));
-    assert_eq!(rotation.look(peer, Some(mark)), Some(Looked::Unread));
+    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
 }
 
 #[test]
 fn records_of_unknown_senders_complete_a_look() {
     let (mut rotation, _, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None) else { panic!("the socket was not read yet") };
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
+        panic!("the socket was not read yet")
+    };
     let mut read = || {
         rotation.note_unknown_sender();
         rotation.done(|| now(1));
     };
     (0..LOOK_RECORDS_MAX).for_each(|_| read());
-    assert_eq!(rotation.look(peer, Some(mark)), Some(Looked::Begun(mark)));
+    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
     rotation.note_unknown_sender();
-    assert_eq!(rotation.look(peer, Some(mark)), Some(Looked::Unread));
+    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
 }
 
 #[test]
@@ -443,4 +447,17 @@ fn a_pause_that_ends_within_a_rotation_does_not_end_the_rotation() {
     let turn = world.turn_with(&mut super::deed(0, Deed::ResumeHost));
     assert_eq!(super::sockets(&turn).len(), 3);
     assert_eq!(super::total(&turn, third), 1);
+}
+
+#[test]
+fn a_look_asks_the_socket_only_after_a_poll_that_was_cut_short() {
+    let (mut rotation, _, [peer, _]) = reading();
+    rotation.emptied();
+    rotation.done(|| now(1));
+    assert_eq!(rotation.look(peer, None, || unreachable!()), Some(Looked::Empty));
+    rotation.polled(false);
+    assert!(!rotation.is_read(peer));
+    assert_eq!(rotation.look(peer, None, || false), Some(Looked::Empty));
+    assert!(matches!(rotation.look(peer, None, || true), Some(Looked::Begun(_))));
+    assert!(rotation.work_left());
 }

@@ -256,14 +256,14 @@ impl World {
     }
 
     /// Returns the result of a look that begins now, or `None` if the look is not complete.
-    pub(super) fn looked(&self, peer: usize) -> Option<Looked> {
+    pub(super) fn looked(&mut self, peer: usize) -> Option<Looked> {
         self.look(peer, None).err()
     }
 
     /// Continues a look at a peer's socket. Returns its mark while it is incomplete, and its result as an
     /// error.
-    pub(super) fn look(&self, peer: usize, begun: Option<LookMark>) -> Result<LookMark, Looked> {
-        match self.rotation.look(self.peers[peer].key, begun).unwrap() {
+    pub(super) fn look(&mut self, peer: usize, begun: Option<LookMark>) -> Result<LookMark, Looked> {
+        match self.rotation.look(self.peers[peer].key, begun, || false).unwrap() {
             Looked::Begun(mark) => Ok(mark),
             looked => Err(looked),
         }

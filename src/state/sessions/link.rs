@@ -123,7 +123,7 @@ pub(crate) struct SessionLink {
     pub(crate) is_unread: bool,
     /// Whether the kernel may hold many of its bytes when the socket closes.
     pub(crate) leaves_much: bool,
-    /// Whether a read has brought bytes since the opening, or since `had_last_share` was set.
+    /// Whether a share has had bytes of it since the opening, or since `had_last_share` was set.
     pub(crate) has_spoken: bool,
     /// Whether its time for the login was once over while input waited for its share.
     pub(crate) had_last_share: bool,

@@ -3,13 +3,13 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use wakeful::{OwnedEvent, Report, SessionDialler, Transport};
-use wakeful_testkit::raw::{ACK, Raw, channel_request, probe};
+use wakeful::{Endpoint, Event, OwnedEvent, Report, SessionDialler, SessionEvent, Transport, host_fn};
+use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_request, probe};
 use wakeful_testkit::steps::{lost, next_token};
 use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, s, settle, transport, wait_until};
 
 use super::{crowded, hasty};
-use crate::sessions::kit::{HI, PING, Rig, endpoint, listener, unless_blocked};
+use crate::sessions::kit::{HI, PING, Rig, endpoint, listener, message, unless_blocked};
 
 const MANY: usize = 100;
 
@@ -147,5 +147,57 @@ fn the_last_events_of_a_drain_come_with_its_deadline_or_under_a_strict_budget_wi
             "{is_strict}: {:?}",
             events.last()
         );
+    }
+}
+
+/// Returns whether a silent client is lost within two minutes, in which more sessions send before each turn than one poll
+/// reports. Their handler uses up the budget.
+fn is_lost_beside_a_busy_crowd<S>(is_strict: bool, silent: impl FnOnce(&Endpoint, &mut Rig) -> S) -> bool {
+    let (node, at) = super::serving(hasty(is_strict));
+    let mut rig = Rig::on(node, listener());
+    let (crowd, busy): (Vec<_>, Vec<_>) = (0..MANY).map(|_| rig.open()).unzip();
+    let _silent = silent(&at, &mut rig);
+    (0..1_200).any(|_| {
+        for socket in &crowd {
+            rig.write(socket, &message(b"busy"));
+        }
+        let mut is_lost = false;
+        let mut slow = host_fn(|event, _| match event {
+            Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
+            Event::Lost { .. } => is_lost = true,
+            Event::Session(SessionEvent::Closed { session, .. }) => is_lost |= !busy.contains(&session.id()),
+            _ => {}
+        });
+        rig.node.now += ms(100);
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+        is_lost
+    })
+}
+
+#[test]
+fn a_busy_crowd_does_not_put_the_time_out_of_a_handshake_off_for_ever() {
+    for is_strict in [false, true] {
+        let admitted = |at: &Endpoint, rig: &mut Rig| {
+            let mut raw = Raw::client("silent", at);
+            raw.introduce();
+            raw.wait(&mut rig.node, ADMIT);
+            raw
+        };
+        assert!(is_lost_beside_a_busy_crowd(is_strict, admitted), "strict: {is_strict}");
+    }
+}
+
+#[test]
+fn a_busy_crowd_does_not_put_a_verdict_off_for_ever() {
+    for is_strict in [false, true] {
+        let ready = |at: &Endpoint, rig: &mut Rig| Raw::join("silent", at, &mut rig.node);
+        assert!(is_lost_beside_a_busy_crowd(is_strict, ready), "strict: {is_strict}");
+    }
+}
+
+#[test]
+fn a_busy_crowd_does_not_keep_a_silent_session_open_for_ever() {
+    for is_strict in [false, true] {
+        assert!(is_lost_beside_a_busy_crowd(is_strict, |_, rig| rig.open()), "strict: {is_strict}");
     }
 }

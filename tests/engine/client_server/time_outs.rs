@@ -1,13 +1,13 @@
-//! The 20 s of a handshake, when the record that completes it has arrived and the default budget is too short to read it
-//! (contract §2).
+//! The 20 s of a handshake, when the budget, a flood or a pause keeps input unread (contract §2).
 
 use std::io::Write;
 use std::net::TcpStream;
 
-use wakeful::{Client, Config, OwnedEvent};
+use wakeful::{Client, Config, Endpoint, Event, LostReason, OwnedEvent, Pressure, host_fn};
 use wakeful_testkit::raw::{ADMIT, Admission, HELLO, Raw, head, probe};
+use wakeful_testkit::steps::{became_ready, loss_of, lost};
 use wakeful_testkit::zmtp::{connect, greeting, ready, record};
-use wakeful_testkit::{Node, arrive, channel, pass_all, rid, s, settle, until};
+use wakeful_testkit::{Node, arrive, channel, ms, pass_all, rid, s, seeded, settle, transport, until};
 
 /// Returns how many peers are ready, and how many attempts or connections have ended.
 fn after_the_last_second(node: &mut Node) -> (usize, usize) {
@@ -57,4 +57,123 @@ fn an_opening_probe_that_has_arrived_prevents_the_time_out() {
     }
     arrive();
     assert_eq!(after_the_last_second(&mut node), (CROWD, 0));
+}
+
+/// Returns a client that has its admission, and sends no opening probe.
+fn admitted(name: &str, at: &Endpoint, node: &mut Node) -> Raw {
+    let mut raw = Raw::client(name, at);
+    raw.introduce();
+    raw.wait(node, ADMIT);
+    raw
+}
+
+/// Returns a paused server whose sockets are full with ten held records.
+fn paused() -> (Node, Endpoint) {
+    let (mut node, at) = Node::server_with(Config { pause_records_max: 10, ..seeded() }, "server");
+    node.engine.set_pressure(Pressure::Paused);
+    (node, at)
+}
+
+#[test]
+fn a_pause_that_hides_nothing_does_not_put_the_time_out_off() {
+    let (mut node, at) = paused();
+    let _silent = admitted("silent", &at, &mut node);
+    pass_all(&mut [&mut node], s(20), s(1));
+    assert_eq!(loss_of(&node, "silent"), Some(LostReason::NeverReady));
+}
+
+#[test]
+fn a_pause_that_may_hide_the_opening_probe_starts_the_20_s_again() {
+    transport::only_libzmq("all peers share the socket that the pause leaves unread");
+    let (mut node, at) = paused();
+    let [late, _silent] = ["late", "silent"].map(|name| admitted(name, &at, &mut node));
+    pass_all(&mut [&mut node], s(15), s(1));
+    let flooder = Raw::join("flooder", &at, &mut node);
+    (0..20).for_each(|_| flooder.message("held"));
+    settle(&mut [&mut node]);
+    late.send(&probe(1), &[]);
+    node.events();
+    pass_all(&mut [&mut node], s(6), s(1));
+    assert_eq!((became_ready(&node.inbox.events), lost(&node.inbox.events)), (0, vec![]));
+    assert!(node.engine.next_due().unwrap().at > node.now + ms(50), "the host may sleep");
+    node.engine.set_pressure(Pressure::Running);
+    settle(&mut [&mut node]);
+    assert_eq!(became_ready(&node.inbox.events), 1);
+    pass_all(&mut [&mut node], s(18), s(1));
+    assert_eq!(loss_of(&node, "silent"), None);
+    pass_all(&mut [&mut node], s(1), s(1));
+    assert_eq!(loss_of(&node, "silent"), Some(LostReason::NeverReady));
+}
+
+/// No valid opening probe can follow a message.
+#[test]
+fn a_message_in_place_of_the_opening_probe_keeps_no_place_for_a_whole_pause() {
+    let (mut node, at) = paused();
+    let stranger = admitted("stranger", &at, &mut node);
+    stranger.message("held");
+    pass_all(&mut [&mut node], s(120), s(1));
+    assert_eq!(loss_of(&node, "stranger"), Some(LostReason::NeverReady));
+}
+
+#[test]
+fn messages_in_place_of_the_opening_probe_keep_no_other_client_out_for_a_whole_pause() {
+    let (mut node, at) = paused();
+    let stranger = admitted("stranger", &at, &mut node);
+    (0..10).for_each(|_| stranger.message("held"));
+    pass_all(&mut [&mut node], s(120), s(1));
+    let mut client = Node::client("client", &at);
+    settle(&mut [&mut node, &mut client]);
+    assert_eq!(client.ready_peers(), 1);
+}
+
+/// A server whose every turn has time for one message. Five clients have a backlog, and the 20 s of a silent one are just over.
+fn flooded() -> (Node, Vec<Raw>) {
+    let (mut node, at) = Node::server_with(Config::default(), "server");
+    let mut raws = vec![admitted("silent", &at, &mut node)];
+    pass_all(&mut [&mut node], s(19), s(1));
+    raws.extend((0..5).map(|number| Raw::join(&number.to_string(), &at, &mut node)));
+    for flooder in &raws[1..] {
+        (0..100).for_each(|_| flooder.message("busy"));
+    }
+    arrive();
+    node.now += s(1);
+    (node, raws)
+}
+
+/// Turns once with a slow handler. Returns whether a handshake has timed out.
+fn slow_turn(node: &mut Node) -> bool {
+    let mut has_timed_out = false;
+    let mut slow = host_fn(|event, _| match event {
+        Event::Message { .. } => std::thread::sleep(ms(3)),
+        Event::Lost { reason, .. } => has_timed_out |= reason == LostReason::NeverReady,
+        _ => {}
+    });
+    let _ = node.engine.turn_at(node.now, &mut slow);
+    has_timed_out
+}
+
+/// A look takes at most four records of each connection (contract §4).
+#[test]
+fn a_flood_puts_the_time_out_off_only_for_one_look() {
+    let (mut node, _raws) = flooded();
+    assert!((0..25).any(|_| slow_turn(&mut node)));
+}
+
+#[test]
+fn an_opening_probe_behind_a_flood_prevents_the_time_out() {
+    let (mut node, raws) = flooded();
+    raws[0].send(&probe(1), &[]);
+    arrive();
+    assert!(!(0..25).any(|_| slow_turn(&mut node)));
+    assert_eq!(node.ready_peers(), raws.len());
+}
+
+#[test]
+fn a_stop_in_the_middle_of_a_look_leaves_no_timer() {
+    transport::only_libzmq("a look at a shared socket takes several turns");
+    let (mut node, _raws) = flooded();
+    assert!(!slow_turn(&mut node));
+    node.engine.stop(&mut node.inbox);
+    settle(&mut [&mut node]);
+    assert_eq!(node.engine.next_due(), None);
 }

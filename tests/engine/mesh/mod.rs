@@ -16,4 +16,5 @@ mod replacement;
 mod requests;
 mod restarts;
 mod strangers;
+mod time_outs;
 mod walk;

@@ -311,6 +311,29 @@ fn a_login_behind_a_ping_that_waits_for_its_share_is_not_late() {
     assert_eq!((logins, late), (clients.len(), 0));
 }
 
+/// One read brings all packets of a stranger, and its shares then take them from the engine's buffer.
+#[test]
+fn a_backlog_of_packets_does_not_put_the_time_for_the_login_off() {
+    let mut rig = Rig::on(Node::with(Config::default()), listener().login_time_max(s(2)));
+    let strangers: Vec<_> = (0..4).map(|_| rig.open().0).collect();
+    for stranger in &strangers {
+        rig.write(stranger, &message(b"no login").repeat(500));
+    }
+    arrive();
+    // Each turn has time for one packet.
+    let mut late = 0;
+    let mut slow = host_fn(|event, _| match event {
+        Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+        Event::Session(SessionEvent::Closed { end: SessionEnd::NotLoggedIn, .. }) => late += 1,
+        _ => {}
+    });
+    for _ in 0..100 {
+        rig.node.now += s(1);
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    }
+    assert_eq!(late, strangers.len());
+}
+
 /// A host that turns rarely accepts more connections in one turn than the listener has places for.
 #[test]
 #[ignore = "needs 3,500 file descriptors"]
