@@ -149,11 +149,12 @@ fn opening(tasks: &mut impl Visit) {
         },
     );
     tasks.work(Pace::Usual, |core| core.io.has_steps(), with_input(|core| core.io.step()));
-    // After a stop no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
+    // After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
+    let has_timers = |core: &Core| is_running(core) || core.host.undone.is_some();
     tasks.task(
         Pace::Usual,
         |core| core.io.closes_at().is_some_and(|at| at <= core.schedule.polled_at),
-        |core| because(DueReason::Closing, teardown::socket_closes_at(core).filter(|_| is_running(core))),
+        |core| because(DueReason::Closing, teardown::socket_closes_at(core).filter(|_| has_timers(core))),
         with_input(|core| core.io.end_overdue()),
     );
     tasks.timer(

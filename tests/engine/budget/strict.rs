@@ -189,8 +189,11 @@ fn records_outlast_the_deadline(turn: fn(&mut Node) -> Report) {
     let begun = Instant::now();
     let _ = node.turn();
     wait_until("the stop", || {
-        let _ = turn(&mut node);
-        matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
+        let report = turn(&mut node);
+        let has_stopped = matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. }));
+        let is_due = report.next.is_some_and(|next| next.at <= node.now + ms(200));
+        assert!(has_stopped || is_due, "a host with its own poller would sleep until {:?}", report.next);
+        has_stopped
     });
     // A filter that met a closed socket would reset it, so the subscribers get time to read.
     assert!(begun.elapsed() >= ms(200));

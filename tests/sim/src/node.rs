@@ -329,7 +329,15 @@ impl Node {
         if seen.drain.is_some_and(is_overdue) && !report.work_left && !seen.has_stopped {
             seen.fail("the drain of a registration has not ended at its deadline".into());
         }
-        if self.leaves_by.is_some_and(|by| by <= shown) && !seen.has_stopped && !report.work_left {
+        // Under a strict budget, subscribers get time to read the last write.
+        let is_closing = || {
+            self.budget.is_strict
+                && report.next.is_some_and(|next| next.at.nanos() <= shown + 500 * MILLI)
+                && engine.snapshot().host == HostState::Stopped
+        };
+        if self.leaves_by.is_some_and(|by| by <= shown)
+            && !(seen.has_stopped || report.work_left || is_closing())
+        {
             seen.fail("the engine has not stopped at its deadline".into());
         }
         // The engine checks for file descriptors in a turn, at most twice a second, until it begins to stop.
