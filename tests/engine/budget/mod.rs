@@ -1,6 +1,7 @@
 //! The budget of a turn. No test here measures time: a budget of zero shows what a turn does in any case.
 
 mod interleavings;
+mod looks;
 mod overdue;
 mod steps;
 mod strict;

@@ -105,6 +105,23 @@ fn a_pause_that_may_hide_the_opening_probe_starts_the_20_s_again() {
     assert_eq!(loss_of(&node, "silent"), Some(LostReason::NeverReady));
 }
 
+/// No processor admits a client in 50 µs, so the hello uses up the share.
+#[test]
+fn an_opening_probe_that_was_held_before_a_pause_starts_the_20_s_again() {
+    transport::only_libzmq("only a shared socket is read beyond a share");
+    let (mut node, at) = Node::server_with(Config { share_time_max: ms(1) / 20, ..seeded() }, "server");
+    let client = Raw::client("client", &at);
+    client.introduce();
+    client.send(&probe(1), &[]);
+    arrive();
+    until(&mut [&mut node], "the admission", |nodes| !nodes[0].inbox.events.is_empty());
+    node.engine.set_pressure(Pressure::Paused);
+    pass_all(&mut [&mut node], s(21), s(1));
+    node.engine.set_pressure(Pressure::Running);
+    settle(&mut [&mut node]);
+    assert_eq!(became_ready(&node.inbox.events), 1);
+}
+
 /// No valid opening probe can follow a message.
 #[test]
 fn a_message_in_place_of_the_opening_probe_keeps_no_place_for_a_whole_pause() {

@@ -2,9 +2,11 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConnection;
+use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup};
+use rustls::{ClientConfig, ClientConnection, NamedGroup, RootCertStore};
 use wakeful::{Endpoint, Failure, TlsFailure};
 use wakeful_testkit::raw::{Admission, HELLO, head};
 use wakeful_testkit::steps::texts;
@@ -70,6 +72,12 @@ fn a_handshake_that_stands_still_ends_after_20_s_of_watched_time() {
     assert!(strangers.iter_mut().all(|stream| stream.set_nonblocking(false).is_ok() && is_closed(stream)));
 }
 
+/// An answer to a first flight begins with a record of the handshake, and an alert does not.
+fn is_signed(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    stream.peek(&mut first).is_ok() && first == [0x16]
+}
+
 #[test]
 fn first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tls() {
     let ours = Authority::new("ours");
@@ -85,12 +93,69 @@ fn first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tls() {
     }
     arrive();
     let _ = server.pass(s(1));
-    // An answer to a first flight begins with a record of the handshake, and an alert does not.
-    let is_signed = |stream: &&TcpStream| {
-        let mut first = [0];
-        stream.peek(&mut first).is_ok() && first == [0x16]
-    };
-    let signed = crowd.iter().filter(is_signed).count();
+    let signed = crowd.iter().filter(|stream| is_signed(stream)).count();
+    assert!(signed < 5, "{signed} signatures in one turn");
+}
+
+/// A group for the exchange of keys that no listener knows.
+#[derive(Debug)]
+struct Unknown;
+
+impl SupportedKxGroup for Unknown {
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, rustls::Error> {
+        Ok(Box::new(Self))
+    }
+
+    fn name(&self) -> NamedGroup {
+        NamedGroup::Unknown(0x1234)
+    }
+}
+
+impl ActiveKeyExchange for Unknown {
+    fn complete(self: Box<Self>, _: &[u8]) -> Result<SharedSecret, rustls::Error> {
+        unreachable!()
+    }
+
+    fn pub_key(&self) -> &[u8] {
+        b"key"
+    }
+
+    fn group(&self) -> NamedGroup {
+        self.name()
+    }
+}
+
+/// The listener asks such a dialler to repeat its hello, and signs only the answer to that.
+#[test]
+fn repeated_first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tls() {
+    let ours = Authority::new("ours");
+    let engine = builder(seeded()).tls(ours.member("server"));
+    let (mut server, at) =
+        serving(Node::of(engine.tls_time_max(Duration::from_micros(100)).build().unwrap()));
+    let mut provider = CryptoProvider::clone(ours.dialler(&ours.issue(&["crowd"])).crypto_provider());
+    provider.kx_groups.insert(0, &Unknown);
+    let config = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
+    let config =
+        Arc::new(config.unwrap().with_root_certificates(RootCertStore::empty()).with_no_client_auth());
+    let mut crowd: Vec<_> = (0..100)
+        .map(|_| {
+            let mut connection = ClientConnection::new(config.clone(), address(&at).ip().into()).unwrap();
+            let mut stream = TcpStream::connect(address(&at)).unwrap();
+            connection.write_tls(&mut stream).unwrap();
+            (connection, stream)
+        })
+        .collect();
+    settle(&mut [&mut server]);
+    pass_all(&mut [&mut server], s(19), s(1));
+    for (connection, stream) in &mut crowd {
+        connection.read_tls(stream).unwrap();
+        connection.process_new_packets().unwrap();
+        connection.write_tls(stream).unwrap();
+        stream.set_nonblocking(true).unwrap();
+    }
+    arrive();
+    let _ = server.pass(s(1));
+    let signed = crowd.iter().filter(|(_, stream)| is_signed(stream)).count();
     assert!(signed < 5, "{signed} signatures in one turn");
 }
 

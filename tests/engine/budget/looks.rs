@@ -1,0 +1,188 @@
+//! Looks at a socket while a crowd cuts the polls short. No processor takes hundreds of wake-ups in 100 µs.
+
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+
+use rustls::ClientConnection;
+use wakeful::{
+    Client, Endpoint, Event, Registration, SessionDialler, SessionEnd, SessionEvent, SessionListener,
+    Transport, host_fn,
+};
+use wakeful_testkit::mesh::named;
+use wakeful_testkit::raw::{ADMIT, Raw, probe};
+use wakeful_testkit::steps::lost;
+use wakeful_testkit::tls::{Authority, address};
+use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, rid, s, settle, transport, until, zmtp};
+
+use super::{hasty, serving};
+use crate::sessions::kit::{HI, Rig, endpoint, listener, message};
+
+const MANY: usize = 400;
+
+/// An engine with a strict budget, and more sessions than one poll reports.
+struct Busy {
+    rig: Rig,
+    crowd: Vec<TcpStream>,
+}
+
+impl Busy {
+    fn new(count: usize) -> Self {
+        Self::on(Node::of(hasty(true).build().unwrap()), count)
+    }
+
+    fn on(node: Node, count: usize) -> Self {
+        let mut rig = Rig::on(node, listener().heartbeat(s(300), s(600)));
+        Self { crowd: (0..count).map(|_| rig.open().0).collect(), rig }
+    }
+
+    /// Returns whether an event is `wanted` within so many turns of 100 ms. All sessions send before each, and their handler
+    /// uses up the budget.
+    fn brings(&mut self, turns: u32, wanted: impl Fn(&Event<'_>) -> bool) -> bool {
+        (0..turns).any(|_| {
+            for socket in &self.crowd {
+                self.rig.write(socket, &message(b"busy"));
+            }
+            let mut has_come = false;
+            let mut slow = host_fn(|event, _| match event {
+                Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
+                _ => has_come |= wanted(&event),
+            });
+            self.rig.node.now += ms(100);
+            let _ = self.rig.node.engine.turn_at(self.rig.node.now, &mut slow);
+            has_come
+        })
+    }
+}
+
+#[test]
+fn a_peer_that_answers_is_not_judged_beside_a_busy_crowd() {
+    let (mut node, at) = serving(hasty(true));
+    let mut client = Raw::join("client", &at, &mut node);
+    let mut busy = Busy::on(node, 100);
+    for _ in 0..40 {
+        assert!(!busy.brings(10, |event| matches!(event, Event::Lost { .. })));
+        arrive();
+        client.answer();
+        arrive();
+    }
+}
+
+#[test]
+fn a_busy_crowd_does_not_put_the_drain_of_a_server_off() {
+    let (mut node, at) = serving(hasty(true));
+    let _client = Raw::join("client", &at, &mut node);
+    let mut busy = Busy::on(node, 100);
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    assert!(busy.brings(100, |event| matches!(event, Event::Drained { .. })));
+}
+
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn a_busy_crowd_does_not_put_the_time_out_of_a_request_to_a_server_off() {
+    let (mut busy, mut server) = (Busy::new(MANY), Raw::server("server"));
+    let node = &mut busy.rig.node;
+    node.engine.connect(Client::new(channel(), rid("client")).server(server.endpoint.clone())).unwrap();
+    server.hello(node);
+    server.admit(node);
+    node.engine.outbox().request(&channel(), &[b"?"], s(1)).unwrap();
+    assert!(busy.brings(100, |event| matches!(event, Event::Completed { .. })));
+}
+
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn a_busy_crowd_does_not_put_the_time_out_of_a_request_on_a_session_off() {
+    let (mut busy, server) = (Busy::new(MANY), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dialler = SessionDialler::new(named("other"), endpoint(server.local_addr().unwrap()));
+    busy.rig.node.engine.dial_session(dialler.heartbeat(s(300), s(600))).unwrap();
+    let id = busy.rig.opened();
+    busy.rig.outbox().session_request(id, HI, s(1)).unwrap();
+    assert!(busy.brings(1_200, |event| matches!(event, Event::Session(SessionEvent::Completed { .. }))));
+}
+
+/// A link that has had a wake-up under TLS seems to have input until its handshake is complete.
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn a_busy_crowd_does_not_keep_a_dial_whose_handshake_of_tls_stands_still() {
+    transport::pin(Transport::Direct);
+    let (mut busy, (port, at)) = (Busy::new(MANY), mute());
+    let client = Client::new(channel(), rid("client")).server(at);
+    busy.rig.node.engine.connect(client.tls(Authority::new("ours").member("client"))).unwrap();
+    settle(&mut [&mut busy.rig.node]);
+    let (mut server, _) = port.accept().unwrap();
+    server.write_all(&[0x16, 3, 3, 0x20]).unwrap();
+    settle(&mut [&mut busy.rig.node]);
+    assert!(busy.brings(1_200, |event| matches!(event, Event::Failed { .. })));
+}
+
+#[test]
+fn a_trickle_within_a_record_of_tls_does_not_put_the_time_for_the_login_off() {
+    let (mut busy, own) = (Busy::new(100), Authority::new("own"));
+    let options = SessionListener::new(named("other"), "tls://127.0.0.1:0".parse().unwrap());
+    let options = options.tls(own.member("127.0.0.1")).login_time_max(s(2));
+    let at = address(&Endpoint::try_from(&busy.rig.node.engine.listen_sessions(options).unwrap()).unwrap());
+    let mut connection =
+        ClientConnection::new(own.dialler(&own.issue(&["stranger"])), at.ip().into()).unwrap();
+    let mut stranger = TcpStream::connect(at).unwrap();
+    stranger.set_nodelay(true).unwrap();
+    connection.write_tls(&mut stranger).unwrap();
+    settle(&mut [&mut busy.rig.node]);
+    connection.complete_io(&mut stranger).unwrap();
+    busy.rig.opened();
+    stranger.write_all(&[0x17, 3, 3, 0x40, 0]).unwrap();
+    let is_late = |event: &Event<'_>| {
+        matches!(event, Event::Session(SessionEvent::Closed { end: SessionEnd::NotLoggedIn, .. }))
+    };
+    assert!((0..1_200).any(|_| stranger.write_all(&[0]).is_ok() && busy.brings(1, is_late)));
+}
+
+/// Returns connections to a direct listener that have sent nothing yet.
+fn strangers(node: &mut Node, at: &Endpoint) -> Vec<TcpStream> {
+    let strangers = (0..MANY).map(|_| zmtp::connect(at)).collect();
+    until(&mut [node], "accepted", |nodes| nodes[0].engine.snapshot().silent == MANY);
+    strangers
+}
+
+/// Fills the next polls with wake-ups that begin no rotation.
+fn wake(strangers: &mut [TcpStream]) {
+    for stranger in strangers {
+        stranger.write_all(&[0xFF]).unwrap();
+    }
+    arrive();
+}
+
+/// The last rotation has read the hello. That was no look for the probe.
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn an_opening_probe_that_no_poll_has_reported_yet_prevents_the_time_out() {
+    transport::pin(Transport::Direct);
+    let (mut node, at) = serving(hasty(true));
+    let mut client = Raw::client("client", &at);
+    client.introduce();
+    client.wait(&mut node, ADMIT);
+    pass_all(&mut [&mut node], s(19), s(1));
+    let mut strangers = strangers(&mut node, &at);
+    wake(&mut strangers);
+    client.send(&probe(1), &[]);
+    arrive();
+    node.now += s(1);
+    settle(&mut [&mut node]);
+    assert_eq!((node.ready_peers(), lost(&node.events())), (1, vec![]));
+}
+
+/// The last rotation has read a ping. That was not the last share.
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn a_login_that_no_poll_has_reported_yet_is_not_late() {
+    transport::pin(Transport::Direct);
+    let (mut node, at) = serving(hasty(true));
+    let mut strangers = strangers(&mut node, &at);
+    let mut rig = Rig::on(node, listener().login_time_max(s(2)));
+    let (client, _) = rig.open();
+    rig.answers_ping(&client);
+    rig.pass(s(1));
+    wake(&mut strangers);
+    rig.write(&client, &message(b"login"));
+    arrive();
+    rig.node.now += s(1);
+    assert_eq!(rig.payload(), b"login");
+}
