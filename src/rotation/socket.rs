@@ -249,8 +249,8 @@ impl SocketAccount {
         if !self.readable {
             return Looked::Empty;
         }
-        if self.is_dedicated() {
-            return if is_served { Looked::Unread } else { Looked::Begun(self.begin_look()) };
+        if self.is_dedicated() && is_served {
+            return Looked::Unread;
         }
         let mark = begun.unwrap_or_else(|| self.begin_look());
         // Records read since the look began: always less than 2^31.
