@@ -101,6 +101,8 @@ pub(super) struct SocketAccount {
     pub(super) is_ending: bool,
     /// The last rotation that served it.
     pub(super) served: u64,
+    /// Whether it was found empty since that service began. Any input that it has is then newer.
+    pub(super) was_emptied: bool,
     /// The last rotation that served it while the host was not paused.
     pub(super) unpaused: u64,
     /// Why its last service ended.
@@ -140,6 +142,7 @@ impl SocketAccount {
             is_opening: false,
             is_ending: false,
             served: 0,
+            was_emptied: false,
             unpaused: 0,
             #[cfg(test)]
             stop: None,
@@ -184,7 +187,7 @@ impl SocketAccount {
     #[inline]
     pub(super) fn note_empty(&mut self) {
         self.reads += 1;
-        self.complete = self.reads;
+        (self.complete, self.was_emptied) = (self.reads, true);
     }
 
     /// Notes that the limited load of one hold has changed.
@@ -249,7 +252,7 @@ impl SocketAccount {
         if !self.readable {
             return Looked::Empty;
         }
-        if self.is_dedicated() && is_served {
+        if self.is_dedicated() && is_served && !self.was_emptied {
             return Looked::Unread;
         }
         let mark = begun.unwrap_or_else(|| self.begin_look());
